@@ -3,7 +3,7 @@
 use std::iter::once;
 use std::time::SystemTime;
 
-use leasehold::schedule::{FinishedRun, ScheduleInfo, ScheduleState};
+use leasehold::schedule::{FinishedRun, ReplicaTimetable, ScheduleInfo, ScheduleState, Skipped};
 use serde_json::{Value, json};
 
 use crate::contender;
@@ -52,14 +52,19 @@ fn remarks(job: &ScheduleInfo) -> Vec<String> {
     if let ScheduleState::Unreadable(problem) = &job.state {
         remarks.push(problem.clone());
     }
+    if job.is_overdue()
+        && let Some(run) = &job.running
+    {
+        let start = format_timestamp(run.started_at);
+        remarks.push(format!("the run on {} seems to hang; it started at {start}", run.host));
+    }
     if let Some(FinishedRun { due, attempt, host, error: Some(error), .. }) = &job.last_failure {
         let due = format_timestamp(*due);
         remarks.push(format!("attempt {attempt} for {due} failed on {host}: {error}"));
     }
-    if let Some(skipped) = &job.last_skip {
-        let first = format_timestamp(skipped.first);
-        let last = format_timestamp(skipped.last);
-        remarks.push(format!("skipped the due times from {first} to {last}"));
+    remarks.extend(job.last_skip.map(skip_to_text));
+    for ReplicaTimetable { host, timetable, .. } in &job.other_timetables {
+        remarks.push(format!("the timetable {timetable:?} of the replica on {host} is not in force"));
     }
 
     let line = |remark: String| format!("{}: {}\n", job.name, remark.replace(char::is_control, " "));
@@ -89,6 +94,7 @@ pub(crate) fn to_json(job: &ScheduleInfo) -> Value {
         "paused": job.is_paused,
         "requested": job.is_requested,
         "timetable": job.timetable,
+        "other_timetables": job.other_timetables.iter().map(replica_timetable).collect::<Value>(),
         "next_run": job.next_run.map(precise),
         "replicas": job.replicas.len(),
         "leader": job.replicas.first().map(contender::describe),
@@ -97,8 +103,20 @@ pub(crate) fn to_json(job: &ScheduleInfo) -> Value {
         "missed": job.has_missed,
         "last_success": job.last_success.as_ref().map(finished_run),
         "last_failure": job.last_failure.as_ref().map(finished_run),
-        "last_skip": job.last_skip.map(|skip| json!({ "first": precise(skip.first), "last": precise(skip.last) })),
+        "last_skip": job.last_skip.map(skip_to_json),
     })
+}
+
+pub(crate) fn skip_to_text(Skipped { first, last, .. }: Skipped) -> String {
+    format!("skipped the due times from {} to {}", format_timestamp(first), format_timestamp(last))
+}
+
+pub(crate) fn skip_to_json(Skipped { first, last, .. }: Skipped) -> Value {
+    json!({ "first": precise(first), "last": precise(last) })
+}
+
+fn replica_timetable(ReplicaTimetable { host, timetable, .. }: &ReplicaTimetable) -> Value {
+    json!({ "host": host, "timetable": timetable })
 }
 
 fn finished_run(run: &FinishedRun) -> Value {

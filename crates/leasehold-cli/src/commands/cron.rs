@@ -20,17 +20,19 @@ use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args, value_parser};
 use leasehold::config::parse_duration;
+use leasehold::observability::{Alert, Alerts};
 use leasehold::schedule::{Run, Skipped};
 use leasehold::{Coordinator, Hold, Schedule, Timetable};
+use rustix::process::Signal;
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use super::run::purpose_of;
 use crate::connection::{ConnectionArgs, close_session};
-use crate::exit::{CliError, CliResult, Exit};
+use crate::exit::{CliError, CliResult, Exit, status_of};
 use crate::lock_request::AnyGuard;
 use crate::output::{self, note};
-use crate::supervise::{Limits, Outcome, Signals, supervise};
+use crate::supervise::{Limits, Outcome, Signals, find_executable, supervise};
 use crate::warnings;
 
 /// Run a command periodically, on one of several machines
@@ -41,13 +43,15 @@ use crate::warnings;
 ///
 /// A run succeeds if the command exits with 0. A command that is interrupted by a signal to this
 /// process, or by leasehold ask, never succeeds. It starts again without spending an attempt,
-/// except with --attempts 1.
+/// except with --attempts 1. A command that dies by a SIGKILL from elsewhere has always failed. To
+/// let a run finish in a deploy, set --finish.
 ///
 /// The command is supervised as in leasehold run. It gets the due time in LEASEHOLD_DUE, by RFC
 /// 3339 in the zone of the timetable, and the number of the attempt in LEASEHOLD_ATTEMPT. If a
 /// machine dies, its run is repeated, so make the command idempotent.
 ///
-/// leasehold schedule lists, starts and pauses the jobs.
+/// leasehold schedule lists, starts and pauses the jobs. leasehold run with the same name takes a
+/// different lock, so use leasehold schedule run-now for a run by hand.
 #[derive(Debug, Args)]
 #[command(
     override_usage = USAGE,
@@ -85,7 +89,11 @@ pub(crate) struct Arguments {
     /// Skip a run that would start later than this after its due time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     max_delay: Option<Duration>,
-    /// Print nothing about the start and the success of runs
+    /// At SIGTERM, start no further run, and let the command finish within this time. A second
+    /// signal stops the command. The supervisor must wait longer, and signal only leasehold
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
+    finish: Duration,
+    /// Print nothing about the next due time, and the start and the success of runs
     #[arg(short, long)]
     quiet: bool,
     /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
@@ -109,7 +117,12 @@ const TIMEOUT_HELP: &str = "Terminate the command after this time, which spends 
 pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -> CliResult {
     arguments.limits.max_hold_option = "--timeout";
     arguments.limits.is_retried = true;
+    arguments.limits.finish_time = arguments.finish;
+
     let timetable = arguments.timetable()?;
+    if timetable.counts_seconds() {
+        note("warning: the expression has six fields, so its first field counts seconds");
+    }
     if let Some(count) = arguments.next {
         return print_next(&timetable, count, arguments.json);
     }
@@ -118,11 +131,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -
     // A machine may start before the service, so the first session is awaited like any later one.
     let mut signals = Signals::listen()?;
     let builder = connection.builder(arguments.ttl, Some(&purpose_of(&arguments.command)))?;
-    let coordinator = builder.connect_lazy()?;
+    let coordinator = builder.alerts(print_alerts(timetable.clone())).connect_lazy()?;
     warnings::print(&coordinator);
     warnings::print_problems(&coordinator);
 
     let schedule = arguments.schedule(&coordinator, timetable);
+    report_start(&schedule, &arguments);
+
     let outcome = take_part(&schedule, &arguments, &mut signals).await;
     close_session(&coordinator).await;
     outcome
@@ -160,6 +175,40 @@ impl Arguments {
             let last = timetable.format_time(last);
             note(&format!("{name:?}: skipped the due times from {first} to {last}"));
         })
+    }
+}
+
+/// Prints the alerts of the schedule. They come from a thread of their own, so also during a run.
+fn print_alerts(timetable: Timetable) -> Alerts {
+    Alerts::new(move |alert| match alert {
+        Alert::OccurrenceFailed { name, due, .. } => {
+            note(&format!("error: {name:?}: gave up the occurrence of {}", timetable.format_time(due)));
+        }
+        Alert::ScheduleLate { name, due, .. } => {
+            note(&format!("warning: {name:?}: the run for {} is late", timetable.format_time(due)));
+        }
+        Alert::TimetableNotInForce { .. } | Alert::ScheduleStateLost { .. } => {
+            note(&format!("warning: {alert}"))
+        }
+        _ => {}
+    })
+}
+
+fn report_start(schedule: &Schedule, arguments: &Arguments) {
+    let name = schedule.name();
+    let timetable = schedule.timetable();
+    if !arguments.quiet
+        && let Some(due) = timetable.next_after(SystemTime::now())
+    {
+        note(&format!("{name:?}: the next due time is {}", timetable.format_time(due)));
+    }
+
+    // No error, because a deploy or a mount may still bring the program.
+    let program = arguments.command.first().and_then(|program| program.to_str());
+    if let Some(program) = program
+        && find_executable(program).is_none()
+    {
+        note(&format!("warning: {name:?}: cannot find the program {program:?}, or it is not executable"));
     }
 }
 
@@ -252,6 +301,9 @@ async fn run_command(
         }
         Outcome { exit: Exit::SUCCESS, .. } => {
             run.held().check_ignoring_stop().map_err(|lost| lost.detail().to_owned())
+        }
+        Outcome { exit: Exit::Status(status), .. } if status == status_of(Signal::KILL.as_raw()) => {
+            Err(format!("the command has exited with {status}, as after SIGKILL for a lack of memory"))
         }
         Outcome { exit: Exit::Status(status), .. } => Err(format!("the command has exited with {status}")),
         Outcome { exit: Exit::Signal(signal), .. } => {

@@ -42,7 +42,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let Arguments { name, occurrence, within, last, format } = arguments;
     let coordinator = connection.read_only()?.connect().await?;
     let history = occurrence::select(&coordinator, name, occurrence.as_deref()).history().await;
+    let schedule = match &history {
+        // Only for a hint, so an error does not count.
+        Ok(history) if history.is_empty() => coordinator.admin().schedule(name).await.unwrap_or(None),
+        _ => None,
+    };
     close_session(&coordinator).await;
+
     let mut history = history?;
     if let Some(start) = within.and_then(|within| SystemTime::now().checked_sub(within)) {
         history.retain(|occurrence| completed_at(occurrence).is_none_or(|time| time >= start));
@@ -52,6 +58,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     occurrence::keep_latest(&mut history, last.unwrap_or(usize::MAX));
     if format.json {
         output::write(&occurrence::json_lines(name, &history))?;
+    } else if schedule.is_some() {
+        output::line(&format!("{name:?} is a schedule, which keeps no history; see leasehold schedule ls"))?;
     } else if is_empty {
         let period = within.map(|within| format!(" within {}", format_duration(within))).unwrap_or_default();
         output::line(&format!(

@@ -29,9 +29,13 @@ enum Action {
     /// success and last failure. Needs only the right to read.
     ///
     /// The exit status is 2 if a listed job is overdue or failing. A job is overdue if a run is due
-    /// and no replica lives, or if the run has not started for a minute. A running or paused job is
-    /// not overdue. A job is failing from a failed attempt, or a skip for --max-delay, until its
-    /// next success. It is also failing while its stored state is unreadable.
+    /// and no replica lives, or if the run has not started for a minute. A run in progress excuses
+    /// this delay until it has lasted a minute longer than twice the last success. The due times of
+    /// a paused job do not count.
+    ///
+    /// A job is failing from a failed attempt, a skip for --max-delay, or the skip of a due time
+    /// that had started, until its next success. It is also failing while its stored state is
+    /// unreadable. Replicas with different timetables are listed, and do not change the status.
     #[command(alias = "list")]
     Ls {
         /// Only this job
@@ -47,7 +51,14 @@ enum Action {
     /// Start no further run; a run in progress finishes
     Pause(Target),
     /// End a pause, and catch up as after an outage
-    Resume(Target),
+    Resume {
+        #[command(flatten)]
+        target: Target,
+        /// Drop the due runs, a waiting retry and a waiting run-now instead. A run in progress
+        /// stays
+        #[arg(long)]
+        skip: bool,
+    },
     /// Delete a job that is no longer deployed, or an unreadable state
     ///
     /// The exit status is 75 if the job has living replicas, and its state is readable.
@@ -77,7 +88,10 @@ async fn act(admin: &Admin, action: Action) -> CliResult {
         Action::Ls { name, format } => list(admin, name.as_deref(), format).await,
         Action::RunNow(target) => target.report("requested", was_found(admin.run_now(&target.name).await)?),
         Action::Pause(target) => target.report("paused", was_found(admin.pause(&target.name).await)?),
-        Action::Resume(target) => target.report("resumed", was_found(admin.resume(&target.name).await)?),
+        Action::Resume { target, skip: true } => resume_skipping(admin, &target).await,
+        Action::Resume { target, skip: false } => {
+            target.report("resumed", was_found(admin.resume(&target.name).await)?)
+        }
         Action::Delete(target) => target.report("deleted", admin.delete_schedule(&target.name).await?),
     }
 }
@@ -89,6 +103,22 @@ fn was_found(changed: Result<(), Error>) -> Result<bool, Error> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+async fn resume_skipping(admin: &Admin, Target { name, format }: &Target) -> CliResult {
+    let skipped = match admin.resume_skipping(name).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Err(no_schedule(name)),
+        skipped => skipped?,
+    };
+
+    if format.json {
+        let skipped = skipped.map(schedule_listing::skip_to_json);
+        output::json(&json!({ "name": name, "result": "resumed", "skipped": skipped }))?;
+    } else {
+        let skipped = skipped.map_or("no run was waiting".to_owned(), schedule_listing::skip_to_text);
+        output::line(&format!("resumed {name:?}; {skipped}"))?;
+    }
+    Ok(Exit::SUCCESS)
 }
 
 async fn list(admin: &Admin, name: Option<&str>, format: Format) -> CliResult {

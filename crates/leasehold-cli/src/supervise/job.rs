@@ -21,6 +21,9 @@
 //!    The reports of this stop arrive after the job has continued, so the state is checked first.
 //! 8. The watchdog reports its kill at the [deadline](super::deadline) before the resulting exits.
 //!    So a job that ends by this kill always ends as *expired*.
+//! 9. A job with a time to [finish](Finish) is not interrupted by the first SIGTERM. The signal is
+//!    held back until this time ends, a further signal arrives, or a witness shows that the job has
+//!    the signal. The watchdog's SIGTERM is never a further signal, because `pkill -f` sends both.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -35,8 +38,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::deadline::DeadlineSender;
 use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper, own_descendants};
 use super::job_control::JobControl;
+use super::limits::Limits;
 use super::link::{Link, Report};
 use super::procfs::{ProcId, own_id};
+use super::signals::EXIT_SIGNALS;
 use super::terminal::Terminal;
 use crate::exit::{CliError, Exit, LOST};
 
@@ -77,6 +82,16 @@ pub(super) struct JobEnd {
     pub(super) is_out_of_reach: bool,
 }
 
+/// A job's right to finish after SIGTERM.
+#[derive(Clone, Copy)]
+enum Finish {
+    /// No signal has asked for an exit yet.
+    Allowed(Duration),
+    /// SIGTERM is held back until this time.
+    Until(Instant),
+    Denied,
+}
+
 /// A running job.
 pub(super) struct Job {
     control: JobControl,
@@ -85,6 +100,7 @@ pub(super) struct Job {
     /// The descendants of this process from before the job's start.
     inherited: Vec<ProcId>,
     grace: Duration,
+    finish: Finish,
     witness: Option<Pid>,
     /// The signal that ended the witness, and its time.
     witnessed: Option<(i32, Instant)>,
@@ -109,7 +125,7 @@ impl Job {
         environment: &[(&str, Option<String>)],
         record: Option<&Path>,
         session: Option<watch::Receiver<Liveness>>,
-        grace: Duration,
+        limits: &Limits,
     ) -> Result<Self, CliError> {
         let cannot_start = |error| CliError::os("cannot start the command", error);
         become_subreaper().map_err(cannot_start)?;
@@ -138,7 +154,12 @@ impl Job {
             link,
             descendants: Descendants { root, strangers: Vec::new(), first, group },
             inherited,
-            grace,
+            grace: limits.grace,
+            finish: if limits.finish_time.is_zero() {
+                Finish::Denied
+            } else {
+                Finish::Allowed(limits.finish_time)
+            },
             witness,
             witnessed: None,
             delayed: None,
@@ -160,8 +181,40 @@ impl Job {
         self.is_interrupted
     }
 
+    /// Returns `true` if a single SIGTERM leaves the job running.
+    pub(super) fn may_finish(&self) -> bool {
+        !matches!(self.finish, Finish::Denied) && !self.is_interrupted && !self.is_signalled
+    }
+
+    /// Forwards SIGTERM once the job has had its time to finish.
+    pub(super) fn request_stop(&mut self) {
+        if !self.may_finish() {
+            self.forward(Signal::TERM);
+        } else if let Finish::Allowed(time) = self.finish {
+            self.finish = Finish::Until(Instant::now() + time.min(MAX_GRACE));
+        }
+    }
+
+    /// Gives the sender of a signal the time to reach the witness too.
+    pub(super) async fn wait_for_witness(&mut self) {
+        let ended = async {
+            while self.witness.is_some() && self.is_watched {
+                let report = self.link.next_report().await;
+                self.handle_report(report);
+            }
+        };
+        let _ = timeout(WITNESS_DELAY, ended).await;
+    }
+
     /// Forwards a signal: SIGTERM and SIGINT to all processes, the rest to the first group.
     pub(super) fn forward(&mut self, signal: Signal) {
+        if EXIT_SIGNALS.contains(&signal) {
+            let finish = std::mem::replace(&mut self.finish, Finish::Denied);
+            if matches!(finish, Finish::Until(_)) && signal != Signal::TERM {
+                self.forward(Signal::TERM);
+            }
+        }
+
         match signal {
             // The rest of a pipeline gets Ctrl-C without a delay.
             Signal::INT if self.control.has_terminal() && !io::stdout().is_terminal() => {
@@ -182,6 +235,7 @@ impl Job {
 
     /// Sends `signal` to all processes now.
     pub(super) fn interrupt(&mut self, signal: Signal) {
+        self.finish = Finish::Denied;
         self.delayed.take_if(|(delayed, _)| *delayed == signal);
         self.interrupt_except(signal, None);
     }
@@ -257,6 +311,8 @@ impl Job {
             if !self.is_watched && self.descendants.is_empty(&[]) {
                 return JobEvent::Gone;
             }
+
+            let finish_end = self.finish_end();
             tokio::select! {
                 biased;
                 () = sleep_until_some(self.kill_at) => {
@@ -272,6 +328,7 @@ impl Job {
                     }
                 }
                 () = sleep_until_some(self.delayed.map(|(_, at)| at)) => self.forward_delayed(),
+                () = sleep_until_some(finish_end) => self.forward(Signal::TERM),
                 () = sleep(POLL_INTERVAL), if !self.is_watched => {}
             }
         }
@@ -286,7 +343,7 @@ impl Job {
             while self.witness.is_some() && self.is_watched {
                 match self.link.next_report().await {
                     Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
-                    Some(Report::Terminate) => self.is_signalled = true,
+                    Some(Report::Terminate) if !self.may_finish() => self.is_signalled = true,
                     Some(Report::Expired) => self.is_expired = true,
                     Some(_) => {}
                     None => break,
@@ -300,6 +357,15 @@ impl Job {
             is_interrupted: self.is_interrupted || self.is_signalled,
             is_expired: self.is_expired,
             is_out_of_reach: self.is_out_of_reach,
+        }
+    }
+
+    /// Returns the time to forward a SIGTERM that is held back.
+    fn finish_end(&self) -> Option<Instant> {
+        match self.finish {
+            Finish::Until(_) if self.is_signalled => Some(Instant::now()),
+            Finish::Until(end) => Some(end),
+            Finish::Allowed(_) | Finish::Denied => None,
         }
     }
 
@@ -326,7 +392,7 @@ impl Job {
             Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
             Some(Report::GroupSignalled { signal }) => return self.handle_group_signal(signal),
             Some(Report::Terminate) if self.is_interrupted => {}
-            Some(Report::Terminate) => self.forward(Signal::TERM),
+            Some(Report::Terminate) => self.request_stop(),
             Some(Report::Expired) => {
                 self.is_expired = true;
                 self.kill();

@@ -101,9 +101,12 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
 }
 
 /// Returns the executable file of this name in `PATH`, or at this path.
-fn find_executable(program: &str) -> Option<PathBuf> {
-    let folders = if program.contains('/') { None } else { std::env::var_os("PATH") };
-    std::env::split_paths(&folders.unwrap_or_default())
+pub(crate) fn find_executable(program: &str) -> Option<PathBuf> {
+    // `exec` has the same default.
+    let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    let folders = if program.contains('/') { OsString::new() } else { path };
+
+    std::env::split_paths(&folders)
         .map(|folder| folder.join(program))
         .find(|file| file.is_file() && rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok())
 }

@@ -38,6 +38,9 @@ pub(crate) struct Limits {
     /// `true` if a failed command leaves no process behind, because a retry follows.
     #[arg(skip)]
     pub(crate) is_retried: bool,
+    /// The time for which the first SIGTERM is held back, so that the command can finish.
+    #[arg(skip)]
+    pub(crate) finish_time: Duration,
     /// Action on the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
     pub(super) on_lost: OnLost,

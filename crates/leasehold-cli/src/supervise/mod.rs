@@ -37,7 +37,7 @@ mod watchdog;
 mod witness;
 
 pub(crate) use hold::Hold;
-pub(crate) use launch::{LAUNCH_ARG, launch};
+pub(crate) use launch::{LAUNCH_ARG, find_executable, launch};
 pub(crate) use limits::Limits;
 pub(crate) use link::WATCHDOG_ARG;
 pub(crate) use signals::{Signals, exit_by_signal};

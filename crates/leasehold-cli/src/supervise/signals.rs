@@ -44,6 +44,9 @@ const FORWARDED_SIGNALS: [Signal; 8] = [
     Signal::WINCH,
 ];
 
+/// The signals that ask for an exit.
+pub(super) const EXIT_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+
 const STOP: usize = 1;
 const CONTINUE: usize = 2;
 
@@ -79,7 +82,7 @@ impl Signals {
         let mut streams = Vec::new();
         let unreported = Arc::<AtomicUsize>::default();
         for kind in FORWARDED_SIGNALS.into_iter().filter(is_heard) {
-            if matches!(kind, Signal::HUP | Signal::INT | Signal::QUIT | Signal::TERM) {
+            if EXIT_SIGNALS.contains(&kind) {
                 flag::register(kind.as_raw(), exit_requested.clone())?;
                 flag::register_usize(kind.as_raw(), unreported.clone(), number(kind))?;
             }

@@ -19,6 +19,9 @@
 //!    `--on-lost warn` there is none.
 //! 7. The watchdog's kill counts as a loss even if the lock is still held. This happens if a
 //!    renewal was in time, but this process was too late to forward it.
+//! 8. A job that may finish can exit with 0 for a signal that has not reached the witness yet. So
+//!    after SIGTERM, the loop waits briefly for the witness before it judges the exit. The watchdog
+//!    keeps the deadline meanwhile.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -40,7 +43,8 @@ use crate::output::note;
 pub(crate) struct Outcome {
     /// The exit of the first process.
     pub(crate) exit: Exit,
-    /// `true` if a signal or a request for the lock has told the command to stop.
+    /// `true` if a signal or a request for the lock has told the command to stop, and the command
+    /// has not failed by itself.
     pub(crate) is_interrupted: bool,
 }
 
@@ -115,8 +119,9 @@ pub(crate) async fn supervise(
     ];
     environment.extend_from_slice(variables);
     let session = (limits.on_lost != OnLost::Warn).then(|| guard.liveness());
-    let job = Job::start(command, &environment, record.as_deref(), session, limits.grace).await?;
-    let mut supervisor = Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false };
+    let job = Job::start(command, &environment, record.as_deref(), session, limits).await?;
+    let mut supervisor =
+        Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false, had_sigterm: false };
     let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
     let mut lost = guard.lost();
     let mut expiring = guard.expiring(limits.grace);
@@ -131,7 +136,13 @@ pub(crate) async fn supervise(
             event = job.next_event() => match event {
                 JobEvent::Exited { exit: first, by_signal } => {
                     exit = first;
-                    job.handle_exit(exit, by_signal || signals.is_exit_requested());
+                    if signals.is_exit_requested() && job.may_finish() {
+                        job.wait_for_witness().await;
+                    }
+
+                    has_failed = has_crashed(exit, by_signal, job);
+                    let is_stopped = signals.is_exit_requested() && !job.may_finish();
+                    job.handle_exit(exit, by_signal || is_stopped);
                     if !job.is_interrupted() {
                         has_failed = exit != Exit::SUCCESS;
                         if !(has_failed && limits.is_retried) {
@@ -180,7 +191,7 @@ pub(crate) async fn supervise(
                 is_asked = true;
                 supervisor.handle_request(&asker);
             }
-            signal = signals.next() => job.forward(signal),
+            signal = signals.next() => supervisor.handle_signal(signal),
         }
     }
     let Supervisor { job, cause, .. } = supervisor;
@@ -193,6 +204,16 @@ pub(crate) async fn supervise(
     };
     // Repeat the reason: a full-screen command may have erased the first message.
     Err(CliError::new(status, format!("{message}; {}", describe_end(&end))))
+}
+
+/// Returns `true` for an end of the first process that no stop explains.
+fn has_crashed(exit: Exit, by_signal: bool, job: &Job) -> bool {
+    // A process without memory dies slowly, so the supervisor's SIGTERM can overtake its exit. A
+    // shell passes the kill on as its status.
+    let is_killed = exit == Exit::from_signal(Signal::KILL.as_raw());
+
+    let is_by_exit_signal = matches!(exit, Exit::Signal(_));
+    is_killed || (by_signal && !is_by_exit_signal && !job.is_interrupted())
 }
 
 /// Returns the reason for a kill by the watchdog.
@@ -227,6 +248,7 @@ struct Supervisor<'a> {
     /// `true` after the early warning of the deadline.
     is_expiring: bool,
     is_lost: bool,
+    had_sigterm: bool,
 }
 
 impl Supervisor<'_> {
@@ -244,6 +266,22 @@ impl Supervisor<'_> {
         }
         self.job.expire_at_kill();
         self.record(LOST, why);
+    }
+
+    fn handle_signal(&mut self, signal: Signal) {
+        if signal != Signal::TERM || self.had_sigterm {
+            return self.job.forward(signal);
+        }
+
+        self.had_sigterm = true;
+        self.job.request_stop();
+        if self.job.may_finish() {
+            let time = humantime::format_duration(self.limits.finish_time);
+            note(&format!(
+                "{:?}: no further run here; waiting up to {time} for the command to finish, or for a second signal",
+                self.name
+            ));
+        }
     }
 
     fn handle_request(&mut self, asker: &str) {

@@ -12,9 +12,9 @@ use crate::support::{
 };
 
 /// Never due during a test, so only `run-now` starts a run.
-const RARELY: &str = "--every 36500d";
+pub(crate) const RARELY: &str = "--every 36500d";
 
-fn database() -> (TempDir, String) {
+pub(crate) fn database() -> (TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     let url = format!("sqlite://{}/locks.db", directory.path().display());
     (directory, url)
@@ -34,7 +34,7 @@ pub(crate) async fn wait_for_job(url: &str, condition: impl Fn(&Value) -> bool) 
     timeout(TEST_TIMEOUT, polling).await.expect("the listing shows the change")
 }
 
-fn spawn_replica(url: &str, options: &str, script: &str) -> Worker {
+pub(crate) fn spawn_replica(url: &str, options: &str, script: &str) -> Worker {
     let words = ["cron", "job"].into_iter().chain(options.split(' ')).chain(["--", "sh", "-c", script]);
     spawn_cli(url, &words.collect::<Vec<_>>())
 }
@@ -46,7 +46,7 @@ pub(crate) async fn start_replica(url: &str, position: usize, options: &str, scr
     replica
 }
 
-async fn stop(mut replica: Worker) {
+pub(crate) async fn stop(mut replica: Worker) {
     replica.terminate();
     assert_eq!(wait_for_exit_code(&mut replica).await, Some(0));
 }

@@ -5,6 +5,8 @@
 mod bad_input;
 mod cron;
 mod cron_cluster;
+mod cron_deploy;
+mod cron_reports;
 mod descendants;
 mod docs;
 mod doctor;

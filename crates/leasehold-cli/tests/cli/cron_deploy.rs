@@ -1,0 +1,148 @@
+//! `leasehold cron` under the signals of a deploy, and of the kernel.
+
+use leasehold_fixtures::process::Worker;
+use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::cron::{database, start_replica, stop, wait_for_job};
+use crate::job::{children, send, wait_until};
+use crate::support::{check, wait_for_exit_code, wait_until_exited};
+
+/// Runs the command from its input, and exits with 0 at SIGTERM.
+const OBEDIENT: &str = "trap 'exit 0' TERM; echo pid $$; read end; eval $end";
+
+/// Starts a run on `replica`, and returns the process id of the command.
+async fn start_run(url: &str, replica: &mut Worker) -> u32 {
+    check(url, "schedule run-now job", 0).await;
+    replica.expect("pid ").await.parse().unwrap()
+}
+
+async fn ask_to_finish(replica: &mut Worker) {
+    replica.terminate();
+    replica.expect("leasehold: \"job\": no further run here").await;
+}
+
+/// Waits until the only replica has exited, and returns the listing.
+async fn wait_for_end(url: &str, mut replica: Worker) -> Value {
+    assert_eq!(wait_for_exit_code(&mut replica).await, Some(0));
+    wait_for_job(url, |job| job["replicas"] == 0).await
+}
+
+#[track_caller]
+fn assert_stopped(job: &Value) {
+    assert_eq!([&job["last_success"], &job["last_failure"]], [&Value::Null; 2], "{job}");
+}
+
+async fn check_rolling_restart(url: &str) {
+    let options = "--finish 1h --attempts 1 --ttl 60s";
+    let mut runner = start_replica(url, 1, options, OBEDIENT).await;
+    let standbys =
+        [start_replica(url, 2, options, OBEDIENT).await, start_replica(url, 3, options, OBEDIENT).await];
+    start_run(url, &mut runner).await;
+
+    ask_to_finish(&mut runner).await;
+    let mut replacements = Vec::new();
+    for standby in standbys {
+        stop(standby).await;
+        replacements.push(start_replica(url, 3, options, OBEDIENT).await);
+    }
+    runner.send("exit 0").await;
+    assert_eq!(wait_for_exit_code(&mut runner).await, Some(0));
+    replacements.push(start_replica(url, 3, options, OBEDIENT).await);
+
+    // A further start would wait for its input.
+    let job = wait_for_job(url, |job| job["last_success"]["attempt"] == 1).await;
+    assert!(job["state"] == "waiting" && job["last_failure"].is_null(), "{job}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_starts_once_in_a_rolling_restart_on_etcd() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    check_rolling_restart(&format!("etcd://{}/cron", server.endpoint())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_starts_once_in_a_rolling_restart_on_zookeeper() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    check_rolling_restart(&format!("zookeeper://{}/cron?tick=500ms", server.endpoint())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_exit_of_a_finishing_run_counts_and_no_run_follows() {
+    for (end, failures) in [("exit 0", 0), ("exit 3", 1), ("kill -ALRM $$", 1)] {
+        let (_directory, url) = &database();
+        let mut replica = start_replica(url, 1, "--finish 1h", OBEDIENT).await;
+        start_run(url, &mut replica).await;
+        check(url, "schedule run-now job", 0).await;
+
+        // As by `pkill -f leasehold`, which reaches the watchdog too.
+        send(children(replica.pid().unwrap())[0], Signal::TERM);
+        ask_to_finish(&mut replica).await;
+        replica.send(end).await;
+
+        let job = wait_for_end(url, replica).await;
+        assert!(job["failures"] == failures && job["requested"] == true, "{end}: {job}");
+        assert_eq!(job["last_success"].is_object(), failures == 0, "{end}: {job}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_signal_a_request_or_the_time_stops_a_finishing_run() {
+    enum Cause {
+        Signal,
+        Request,
+        Time,
+    }
+
+    for (cause, time) in [(Cause::Signal, "1h"), (Cause::Request, "1h"), (Cause::Time, "100ms")] {
+        let (_directory, url) = &database();
+        let mut replica = start_replica(url, 1, &format!("--finish {time}"), OBEDIENT).await;
+        start_run(url, &mut replica).await;
+        ask_to_finish(&mut replica).await;
+
+        match cause {
+            Cause::Signal => replica.terminate(),
+            Cause::Request => drop(check(url, "ask job", 0).await),
+            Cause::Time => {}
+        }
+        assert_stopped(&wait_for_end(url, replica).await);
+    }
+}
+
+/// As under systemd's default, `KillMode=control-group`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_that_the_signal_reaches_too_never_succeeds() {
+    let (_directory, url) = &database();
+    let shielded = "trap '' TERM; echo pid $$; read line";
+    let mut replica = start_replica(url, 1, "--finish 1h", shielded).await;
+    start_run(url, &mut replica).await;
+
+    let watchdog = children(replica.pid().unwrap())[0];
+    let processes = children(watchdog);
+    ask_to_finish(&mut replica).await;
+    for process in processes {
+        send(process, Signal::TERM);
+    }
+    wait_until("the witness has ended", || children(watchdog).len() == 2).await;
+
+    replica.send("").await;
+    assert_stopped(&wait_for_end(url, replica).await);
+}
+
+/// As when the kernel kills the job for its memory, and systemd then stops the unit.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stop_excuses_no_kill() {
+    let (_directory, url) = &database();
+    let script = "trap 'echo asked' TERM; echo pid $$; while :; do sleep 0.1; done";
+    let mut replica = start_replica(url, 1, "--quiet", script).await;
+    let command = start_run(url, &mut replica).await;
+
+    replica.terminate();
+    replica.expect("asked").await;
+    send(command, Signal::KILL);
+    wait_until_exited(command).await;
+
+    assert_eq!(wait_for_end(url, replica).await["failures"], 1);
+    assert!(check(url, "schedule ls", 2).await.contains("SIGKILL"));
+}

@@ -1,0 +1,85 @@
+//! The log of `leasehold cron`, and the remarks of the listing.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::cron::{RARELY, database, spawn_replica, start_replica, stop, wait_for_job};
+use crate::support::{check, output, spawn_cli, text};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_names_the_next_due_time_and_a_missing_program() {
+    let (_directory, url) = &database();
+    let line = format!("cron job {RARELY} --attempts 1 -- /bin/reprot");
+    let mut replica = spawn_cli(url, &line.split(' ').collect::<Vec<_>>());
+    replica.expect("leasehold: \"job\": the next due time is 2069-").await;
+    replica.expect("leasehold: warning: \"job\": cannot find the program \"/bin/reprot\"").await;
+
+    wait_for_job(url, |job| job["replicas"] == 1).await;
+    assert!(check(url, "history job", 1).await.contains("leasehold schedule ls"));
+
+    check(url, "schedule run-now job", 0).await;
+    replica.expect("leasehold: error: \"job\": gave up the occurrence").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn six_fields_are_announced_or_refused() {
+    for (expression, status, message) in [
+        ("0/5 * * * *", 0, ""),
+        ("30 2 * * * *", 0, "first field counts seconds"),
+        ("0 0 9 ? * 2-6", 64, "MON-FRI"),
+        ("0 0 8 1-7 * SAT", 64, "SAT#1"),
+    ] {
+        let ended = output("", &["cron", "--schedule", expression, "--zone", "UTC", "--next", "1"]).await;
+        assert_eq!(ended.status.code(), Some(status), "{expression}");
+
+        let printed = text(&ended.stderr);
+        assert!(
+            printed.contains(message) && printed.is_empty() == message.is_empty(),
+            "{expression}: {printed}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timetable_that_is_not_in_force_is_logged_and_listed() {
+    let (_directory, url) = &database();
+    let _leader = start_replica(url, 1, "--quiet", "true").await;
+    let mut standby = spawn_replica(url, "--every 1s", "true");
+
+    let warning = standby.expect("leasehold: warning: the timetable \"every 1s\"").await;
+    assert!(warning.contains("the leader has \"every 36500d\""), "{warning}");
+
+    assert!(check(url, "schedule ls", 0).await.contains("the timetable \"every 1s\" of the replica"));
+    wait_for_job(url, |job| job["other_timetables"][0]["timetable"] == "every 1s").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resume_with_skip_reports_the_dropped_run() {
+    let (_directory, url) = &database();
+    check(url, "schedule resume --skip job", 1).await;
+    stop(start_replica(url, 1, "--quiet", "true").await).await;
+    assert!(check(url, "schedule resume --skip job", 0).await.contains("no run was waiting"));
+
+    check(url, "schedule pause job", 0).await;
+    check(url, "schedule run-now job", 0).await;
+    let result: Value = check(url, "schedule resume --skip job --json", 0).await.parse().unwrap();
+
+    let job = wait_for_job(url, |job| job["state"] == "waiting").await;
+    assert_eq!(result, json!({ "name": "job", "result": "resumed", "skipped": job["last_skip"] }));
+    assert!(check(url, "schedule ls", 0).await.contains("skipped the due times"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute"]
+async fn a_hung_job_is_logged_and_listed() {
+    let (_directory, url) = &database();
+    let mut replica = spawn_replica(url, "--every 1s", "echo in; read line");
+    replica.expect("in").await;
+
+    sleep(Duration::from_secs(60)).await;
+    assert!(replica.expect("leasehold: warning: \"job\": the run for").await.ends_with("is late"));
+    wait_for_job(url, |job| job["overdue"] == true && job["running"]["attempt"] == 1).await;
+    assert!(check(url, "schedule ls", 2).await.contains("seems to hang"));
+}
