@@ -136,12 +136,14 @@ pub(crate) async fn supervise(
             event = job.next_event() => match event {
                 JobEvent::Exited { exit: first, by_signal } => {
                     exit = first;
-                    if signals.is_exit_requested() && job.may_finish() {
+                    let is_exit_requested = signals.is_exit_requested();
+                    if is_exit_requested && job.may_finish() {
                         job.wait_for_witness().await;
                     }
 
-                    has_failed = has_crashed(exit, by_signal, job);
-                    let is_stopped = signals.is_exit_requested() && !job.may_finish();
+                    let is_finishing = is_exit_requested && job.may_finish();
+                    let is_stopped = is_exit_requested && !is_finishing;
+                    has_failed = (is_finishing && by_signal) || has_crashed(exit, by_signal, job);
                     job.handle_exit(exit, by_signal || is_stopped);
                     if !job.is_interrupted() {
                         has_failed = exit != Exit::SUCCESS;

@@ -70,7 +70,7 @@ async fn a_run_starts_once_in_a_rolling_restart_on_zookeeper() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_exit_of_a_finishing_run_counts_and_no_run_follows() {
-    for (end, failures) in [("exit 0", 0), ("exit 3", 1), ("kill -ALRM $$", 1)] {
+    for (end, failures) in [("exit 0", 0), ("exit 3", 1), ("kill -ALRM $$", 1), ("trap - TERM; kill $$", 1)] {
         let (_directory, url) = &database();
         let mut replica = start_replica(url, 1, "--finish 1h", OBEDIENT).await;
         start_run(url, &mut replica).await;
