@@ -74,6 +74,22 @@ async fn a_long_run_makes_the_schedule_late_and_skips_an_occurrence() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_run_that_is_paused_or_skipped_is_not_late() {
+    let test_service = TestService::new();
+    let node = test_service.node().await;
+    let schedule = node.schedule("report", hourly());
+    tokio::spawn(async move { schedule.run(pending::<()>(), async |_| pending().await).await });
+
+    sleep(90 * MINUTE).await;
+    node.admin().pause("report").await.unwrap();
+    sleep(60 * MINUTE).await;
+    node.admin().resume_skipping("report").await.unwrap();
+
+    sleep(60 * MINUTE).await;
+    assert_eq!(test_service.trace.event("schedule late").fields["due"], "1970-01-01T03:00:00.000Z");
+}
+
 /// Starts a replica of a job that always succeeds.
 async fn start_replica(test_service: &TestService, timetable: Timetable) -> PollSwitch {
     let schedule = test_service.node().await.schedule("report", timetable);

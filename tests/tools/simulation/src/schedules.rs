@@ -93,7 +93,9 @@ impl Ledger {
         check(run.attempt() <= options.attempts, "too many attempts");
 
         // A run now gets an occurrence of its own, which may fall on a due time of the timetable.
-        if run.is_requested() && run.attempt() == 1 {
+        let since_1970 = run.due().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let is_on_timetable = since_1970.as_millis().is_multiple_of(PERIOD.as_millis());
+        if !is_on_timetable || (run.is_requested() && run.attempt() == 1) {
             self.extras.insert(run.due());
         }
         if self.extras.contains(&run.due()) {

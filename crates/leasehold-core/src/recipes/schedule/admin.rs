@@ -109,7 +109,8 @@ impl Admin {
     /// Pauses the schedule `name`.
     ///
     /// A run in progress finishes. Then no occurrence and no retry starts, except by
-    /// [`Admin::run_now`]. The pause outlives all replicas.
+    /// [`Admin::run_now`]. If the run in progress is stopped, it waits for the end of the pause
+    /// too, even if it was requested. The pause outlives all replicas.
     ///
     /// # Errors
     /// Same as [`Admin::run_now`].
@@ -118,7 +119,7 @@ impl Admin {
     /// Same as [`Admin::run_now`].
     pub async fn pause(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("pause", name.as_ref(), |state, _| {
-            state.is_paused = true;
+            state.pause();
             Ok(())
         })
         .await

@@ -34,7 +34,8 @@
 //!    lead. It campaigns again once the state is readable or deleted.
 //! 9. **A dropped future** drops the work, and then releases in the background. The service may
 //!    still apply a write already sent. A claim that stays counts as a lost runner.
-//! 10. **A future that is not polled** [gives the job up](poll_watch), unless it has a claim.
+//! 10. **A future that is not polled** [gives the job up](poll_watch), unless it has a claim within
+//!     its timeout.
 
 mod admin;
 #[cfg(feature = "cron")]
@@ -273,7 +274,7 @@ impl Schedule {
     ///
     /// **Keep polling the future.** If the application does not poll it for a minute, after the
     /// grant or while a run is due, the hold is [lost](crate::LossReason::NotPolled) and a standby
-    /// takes over. This never ends a run that has been claimed.
+    /// takes over. Only the [timeout](Schedule::timeout) ends a run that has been claimed.
     ///
     /// No failure of the work ends the call. It waits out faults of the service like
     /// [`Election::lead`](crate::Election::lead). It also waits while the stored state is damaged
@@ -354,7 +355,7 @@ impl Schedule {
         W: Future<Output = Result<(), BoxError>>,
     {
         let stop_policy = StopPolicy::new(stop.clone(), self.grace);
-        let poll_watch = PollWatch::start(&self.register, stop_policy.not_polled.clone());
+        let poll_watch = PollWatch::start(&self.register, self.timeout, stop_policy.not_polled.clone());
         let Some(guard) = self.campaign(&stop_policy, &poll_watch, last_read).await? else { return Ok(()) };
 
         let ended = {

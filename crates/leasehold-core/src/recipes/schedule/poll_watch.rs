@@ -1,4 +1,4 @@
-//! The end of a term whose future the application does not poll.
+//! The end of a term that the application does not poll.
 //!
 //! The driver renews the session even if the application's runtime is stuck. So a stuck leader
 //! would keep its job for ever.
@@ -11,7 +11,8 @@
 //! 2. **A task on the driver watches the term**, and ends with the [`PollWatch`]. The task sends
 //!    requests only while the term is stuck. Each poll restarts the task's wait.
 //! 3. **A stuck candidate gives up at once**, because it has missed its grant. A stuck leader gives
-//!    up once the stored state has a run that is late, and no claim of this leader.
+//!    up once the stored state has a run that is late, and no claim of this leader. Its own claim
+//!    ends only by the job's timeout, which has no further timer before and after the work.
 //! 4. **Work and giving up exclude each other.** Both change the [`Role`] under its lock, and
 //!    `GivenUp` is final. So no work runs under the ended hold, and the entry can go at once.
 //! 5. A term that is polled again sees an ordinary loss, and the replica campaigns again.
@@ -75,12 +76,12 @@ enum Role {
 pub(super) struct GivenUp;
 
 impl PollWatch {
-    /// Starts to watch a candidate. Cancels `end_hold` to give up.
-    pub(super) fn start(register: &Resource, end_hold: CancellationToken) -> Self {
+    /// Starts to watch a candidate for a job with this `timeout`. Cancels `end_hold` to give up.
+    pub(super) fn start(register: &Resource, timeout: Duration, end_hold: CancellationToken) -> Self {
         let progress = watch::Sender::new(Progress { role: Role::Candidate, is_woken: false });
         let shared = Arc::new(Shared { progress, application: AtomicWaker::new() });
 
-        let watching = give_up_when_stuck(shared.clone(), register.clone(), end_hold);
+        let watching = give_up_when_stuck(shared.clone(), register.clone(), timeout, end_hold);
         let task = register.coordinator().engine().driver.spawn(watching);
         Self { shared, _task: AbortOnDropHandle::new(task) }
     }
@@ -137,14 +138,19 @@ impl Wake for Shared {
     }
 }
 
-async fn give_up_when_stuck(shared: Arc<Shared>, register: Resource, end_hold: CancellationToken) {
+async fn give_up_when_stuck(
+    shared: Arc<Shared>,
+    register: Resource,
+    timeout: Duration,
+    end_hold: CancellationToken,
+) {
     let mut changes = shared.progress.subscribe();
     loop {
         let seen = *changes.borrow_and_update();
         tokio::select! {
             biased;
             _ = changes.changed() => continue,
-            () = wait_until_in_the_way(&register, seen.role), if seen.is_woken => {}
+            () = wait_until_in_the_way(&register, seen.role, timeout), if seen.is_woken => {}
         }
 
         let role = shared.update(|progress| {
@@ -159,12 +165,12 @@ async fn give_up_when_stuck(shared: Arc<Shared>, register: Resource, end_hold: C
 }
 
 /// Waits until a term that has just been woken must give up.
-async fn wait_until_in_the_way(register: &Resource, role: Role) {
+async fn wait_until_in_the_way(register: &Resource, role: Role, timeout: Duration) {
     sleep(LATE).await;
 
     let Role::Leader(entry) = role else { return };
     loop {
-        match wait_until_late(register, entry).await {
+        match wait_until_late(register, entry, timeout).await {
             Ok(()) => return,
             Err(_) => sleep(REFUSAL_PAUSE).await,
         }
@@ -172,7 +178,7 @@ async fn wait_until_in_the_way(register: &Resource, role: Role) {
 }
 
 /// Follows the stored state until its [`time_to_give_up`] has come.
-async fn wait_until_late(register: &Resource, entry: AttemptId) -> Result<(), Error> {
+async fn wait_until_late(register: &Resource, entry: AttemptId, timeout: Duration) -> Result<(), Error> {
     let path = register.path(OPERATION)?;
     let clock = &register.coordinator().engine().options.clock;
 
@@ -180,7 +186,7 @@ async fn wait_until_late(register: &Resource, entry: AttemptId) -> Result<(), Er
     loop {
         let check_clock = clock.clone();
         let differs = move |stored: Option<&VersionedValue>| {
-            let new_time = time_to_give_up(stored, entry, check_clock.wall_time().into());
+            let new_time = time_to_give_up(stored, entry, timeout, check_clock.wall_time().into());
             (new_time != time).then_some(new_time)
         };
 
@@ -193,14 +199,19 @@ async fn wait_until_late(register: &Resource, entry: AttemptId) -> Result<(), Er
 }
 
 /// Returns the time at which the stuck leader with `entry` gives up.
-fn time_to_give_up(stored: Option<&VersionedValue>, entry: AttemptId, now: WallTime) -> WallTime {
+fn time_to_give_up(
+    stored: Option<&VersionedValue>,
+    entry: AttemptId,
+    timeout: Duration,
+    now: WallTime,
+) -> WallTime {
     const AT_ONCE: WallTime = WallTime::EPOCH;
 
     let value = RegisterRecord::decode(stored).and_then(|record| record.value);
     let Some(Ok(state)) = value.as_deref().map(State::decode) else { return AT_ONCE };
 
     if let Some((_, claim)) = state.running() {
-        return if claim.entry == entry { WallTime::NEVER } else { AT_ONCE };
+        return if claim.entry == entry { claim.started_at + timeout } else { AT_ONCE };
     }
     match state.next_start() {
         None => WallTime::NEVER,

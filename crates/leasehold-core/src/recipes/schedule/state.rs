@@ -75,7 +75,7 @@ pub(super) struct Claim {
     pub(super) entry: AttemptId,
     pub(super) host: String,
     pub(super) started_at: WallTime,
-    /// `true` if the attempt serves a "run now".
+    /// `true` if the attempt serves a "run now", and no pause has followed.
     pub(super) is_requested: bool,
 }
 
@@ -146,6 +146,15 @@ impl State {
     pub(super) fn late_after(&self, start: WallTime, now: WallTime) -> WallTime {
         let is_from_wrong_clock = self.ready_since > now + CLOCK_TOLERANCE;
         if is_from_wrong_clock { start + LATE } else { start.max(self.ready_since) + LATE }
+    }
+
+    pub(super) fn pause(&mut self) {
+        self.is_paused = true;
+
+        // A stop would restore the request, so an operator could never call this run off.
+        if let Some(Occurrence { phase: Phase::Running(claim), .. }) = &mut self.current {
+            claim.is_requested = false;
+        }
     }
 
     /// Ends a pause.

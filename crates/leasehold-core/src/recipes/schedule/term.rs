@@ -115,7 +115,7 @@ impl<'a> Term<'a> {
     {
         let planned = self.plan().await?;
         self.stall.end();
-        self.late_timer.expect(self.schedule.engine(), self.held, planned.state.next_start());
+        self.late_timer.expect(&self.schedule.register, self.held, planned.state.next_start());
 
         let Some(run) = self.claimed_run(&planned.state) else {
             self.wait(planned).await?;

@@ -5,22 +5,25 @@
 //! 1. Each timer is a task that ends when its handle is dropped.
 //! 2. A timeout is recorded before it cancels the hold's token. So work that returns for the
 //!    timeout never counts as stopped.
+//! 3. The leader does not follow the state during a run, and so misses a pause or a skip. The timer
+//!    of a late run therefore reads the state itself, once a minute.
 
-use std::future::pending;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::OPERATION;
+use super::encoding::decode_state;
 use super::wall_time::WallTime;
+use crate::client::coordinator::Resource;
 use crate::client::work_loop::DEFAULT_GRACE;
 use crate::engine::Engine;
 use crate::engine::held::Held;
 use crate::engine::hold_task::StopPolicy;
-use crate::observability::{AlertSink, ScheduleEvent};
-use crate::util::environment::{Clock, deadline_after, sleep_until_deadline};
+use crate::observability::ScheduleEvent;
+use crate::util::environment::{deadline_after, sleep_until_deadline};
 
 /// The delay from which a run counts as late. It covers a takeover, and small clock differences.
 pub(super) const LATE: Duration = Duration::from_secs(60);
@@ -75,24 +78,36 @@ pub(super) struct LateTimer {
 
 impl LateTimer {
     /// Sets the time at which the next run should start. A change ends the current report.
-    pub(super) fn expect(&mut self, engine: &Engine, held: &Held, start: Option<WallTime>) {
+    pub(super) fn expect(&mut self, register: &Resource, held: &Held, start: Option<WallTime>) {
         if start == self.start {
             return;
         }
 
-        let clock = engine.options.clock.clone();
-        let alerts = engine.alerts.clone();
-        let task =
-            start.map(|start| engine.driver.spawn(report_when_late(clock, alerts, held.clone(), start)));
+        let driver = &register.coordinator().engine().driver;
+        let task = start.map(|start| driver.spawn(report_when_late(register.clone(), held.clone(), start)));
         *self = Self { start, _task: task.map(AbortOnDropHandle::new) };
     }
 }
 
-async fn report_when_late(clock: Clock, alerts: Arc<AlertSink>, held: Held, start: WallTime) {
-    (start + LATE).wait(clock, WallTime::EPOCH).await;
-
+async fn report_when_late(register: Resource, held: Held, mut start: WallTime) {
+    let engine = register.coordinator().engine();
     let reporter = held.state().reporter();
-    let _late = reporter.track_late_schedule();
-    reporter.schedule_event(&alerts, ScheduleEvent::Late { due: start.into() });
-    pending().await
+    (start + LATE).wait(engine.options.clock.clone(), WallTime::EPOCH).await;
+
+    let mut report = None;
+    loop {
+        // In an outage, the last known start counts.
+        let stored = register.read_record(OPERATION).await;
+        if let Ok(Some(state)) = stored.and_then(|stored| decode_state(&register, OPERATION, &stored)) {
+            start = state.next_start().unwrap_or(WallTime::NEVER);
+        }
+
+        if WallTime::now(&register) < start + LATE {
+            report = None;
+        } else if report.is_none() {
+            report = Some(reporter.track_late_schedule());
+            reporter.schedule_event(&engine.alerts, ScheduleEvent::Late { due: start.into() });
+        }
+        sleep(LATE).await;
+    }
 }

@@ -74,8 +74,8 @@ impl Timetable {
     /// | `0 18 L * *` | at 18:00 on the last day of each month |
     /// | `0 0 13 * FRI` | on each 13th, and on each Friday |
     ///
-    /// Sunday is 0 or 7, and `0/5` means `*/5`. The crate [croner](https://docs.rs/croner) has the
-    /// whole syntax.
+    /// Sunday is 0 or 7. In the time of day, `0/5` means `*/5`. The crate
+    /// [croner](https://docs.rs/croner) has the whole syntax.
     ///
     /// # Six fields
     ///

@@ -7,7 +7,7 @@ use leasehold_core::admin::Recipe;
 use leasehold_core::backend::KeyKind;
 use leasehold_core::schedule::ScheduleState;
 
-use super::deployment::{Deployment, Ending, JOB, MINUTE, hour};
+use super::deployment::{Deployment, Ending, JOB, MINUTE, StartedRun, hour};
 use crate::fixture::{Fixture, assert_fails_for, write_raw};
 
 /// Resumes the job, and asserts that the result and the listing show this skip.
@@ -17,6 +17,16 @@ async fn resume_skipping(deployment: &Deployment, first: SystemTime, last: Syste
 
     let job = deployment.wait_for("the skip is listed", |job| job.last_skip == skipped).await;
     assert!(!job.is_paused && !job.is_requested && !job.is_failing(), "{job:?}");
+}
+
+/// Takes the guide's steps for a run in progress.
+async fn call_off(deployment: &Deployment, started: StartedRun) {
+    deployment.admin.pause(JOB).await.expect("paused");
+    deployment.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await.expect("asked");
+    let due = started.end_after_stop(Ending::Error).await.due();
+
+    deployment.wait_for("the stop is recorded", |job| job.state == ScheduleState::Paused).await;
+    resume_skipping(deployment, due, due).await;
 }
 
 pub(super) async fn a_skip_drops_the_due_runs_and_a_stopped_run(fixture: Fixture) {
@@ -32,12 +42,13 @@ pub(super) async fn a_skip_drops_the_due_runs_and_a_stopped_run(fixture: Fixture
 
     deployment.set_time(hour(3));
     let harmful = deployment.expect_run("a", hour(3), 1).await;
-    deployment.admin.pause(JOB).await.expect("paused");
-    deployment.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await.expect("asked");
-    harmful.end_after_stop(Ending::Error).await;
-    deployment.wait_for("the stop is recorded", |job| job.state == ScheduleState::Paused).await;
+    call_off(&deployment, harmful).await;
 
-    resume_skipping(&deployment, hour(3), hour(3)).await;
+    deployment.admin.run_now(JOB).await.expect("requested");
+    let requested = deployment.next_run().await;
+    assert!(requested.run.is_requested());
+    call_off(&deployment, requested).await;
+
     deployment.assert_no_run().await;
     deployment.run_at("a", hour(4)).await;
 }

@@ -1,7 +1,8 @@
-//! Leaders whose application stops polling, while the driver renews the session.
+//! Leaders that the application stops polling, while the driver renews the session.
 
 use std::time::{Duration, SystemTime};
 
+use leasehold::Schedule;
 use leasehold::memory::{Fault, Operation};
 use tokio::time::sleep;
 
@@ -122,6 +123,25 @@ async fn a_claimed_run_is_never_taken_away() {
         let runs: Vec<_> = world.runs().iter().map(|run| (run.replica, run.has_succeeded)).collect();
         assert_eq!(runs, [(0, true); 2]);
     }
+}
+
+/// As when a neighbour with the same due time blocks the runtime.
+#[tokio::test(start_paused = true)]
+async fn the_timeout_ends_a_claim_before_its_work_has_begun() {
+    let mut world = World::new(HOUR).await;
+    let leader = world.start_with(QUICK, |schedule| schedule.timeout(5 * MINUTE)).await;
+    let _standby = world.start(QUICK).await;
+
+    delay_replies_to_writes(&world, 2 * SECOND);
+    world.pass(hour(1), SECOND).await;
+    leader.polls.stop();
+    world.service.clear_on_call();
+
+    sleep(10 * MINUTE).await;
+    leader.polls.resume();
+    sleep(MINUTE).await;
+    let runs: Vec<_> = world.runs().iter().map(|run| (run.replica, run.attempt, run.start)).collect();
+    assert_eq!(runs, [(1, 2, hour(1) + 5 * MINUTE + Schedule::DEFAULT_BACKOFF)]);
 }
 
 #[tokio::test(start_paused = true)]
