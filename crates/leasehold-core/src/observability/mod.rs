@@ -47,6 +47,7 @@ mod metrics;
 mod partition;
 mod report_queue;
 mod schedule;
+mod schedule_event;
 #[cfg(feature = "metrics")]
 mod series;
 mod session;
@@ -77,7 +78,7 @@ pub(crate) use events::signal_handler_failed;
 pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
 pub(crate) use partition::PartitionEvent;
 pub use report_queue::dropped_reports;
-pub(crate) use schedule::ScheduleEvent;
+pub(crate) use schedule_event::ScheduleEvent;
 pub(crate) use session::{
     SessionObserver, risky_setup, session_closed, session_lost, session_refused, ttl_shortened,
 };

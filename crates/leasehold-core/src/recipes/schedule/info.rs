@@ -5,8 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use super::run::Skipped;
 use super::state::{Claim, RunRecord, State};
-use super::timers::LATE;
-use super::wall_time::WallTime;
+use super::wall_time::{LATE, WallTime};
 use crate::admin::ContenderInfo;
 
 /// A schedule, as listed by [`Admin::schedules`](crate::admin::Admin::schedules).

@@ -171,7 +171,7 @@ impl Schedule {
     pub const DEFAULT_BACKOFF: Duration = Duration::from_secs(30);
 
     /// The largest difference between wall clocks that repeats no occurrence: 5 minutes.
-    pub const CLOCK_TOLERANCE: Duration = plan::CLOCK_TOLERANCE;
+    pub const CLOCK_TOLERANCE: Duration = wall_time::CLOCK_TOLERANCE;
 
     /// Returns the name as given.
     pub fn name(&self) -> &str {

@@ -5,11 +5,8 @@ use std::time::Duration;
 use super::state::{Claim, FormerTimetable, Occurrence, Phase, RunRecord, SkippedRange, State};
 use super::timeline::Timeline;
 use super::timetable::Timetable;
-use super::wall_time::WallTime;
+use super::wall_time::{CLOCK_TOLERANCE, WallTime};
 use crate::contract::contenders::AttemptId;
-
-/// A stored time that is further ahead comes from a wrong clock, here or at an earlier leader.
-pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5 * 60);
 
 /// The limit of the growing pauses between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);

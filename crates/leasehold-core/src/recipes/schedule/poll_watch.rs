@@ -32,8 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::OPERATION;
 use super::state::State;
-use super::timers::LATE;
-use super::wall_time::WallTime;
+use super::wall_time::{LATE, WallTime};
 use crate::client::coordinator::Resource;
 use crate::client::register_record::RegisterRecord;
 use crate::contract::contenders::AttemptId;

@@ -1,10 +1,8 @@
 //! The stored state of a schedule. [`super::encoding`] has its format.
 
-use super::plan::CLOCK_TOLERANCE;
 use super::timeline::Timeline;
-use super::timers::LATE;
 use super::timetable::Timetable;
-use super::wall_time::WallTime;
+use super::wall_time::{CLOCK_TOLERANCE, LATE, WallTime};
 use crate::contract::contenders::AttemptId;
 
 /// The longest stored error, in bytes.

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::OPERATION;
 use super::encoding::decode_state;
-use super::wall_time::WallTime;
+use super::wall_time::{LATE, WallTime};
 use crate::client::coordinator::Resource;
 use crate::client::work_loop::DEFAULT_GRACE;
 use crate::engine::Engine;
@@ -24,9 +24,6 @@ use crate::engine::held::Held;
 use crate::engine::hold_task::StopPolicy;
 use crate::observability::ScheduleEvent;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
-
-/// The delay from which a run counts as late. It covers a takeover, and small clock differences.
-pub(super) const LATE: Duration = Duration::from_secs(60);
 
 /// Waits like [`WallTime::wait`], in a task of the driver. If the driver is gone, returns at once,
 /// and the next request reports the error.

@@ -10,6 +10,12 @@ use tokio::time::timeout;
 use crate::client::coordinator::Resource;
 use crate::util::environment::Clock;
 
+/// The delay from which a run counts as late. It covers a takeover, and small clock differences.
+pub(super) const LATE: Duration = Duration::from_secs(60);
+
+/// A stored time that is further ahead comes from a wrong clock, here or at an earlier leader.
+pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5 * 60);
+
 /// The longest sleep without a look at the wall clock, which can jump or outlast a suspend.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 
