@@ -2,7 +2,7 @@
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::encoding::{decode_state, is_unreadable_state};
+use super::encoding::{decode_state, is_unreadable_state, read_state};
 use super::info::{ScheduleInfo, has_lost_runner};
 use super::run::Skipped;
 use super::state::State;
@@ -61,11 +61,10 @@ impl Admin {
         const OPERATION: &str = "schedule";
         let name = name.as_ref();
         let register = self.schedule_register(name);
-        let read = async || decode_state(&register, OPERATION, &register.read_record(OPERATION).await?);
 
         let mut earlier = None;
         loop {
-            let state = read().await;
+            let state = read_state(&register, OPERATION).await;
             let replicas = self.contenders(Recipe::Schedule, name).await?;
             let state = match state {
                 Ok(Some(state)) => state,
@@ -166,7 +165,7 @@ impl Admin {
         let register = self.schedule_register(name);
 
         // Only a successor records a lost runner, and there may be none.
-        let earlier = decode_state(&register, OPERATION, &register.read_record(OPERATION).await?)?;
+        let earlier = read_state(&register, OPERATION).await?;
         let replicas = self.contenders(Recipe::Schedule, name).await?;
         let with_lost_runner = earlier.filter(|state| has_lost_runner(state, &replicas));
 

@@ -51,6 +51,15 @@ pub(super) enum DecodeError {
     Newer(u32),
 }
 
+/// Reads and decodes a schedule's register. Returns `None` if the register has no value.
+///
+/// # Errors
+/// As [`Resource::read_record`] and [`decode_state`].
+pub(super) async fn read_state(register: &Resource, operation: &'static str) -> Result<Option<State>, Error> {
+    let stored = register.read_record(operation).await?;
+    decode_state(register, operation, &stored)
+}
+
 /// Decodes the content of a schedule's register. Returns `None` if the register has no value.
 ///
 /// # Errors

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::encoding::decode_state;
+use super::encoding::read_state;
 use super::state::State;
 use super::{OPERATION, Schedule};
 use crate::observability::{Reporter, ScheduleEvent};
@@ -71,8 +71,8 @@ impl LastRead {
             }
 
             // The leader reports an unreadable state, and the session reports an outage.
-            let stored = register.read_record(OPERATION).await;
-            if let Ok(state) = stored.and_then(|stored| decode_state(register, OPERATION, &stored)) {
+            let read = read_state(register, OPERATION).await;
+            if let Ok(state) = read {
                 self.update(schedule, state.as_ref());
             }
         }

@@ -65,7 +65,7 @@ use tokio_util::sync::CancellationToken;
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use self::encoding::check_schedule;
-use self::encoding::{decode_state, is_unreadable_state};
+use self::encoding::{is_unreadable_state, read_state};
 pub use self::info::{FinishedRun, ReplicaTimetable, ScheduleInfo, ScheduleState, StartedRun};
 use self::last_read::LastRead;
 use self::plan::Policy;
@@ -414,8 +414,8 @@ impl Schedule {
             };
             self.register.sleep(pause).await;
 
-            let stored = self.register.read_record(OPERATION).await;
-            match stored.and_then(|stored| decode_state(&self.register, OPERATION, &stored)) {
+            let read = read_state(&self.register, OPERATION).await;
+            match read {
                 Ok(_) => return Ok(()),
                 Err(next_error) => error = next_error,
             }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::OPERATION;
-use super::encoding::decode_state;
+use super::encoding::read_state;
 use super::wall_time::{LATE, WallTime};
 use crate::client::coordinator::Resource;
 use crate::client::work_loop::DEFAULT_GRACE;
@@ -94,8 +94,8 @@ async fn report_when_late(register: Resource, held: Held, mut start: WallTime) {
     let mut report = None;
     loop {
         // In an outage, the last known start counts.
-        let stored = register.read_record(OPERATION).await;
-        if let Ok(Some(state)) = stored.and_then(|stored| decode_state(&register, OPERATION, &stored)) {
+        let read = read_state(&register, OPERATION).await;
+        if let Ok(Some(state)) = read {
             start = state.next_start().unwrap_or(WallTime::NEVER);
         }
 
