@@ -21,7 +21,8 @@ pub use crate::contract::contenders::Mode;
 pub use crate::contract::recipe::Recipe;
 pub use crate::engine::claims::MemberState;
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::client_layout::ClientLayout;
 use crate::error::{Error, ErrorKind};
 
@@ -113,7 +114,7 @@ impl Admin {
         recipe: Recipe,
         name: impl AsRef<str>,
     ) -> Result<Vec<ContenderInfo>, Error> {
-        self.resource(recipe, name)?.contenders(recipe).await
+        self.key(recipe, name)?.contenders(recipe).await
     }
 
     /// Returns a stream of the contenders of `name`: the current state, then the state after each
@@ -126,7 +127,7 @@ impl Admin {
     /// # Errors
     /// [`ErrorKind::InvalidName`], or [`ErrorKind::Unsupported`] (see [`Admin::layout`]).
     pub fn watch(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
-        QueueStream::open(&self.resource(recipe, name)?, recipe)
+        QueueStream::open(&self.key(recipe, name)?, recipe)
     }
 
     /// Returns the sorted names of `recipe` that start with `prefix` and have contenders.
@@ -142,14 +143,14 @@ impl Admin {
     /// Dropping the future has no effect.
     pub async fn names(&self, recipe: Recipe, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
         let prefix = prefix.as_ref();
-        // The resource's name is only used in errors.
+        // The key's name is only used in errors.
         let kind = recipe.kind();
-        let resource = Resource::new(self.coordinator.clone(), kind, prefix);
+        let key = KeyHandle::new(self.coordinator.clone(), kind, prefix);
         if let Some(layout) = self.layout {
             let detail = format!("the paths of the {layout} layout cannot be listed");
-            return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
+            return Err(key.error(ErrorKind::Unsupported, "list", &detail));
         }
-        let paths = resource.list_queues("list", kind, prefix).await?;
+        let paths = key.list_queues("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(|path| path.name()).collect();
         names.sort_unstable();
         Ok(names)
@@ -183,7 +184,7 @@ impl Admin {
         name: impl AsRef<str>,
         requester: impl AsRef<str>,
     ) -> Result<usize, Error> {
-        self.resource(recipe, name)?.ask_holders_to_release(recipe, requester.as_ref()).await
+        self.key(recipe, name)?.ask_holders_to_release(recipe, requester.as_ref()).await
     }
 
     /// Asks the owner of `entry` to release, and returns `true` if the entry exists. A waiter is
@@ -201,7 +202,7 @@ impl Admin {
         entry: EntryId,
         requester: impl AsRef<str>,
     ) -> Result<bool, Error> {
-        self.resource(recipe, name)?.ask_entry_to_release(entry, requester.as_ref()).await
+        self.key(recipe, name)?.ask_entry_to_release(entry, requester.as_ref()).await
     }
 
     /// Asks the current holders to release the lock, and forces the release if they do not.
@@ -239,7 +240,7 @@ impl Admin {
         name: impl AsRef<str>,
         requester: impl AsRef<str>,
     ) -> Result<Released, Error> {
-        self.resource(recipe, name)?.force_release_holders(recipe, requester.as_ref(), self.grace).await
+        self.key(recipe, name)?.force_release_holders(recipe, requester.as_ref(), self.grace).await
     }
 
     /// Removes a single entry. Returns [`Released::WasFree`] if the entry does not exist.
@@ -259,18 +260,18 @@ impl Admin {
         entry: EntryId,
         requester: impl AsRef<str>,
     ) -> Result<Released, Error> {
-        self.resource(recipe, name)?.force_release_entry(recipe, entry, requester.as_ref(), self.grace).await
+        self.key(recipe, name)?.force_release_entry(recipe, entry, requester.as_ref(), self.grace).await
     }
 
-    fn resource(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<Resource, Error> {
-        let resource = || Resource::new(self.coordinator.clone(), recipe.kind(), name.as_ref());
+    fn key(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<KeyHandle, Error> {
+        let key = || KeyHandle::new(self.coordinator.clone(), recipe.kind(), name.as_ref());
         match self.layout {
-            None => Ok(resource()),
+            None => Ok(key()),
             Some(layout) if recipe == Recipe::Semaphore => {
                 let detail = format!("a semaphore of the {layout} layout does not show its limit");
-                Err(resource().error(ErrorKind::Unsupported, "admin", &detail))
+                Err(key().error(ErrorKind::Unsupported, "admin", &detail))
             }
-            Some(layout) => self.coordinator.at(layout, name).resource(recipe, None),
+            Some(layout) => self.coordinator.at(layout, name).key(recipe, None),
         }
     }
 }
@@ -286,7 +287,7 @@ impl fmt::Debug for Admin {
 }
 
 /// Rejects a requester name that is too long to store in an entry.
-fn check_requester(resource: &Resource, operation: &'static str, requester: &str) -> Result<(), Error> {
+fn check_requester(key: &KeyHandle, operation: &'static str, requester: &str) -> Result<(), Error> {
     if requester.len() <= crate::contract::key_path::MAX_NAME_BYTES {
         return Ok(());
     }
@@ -295,7 +296,7 @@ fn check_requester(resource: &Resource, operation: &'static str, requester: &str
         crate::contract::key_path::MAX_NAME_BYTES,
         requester.len()
     );
-    Err(resource.error(ErrorKind::InvalidArgument, operation, &detail))
+    Err(key.error(ErrorKind::InvalidArgument, operation, &detail))
 }
 
 impl Coordinator {

@@ -38,7 +38,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::check_requester;
 use super::contender_info::{ContenderInfo, EntryId};
 use super::contender_state::{ContenderState, contender_states};
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::requests::{RequestError, request_idempotent};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
@@ -120,7 +120,7 @@ struct QueueAdmin {
     path: KeyPath,
 }
 
-impl Resource {
+impl KeyHandle {
     /// Lists the contenders in queue order.
     pub(crate) async fn contenders(&self, recipe: Recipe) -> Result<Vec<ContenderInfo>, Error> {
         let path = self.path("contenders")?;

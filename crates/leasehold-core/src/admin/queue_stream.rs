@@ -17,7 +17,8 @@ use futures_util::Stream;
 
 use super::contender_info::ContenderInfo;
 use super::contender_state::contender_states;
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::contract::recipe::Recipe;
 use crate::engine::entry_value::ValueFormat;
@@ -34,12 +35,12 @@ pub struct QueueStream {
 }
 
 impl QueueStream {
-    pub(super) fn open(resource: &Resource, recipe: Recipe) -> Result<Self, Error> {
-        let path = resource.path("watch")?;
+    pub(super) fn open(key: &KeyHandle, recipe: Recipe) -> Result<Self, Error> {
+        let path = key.path("watch")?;
         let value_format = ValueFormat::of(&path);
-        let coordinator = resource.coordinator().clone();
+        let coordinator = key.coordinator().clone();
         let states = coordinator.watch_queue(path, WatchScope::All);
-        Ok(Self { name: resource.name().clone(), coordinator, recipe, value_format, states })
+        Ok(Self { name: key.name().clone(), coordinator, recipe, value_format, states })
     }
 
     /// Returns the queue's name as given.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::Admin;
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::error::{Error, ErrorKind};
 
@@ -83,13 +83,13 @@ impl Admin {
     pub async fn stored(&self, stored: Stored, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
         let kind = stored.kind();
         let prefix = prefix.as_ref();
-        // The resource's name is only used in errors.
-        let resource = Resource::new(self.coordinator.clone(), kind, prefix);
+        // The key's name is only used in errors.
+        let key = KeyHandle::new(self.coordinator.clone(), kind, prefix);
         if let Some(layout) = self.layout {
             let detail = format!("the {layout} layout has no stored data");
-            return Err(resource.error(ErrorKind::Unsupported, "list", &detail));
+            return Err(key.error(ErrorKind::Unsupported, "list", &detail));
         }
-        let paths = resource.list_registers("list", kind, prefix).await?;
+        let paths = key.list_registers("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(KeyPath::name).collect();
         // A name without a slash is the pointer to a job's latest record.
         names.retain(|name| stored != Stored::Record || name.contains('/'));

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::client_layout::{ClientLayout, ForeignQueueLayout};
 use crate::contract::key_path::KeyPath;
 use crate::contract::recipe::Recipe;
@@ -26,29 +27,25 @@ pub struct ForeignPath {
 }
 
 impl ForeignPath {
-    pub(crate) fn resource(&self, recipe: Recipe, limit: Option<u32>) -> Result<Resource, Error> {
+    pub(crate) fn key(&self, recipe: Recipe, limit: Option<u32>) -> Result<KeyHandle, Error> {
         let Self { coordinator, layout, path } = self;
         if !coordinator.capabilities().supports_layout(*layout, recipe) {
             let detail = format!("the layout {layout} has no {recipe} on {}", coordinator.backend_name());
             let error = Error::new(ErrorKind::Unsupported, OPERATION, detail);
             return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
         }
-        self.resource_with_layout(ForeignQueueLayout {
-            limit,
-            ..ForeignQueueLayout::new(*layout, recipe.kind())
-        })
+        self.key_with_layout(ForeignQueueLayout { limit, ..ForeignQueueLayout::new(*layout, recipe.kind()) })
     }
 
     /// Returns the lock that contenders hold to enter the queue, if the layout requires it.
-    pub(crate) fn gate_lock(&self, recipe: Recipe) -> Result<Option<Resource>, Error> {
+    pub(crate) fn gate_lock(&self, recipe: Recipe) -> Result<Option<KeyHandle>, Error> {
         if !self.layout.has_gate_lock(recipe.kind()) {
             return Ok(None);
         }
-        self.resource_with_layout(ForeignQueueLayout::new(self.layout, recipe.kind()).for_gate_lock())
-            .map(Some)
+        self.key_with_layout(ForeignQueueLayout::new(self.layout, recipe.kind()).for_gate_lock()).map(Some)
     }
 
-    fn resource_with_layout(&self, layout: ForeignQueueLayout) -> Result<Resource, Error> {
+    fn key_with_layout(&self, layout: ForeignQueueLayout) -> Result<KeyHandle, Error> {
         let Self { coordinator, path, .. } = self;
         if coordinator.capabilities().has_ambiguous_root {
             let own = coordinator.namespace().as_str();
@@ -59,11 +56,11 @@ impl ForeignPath {
             let error = Error::new(ErrorKind::InvalidConfig, OPERATION, detail);
             return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
         }
-        let key = KeyPath::verbatim(coordinator.namespace(), layout, path).map_err(|cause| {
+        let key_path = KeyPath::verbatim(coordinator.namespace(), layout, path).map_err(|cause| {
             let error = Error::new(ErrorKind::InvalidName, OPERATION, cause.to_string());
             error.with_name(path.clone()).with_backend(coordinator.backend_name()).with_source(cause)
         })?;
-        Ok(Resource::at_path(coordinator.clone(), path.clone(), key))
+        Ok(KeyHandle::at_path(coordinator.clone(), path.clone(), key_path))
     }
 }
 

@@ -6,6 +6,8 @@ mod diagnostics;
 pub(crate) mod flights;
 pub(crate) mod foreign_path;
 pub(crate) mod guard;
+pub(crate) mod held_guard;
+pub(crate) mod key_handle;
 pub(crate) mod local_leaders;
 pub(crate) mod lock;
 pub(crate) mod queue_watcher;

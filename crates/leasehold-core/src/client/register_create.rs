@@ -19,7 +19,7 @@
 
 use bytes::Bytes;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::PLACEHOLDER;
 use crate::client::register_write::{Precondition, WriteOutcome, is_indeterminate};
 use crate::client::requests::{RequestError, request_idempotent};
@@ -63,11 +63,11 @@ pub(crate) async fn reserve_register(
     }
 }
 
-impl Resource {
+impl KeyHandle {
     /// Writes `value` if the register has no value.
     ///
     /// # Errors
-    /// As [`Resource::write_record`].
+    /// As [`KeyHandle::write_record`].
     pub(super) async fn create_record(
         &self,
         operation: &'static str,
@@ -86,7 +86,7 @@ impl Resource {
     /// Returns the version of a placeholder, or `None` if the register has a value.
     ///
     /// # Errors
-    /// As [`Resource::write_record`], but a lost reply counts as a timeout.
+    /// As [`KeyHandle::write_record`], but a lost reply counts as a timeout.
     pub(super) async fn reserve(
         &self,
         operation: &'static str,
@@ -114,7 +114,7 @@ impl Resource {
     /// Writes `value` if the register is still the placeholder with `version`.
     ///
     /// # Errors
-    /// As [`Resource::write_record`].
+    /// As [`KeyHandle::write_record`].
     pub(super) async fn replace_placeholder(
         &self,
         operation: &'static str,

@@ -17,7 +17,7 @@
 //! 5. Only a read that cannot be stale proves the lack of a value (`Session` contract, clause 5).
 //! 6. Dropping the future starts no further deletion. A started deletion may still be applied.
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::{RegisterRecord, without_placeholder};
 use crate::client::requests::request_idempotent;
 use crate::contract::key_path::KeyPath;
@@ -33,11 +33,11 @@ enum Deletion {
     Gone(Error),
 }
 
-impl Resource {
+impl KeyHandle {
     /// Deletes the register if `check` accepts its content. Returns `false` if there is no value.
     ///
     /// # Errors
-    /// As [`Resource::delete_register`], and errors from `check`.
+    /// As [`KeyHandle::delete_register`], and errors from `check`.
     pub(crate) async fn delete_record<F: Future<Output = Result<(), Error>>>(
         &self,
         operation: &'static str,
@@ -75,7 +75,7 @@ impl Resource {
     /// Deletes the register at `version`. Returns `true` if this call made the deletion.
     ///
     /// # Errors
-    /// As [`Resource::delete_register`].
+    /// As [`KeyHandle::delete_register`].
     pub(crate) async fn delete_version(&self, operation: &'static str, version: u64) -> Result<bool, Error> {
         match self.delete_and_resolve(operation, version).await? {
             Deletion::Applied => Ok(true),

@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::session::{DeleteOutcome, RegisterWrite, RegisterWriteOutcome, VersionedValue};
 use crate::error::Error;
 
-impl Resource {
+impl KeyHandle {
     /// Reads a register.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`].
+    /// As [`KeyHandle::read_with_retry`].
     pub(crate) async fn read_register(
         &self,
         operation: &'static str,
@@ -29,7 +29,7 @@ impl Resource {
     /// Reads a register, and never returns a stale result. Precedes the decision to skip a change.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`].
+    /// As [`KeyHandle::read_with_retry`].
     pub(crate) async fn read_register_confirmed(
         &self,
         operation: &'static str,
@@ -46,7 +46,7 @@ impl Resource {
     /// Writes a register, if the write's conditions are met.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`], and `Indeterminate` after a lost reply. With `DriverGone`,
+    /// As [`KeyHandle::read_with_retry`], and `Indeterminate` after a lost reply. With `DriverGone`,
     /// the outcome is also unknown. With any other error, the write was not applied.
     pub(crate) async fn write_register(
         &self,
@@ -65,7 +65,7 @@ impl Resource {
     /// read is at least as new as the write's reply.
     ///
     /// # Errors
-    /// As [`Resource::write_register`].
+    /// As [`KeyHandle::write_register`].
     pub(crate) async fn repeat_write(
         &self,
         operation: &'static str,
@@ -86,7 +86,7 @@ impl Resource {
     /// Deletes a register, if it has `version`.
     ///
     /// # Errors
-    /// As [`Resource::write_register`].
+    /// As [`KeyHandle::write_register`].
     pub(crate) async fn delete_register(
         &self,
         operation: &'static str,
@@ -103,7 +103,7 @@ impl Resource {
     /// [`Session::registers`](crate::backend::Session::registers).
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`].
+    /// As [`KeyHandle::read_with_retry`].
     pub(crate) async fn list_registers_after(
         &self,
         operation: &'static str,
@@ -125,7 +125,7 @@ impl Resource {
     /// Lists the non-empty queues of a kind with the name prefix `prefix`.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`].
+    /// As [`KeyHandle::read_with_retry`].
     pub(crate) async fn list_queues(
         &self,
         operation: &'static str,
@@ -144,7 +144,7 @@ impl Resource {
     /// Each page has its own request timeout.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`].
+    /// As [`KeyHandle::read_with_retry`].
     pub(crate) async fn list_registers(
         &self,
         operation: &'static str,

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::requests::{Condition, RequestError, poll_condition, request};
 use crate::contract::backend_error::{BackendError, Idempotency};
 use crate::contract::key_path::KeyPath;
@@ -59,11 +59,11 @@ where
     }
 }
 
-impl Resource {
+impl KeyHandle {
     /// Waits until `check` returns `Some` for the register's value.
     ///
     /// # Errors
-    /// As [`Resource::wait_for`].
+    /// As [`KeyHandle::wait_for`].
     pub(crate) async fn wait_for_register<T>(
         &self,
         operation: &'static str,
@@ -88,7 +88,7 @@ impl Resource {
     /// [`AcquireTimeout::Immediate`] checks once.
     ///
     /// # Errors
-    /// As [`Resource::wait_for_register`], and [`ErrorKind::Unavailable`] if no read succeeds
+    /// As [`KeyHandle::wait_for_register`], and [`ErrorKind::Unavailable`] if no read succeeds
     /// within the timeout.
     pub(crate) async fn wait_for_register_within<C: RegisterCheck>(
         &self,

@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! If the reply to a write ([`Resource::write_record`]) is lost, the write ids in the register
+//! If the reply to a write ([`KeyHandle::write_record`]) is lost, the write ids in the register
 //! reveal the outcome ([`crate::client::register_record`]):
 //!
 //! ```text
@@ -23,7 +23,7 @@
 //!    [`ErrorKind::Indeterminate`]. Recovery of a write with `if_held` ends earlier if the lock's
 //!    entry is gone, because the write can no longer be applied. If the next read does not show the
 //!    outcome, the result is `Indeterminate`.
-//! 4. An update ([`Resource::update_within`]) reads, computes, and writes if the version is
+//! 4. An update ([`KeyHandle::update_within`]) reads, computes, and writes if the version is
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
 //!    the writers. Some caller always succeeds, because only an applied write or deletion causes a
 //!    conflict. The updates of a coordinator [take turns](super::update_turns).
@@ -42,7 +42,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::{RegisterRecord, WriteId, WriteStatus, encode_first};
 use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
@@ -101,17 +101,17 @@ pub(super) fn is_indeterminate(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::DriverGone)
 }
 
-impl Resource {
+impl KeyHandle {
     /// Reads the register of this name.
     ///
     /// # Errors
-    /// As [`Resource::read_register`], and [`ErrorKind::Corrupt`] for an invalid format.
+    /// As [`KeyHandle::read_register`], and [`ErrorKind::Corrupt`] for an invalid format.
     pub(crate) async fn read_record(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register(operation, &self.path(operation)?).await?;
         RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
     }
 
-    /// Reads like [`Resource::read_record`], but never returns a stale record.
+    /// Reads like [`KeyHandle::read_record`], but never returns a stale record.
     async fn read_record_confirmed(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register_confirmed(operation, &self.path(operation)?).await?;
         RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
@@ -130,7 +130,7 @@ impl Resource {
     /// from a lost reply.
     ///
     /// # Errors
-    /// As [`Resource::write_register`] and [`Resource::held_condition`]. With [`ErrorKind::Lost`],
+    /// As [`KeyHandle::write_register`] and [`KeyHandle::held_condition`]. With [`ErrorKind::Lost`],
     /// the hold has ended or was downgraded, and nothing was written.
     pub(crate) async fn write_record(
         &self,
@@ -150,7 +150,7 @@ impl Resource {
         }
     }
 
-    /// Writes like [`Resource::write_record`]. `precondition` must not require an absent register.
+    /// Writes like [`KeyHandle::write_record`]. `precondition` must not require an absent register.
     pub(super) async fn write_value(
         &self,
         operation: &'static str,
@@ -277,7 +277,7 @@ impl Resource {
     /// again, until the timeout.
     ///
     /// # Errors
-    /// As [`Resource::write_record`] and [`Resource::read_record`], and errors from `compute`.
+    /// As [`KeyHandle::write_record`] and [`KeyHandle::read_record`], and errors from `compute`.
     pub(crate) async fn update_within<T>(
         &self,
         operation: &'static str,

@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::backend_error::{BackendError, BackendErrorKind, Idempotency};
 use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
@@ -70,7 +70,7 @@ impl RequestError {
     }
 }
 
-impl Resource {
+impl KeyHandle {
     /// Sends a read-only request, retrying until the request timeout.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl Resource {
     /// Reads all entries of a queue from the service, in queue order.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`].
+    /// As [`KeyHandle::read_with_retry`].
     pub(crate) async fn entries(&self, operation: &'static str, queue: KeyPath) -> Result<Vec<Entry>, Error> {
         let read = move |live: Arc<LiveSession>| {
             let queue = live.session.queue(&queue);
@@ -158,7 +158,7 @@ impl Resource {
     /// Waits until `condition` is met. Returns `None` if the deadline passes first.
     ///
     /// # Errors
-    /// As [`Resource::wait_for`].
+    /// As [`KeyHandle::wait_for`].
     pub(crate) async fn wait_for_with_deadline<S: Condition>(
         &self,
         operation: &'static str,
@@ -180,7 +180,7 @@ impl Resource {
     /// the sequence.
     ///
     /// # Errors
-    /// As [`Resource::read_with_retry`], and [`ErrorKind::Indeterminate`] if a write got no reply.
+    /// As [`KeyHandle::read_with_retry`], and [`ErrorKind::Indeterminate`] if a write got no reply.
     pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         operation: &'static str,
@@ -308,7 +308,7 @@ async fn session(engine: &Engine) -> Result<Arc<LiveSession>, RequestError> {
 }
 
 /// Sends an idempotent request, retrying until the request timeout. For use in
-/// [`Resource::run_to_completion`].
+/// [`KeyHandle::run_to_completion`].
 pub(crate) async fn request_idempotent<T, F>(
     engine: &Engine,
     send: impl Fn(Arc<LiveSession>) -> F,

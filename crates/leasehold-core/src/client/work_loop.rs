@@ -30,8 +30,8 @@ use tokio::task::coop::{has_budget_remaining, unconstrained};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::client::coordinator::Resource;
 use crate::client::guard::Guard;
+use crate::client::key_handle::KeyHandle;
 use crate::client::work::{Ending, describe_chain, report_error, report_panic, run_work};
 use crate::engine::held::Held;
 use crate::error::{BoxError, Error, ErrorKind};
@@ -60,7 +60,7 @@ const LONG_RUN: Duration = MAX_PAUSE;
 /// # Errors
 /// The error of an acquisition, unless a shutdown has caused it.
 pub(crate) async fn run_until_stopped<A, G, F, W>(
-    lock: &Resource,
+    lock: &KeyHandle,
     stop: &CancellationToken,
     acquire: impl Fn() -> A,
     work: F,
@@ -98,7 +98,7 @@ where
     }
 }
 
-async fn run_and_report<F, W>(lock: &Resource, held: &Held, work: F) -> RunEnd
+async fn run_and_report<F, W>(lock: &KeyHandle, held: &Held, work: F) -> RunEnd
 where
     F: FnOnce(Held) -> W,
     W: Future<Output = Result<(), BoxError>>,

@@ -9,7 +9,9 @@ use futures_util::future::FutureExt;
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::engine::acquisition::AcquireOptions;
@@ -50,9 +52,9 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
 }
 
 async fn join(coordinator: Coordinator) -> HeldGuard {
-    let resource = Resource::new(coordinator, KeyKind::Group, "one");
+    let key = KeyHandle::new(coordinator, KeyKind::Group, "one");
     let join = AcquireOptions::new("join", &AlwaysGranted, Mode::Shared, AcquireTimeout::Never);
-    resource.acquire(join).await.unwrap()
+    key.acquire(join).await.unwrap()
 }
 
 async fn held() -> HeldGuard {

@@ -21,7 +21,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
 use crate::contract::key_path::KeyKind;
@@ -60,21 +61,21 @@ const LIFTED: &[u8] = b"lifted";
 /// because an absent barrier is lifted.
 #[derive(Clone)]
 pub struct Barrier {
-    resource: Resource,
+    key: KeyHandle,
 }
 
 impl Coordinator {
     /// Returns a handle to the barrier `name`. Performs no I/O; an invalid name is reported on
     /// first use.
     pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
-        Barrier { resource: Resource::new(self.clone(), KeyKind::Barrier, name.as_ref()) }
+        Barrier { key: KeyHandle::new(self.clone(), KeyKind::Barrier, name.as_ref()) }
     }
 }
 
 impl Barrier {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Sets the barrier, so waiters block until it is lifted. Does nothing if already set.
@@ -108,8 +109,8 @@ impl Barrier {
     /// Dropping the future has no effect.
     pub async fn is_set(&self) -> Result<bool, Error> {
         const OPERATION: &str = "is_set";
-        let record = self.resource.read_record(OPERATION).await?;
-        parse_state(&record).ok_or_else(|| self.resource.corrupt_register(OPERATION))
+        let record = self.key.read_record(OPERATION).await?;
+        parse_state(&record).ok_or_else(|| self.key.corrupt_register(OPERATION))
     }
 
     /// Waits until the barrier is lifted. Returns immediately if it was never set.
@@ -152,16 +153,16 @@ impl Barrier {
     /// Same as [`Register::delete`](crate::Register::delete).
     pub async fn delete(&self) -> Result<bool, Error> {
         const OPERATION: &str = "delete";
-        let in_use = || self.resource.error(ErrorKind::InUse, OPERATION, "the barrier is set; lift it first");
+        let in_use = || self.key.error(ErrorKind::InUse, OPERATION, "the barrier is set; lift it first");
         let check = |stored: Option<VersionedValue>| match decode_state(stored.as_ref()) {
             Some(true) => ready(Err(in_use())),
             Some(false) | None => ready(Ok(())),
         };
-        self.resource.delete_record(OPERATION, check).await
+        self.key.delete_record(OPERATION, check).await
     }
 
     async fn wait_until_lifted(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<(), Error> {
-        let path = self.resource.path(operation)?;
+        let path = self.key.path(operation)?;
         let mut last_set = None::<VersionedValue>;
         let check = move |stored: Option<&VersionedValue>| {
             let record = RegisterRecord::decode(stored);
@@ -177,23 +178,23 @@ impl Barrier {
                 Some(_) => Some(WaitEnd::Vanished),
             }
         };
-        match self.resource.wait_for_register_within(operation, &path, timeout, check).await? {
+        match self.key.wait_for_register_within(operation, &path, timeout, check).await? {
             Some(WaitEnd::Lifted) => Ok(()),
-            Some(WaitEnd::Corrupt) => Err(self.resource.corrupt_register(operation)),
+            Some(WaitEnd::Corrupt) => Err(self.key.corrupt_register(operation)),
             Some(WaitEnd::Vanished) => {
                 let detail = "the barrier has vanished, so it is unknown whether the barrier was lifted";
-                Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
+                Err(self.key.error(ErrorKind::Indeterminate, operation, detail))
             }
-            None => Err(self.resource.error(ErrorKind::TimedOut, operation, "the barrier is still set")),
+            None => Err(self.key.error(ErrorKind::TimedOut, operation, "the barrier is still set")),
         }
     }
 
     async fn write_state(&self, operation: &'static str, set: bool) -> Result<(), Error> {
-        self.resource
+        self.key
             .update(operation, None, |record| match parse_state(record) {
                 Some(is_set) if is_set == set => Ok(Update::Keep(())),
                 Some(_) => Ok(Update::Write(Bytes::from_static(if set { SET } else { LIFTED }), ())),
-                None => Err(self.resource.corrupt_register(operation)),
+                None => Err(self.key.corrupt_register(operation)),
             })
             .await
     }
@@ -220,6 +221,6 @@ fn decode_state(stored: Option<&VersionedValue>) -> Option<bool> {
 
 impl fmt::Debug for Barrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Barrier").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("Barrier").field("name", &self.key).finish_non_exhaustive()
     }
 }

@@ -9,7 +9,8 @@
 use std::fmt;
 use std::future::ready;
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
 use crate::contract::key_path::KeyKind;
@@ -40,21 +41,21 @@ use crate::error::{Error, ErrorKind};
 /// ```
 #[derive(Clone)]
 pub struct Counter {
-    resource: Resource,
+    key: KeyHandle,
 }
 
 impl Coordinator {
     /// Returns a handle to the counter stored in the [register](Coordinator::register) `name`.
     /// Performs no I/O; an invalid name is reported on first use.
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
-        Counter { resource: Resource::new(self.clone(), KeyKind::Register, name.as_ref()) }
+        Counter { key: KeyHandle::new(self.clone(), KeyKind::Register, name.as_ref()) }
     }
 }
 
 impl Counter {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Reads the current number.
@@ -66,7 +67,7 @@ impl Counter {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn read(&self) -> Result<i64, Error> {
-        let record = self.resource.read_record("read").await?;
+        let record = self.key.read_record("read").await?;
         self.number("read", &record)
     }
 
@@ -82,12 +83,12 @@ impl Counter {
     /// Once polled, the amount may be added, at most once, even if the future is dropped.
     pub async fn add(&self, amount: i64) -> Result<i64, Error> {
         const OPERATION: &str = "add";
-        self.resource
+        self.key
             .update(OPERATION, None, |record| {
                 let number = self.number(OPERATION, record)?;
                 let sum = number.checked_add(amount).ok_or_else(|| {
                     let detail = format!("{number} + {amount} overflows a 64-bit number");
-                    self.resource.error(ErrorKind::InvalidArgument, OPERATION, &detail)
+                    self.key.error(ErrorKind::InvalidArgument, OPERATION, &detail)
                 })?;
                 Ok(if sum == number { Update::Keep(sum) } else { Update::Write(sum.to_string().into(), sum) })
             })
@@ -111,10 +112,10 @@ impl Counter {
             Ok(Update::Write(new.to_string().into(), found))
         };
 
-        let found = self.resource.update(OPERATION, None, compute).await?;
+        let found = self.key.update(OPERATION, None, compute).await?;
         if found != expected {
             let detail = format!("the counter is {found}, not {expected}");
-            return Err(self.resource.error(ErrorKind::Conflict, OPERATION, &detail));
+            return Err(self.key.error(ErrorKind::Conflict, OPERATION, &detail));
         }
         Ok(())
     }
@@ -128,19 +129,18 @@ impl Counter {
     /// # Cancel safety
     /// Same as [`Register::delete`](crate::Register::delete).
     pub async fn delete(&self) -> Result<bool, Error> {
-        self.resource.delete_record("delete", |_| ready(Ok(()))).await
+        self.key.delete_record("delete", |_| ready(Ok(()))).await
     }
 
     fn number(&self, operation: &'static str, record: &RegisterRecord) -> Result<i64, Error> {
         let Some(value) = &record.value else { return Ok(0) };
         let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-        number
-            .ok_or_else(|| self.resource.error(ErrorKind::Corrupt, operation, "the register holds no number"))
+        number.ok_or_else(|| self.key.error(ErrorKind::Corrupt, operation, "the register holds no number"))
     }
 }
 
 impl fmt::Debug for Counter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Counter").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("Counter").field("name", &self.key).finish_non_exhaustive()
     }
 }

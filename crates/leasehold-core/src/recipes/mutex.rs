@@ -6,9 +6,11 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
@@ -68,7 +70,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// new session.
 #[derive(Clone)]
 pub struct Mutex {
-    resource: Resource,
+    key: KeyHandle,
     limits: HoldLimits,
 }
 
@@ -79,7 +81,7 @@ impl Coordinator {
     /// A semaphore or a read/write lock of the same name is a separate lock, and does not exclude
     /// this mutex. The same applies to redis-py's lock of this name.
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
-        Mutex::from_resource(Resource::new(self.clone(), KeyKind::Mutex, name.as_ref()))
+        Mutex::from_key(KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()))
     }
 }
 
@@ -92,13 +94,13 @@ impl ForeignPath {
     /// - [`ErrorKind::InvalidName`](crate::ErrorKind::InvalidName) if the path is invalid in the
     ///   client layout, or overlaps the coordinator's own namespace.
     pub fn mutex(&self) -> Result<Mutex, Error> {
-        Ok(Mutex::from_resource(self.resource(Recipe::Mutex, None)?))
+        Ok(Mutex::from_key(self.key(Recipe::Mutex, None)?))
     }
 }
 
 impl Mutex {
-    pub(crate) fn from_resource(resource: Resource) -> Self {
-        Self { resource, limits: HoldLimits::default() }
+    pub(crate) fn from_key(key: KeyHandle) -> Self {
+        Self { key, limits: HoldLimits::default() }
     }
 
     /// Acquires the lock, runs `work` while the lock is held, and releases.
@@ -260,11 +262,11 @@ impl Mutex {
 
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     async fn acquire(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<MutexGuard, Error> {
-        let inner = self.resource.acquire(self.acquire_options(operation, timeout)).await?;
+        let inner = self.key.acquire(self.acquire_options(operation, timeout)).await?;
         Ok(MutexGuard { inner })
     }
 
@@ -274,11 +276,11 @@ impl Mutex {
         operation: &'static str,
         timeout: AcquireTimeout,
     ) -> Result<Option<HeldGuard>, Error> {
-        self.resource.acquire_internal(self.acquire_options(operation, timeout)).await
+        self.key.acquire_internal(self.acquire_options(operation, timeout)).await
     }
 
-    pub(crate) fn resource(&self) -> &Resource {
-        &self.resource
+    pub(crate) fn key(&self) -> &KeyHandle {
+        &self.key
     }
 
     pub(crate) fn limits(&self) -> HoldLimits {
@@ -295,7 +297,7 @@ impl_lock!(Mutex, MutexGuard);
 
 impl fmt::Debug for Mutex {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Mutex").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("Mutex").field("name", &self.key).finish_non_exhaustive()
     }
 }
 

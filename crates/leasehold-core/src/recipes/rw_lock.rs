@@ -6,9 +6,11 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::client::lock::impl_lock;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
@@ -79,7 +81,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// end of the queue with a new session.
 #[derive(Clone)]
 pub struct RwLock {
-    resource: Resource,
+    key: KeyHandle,
 }
 
 impl Coordinator {
@@ -88,7 +90,7 @@ impl Coordinator {
     ///
     /// A mutex or a semaphore of the same name is a separate lock, and does not exclude this lock.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
-        RwLock::from_resource(Resource::new(self.clone(), KeyKind::RwLock, name.as_ref()))
+        RwLock::from_key(KeyHandle::new(self.clone(), KeyKind::RwLock, name.as_ref()))
     }
 }
 
@@ -98,18 +100,18 @@ impl ForeignPath {
     /// # Errors
     /// Same as [`ForeignPath::mutex`].
     pub fn rw_lock(&self) -> Result<RwLock, Error> {
-        Ok(RwLock::from_resource(self.resource(Recipe::RwLock, None)?))
+        Ok(RwLock::from_key(self.key(Recipe::RwLock, None)?))
     }
 }
 
 impl RwLock {
-    fn from_resource(resource: Resource) -> Self {
-        Self { resource }
+    fn from_key(key: KeyHandle) -> Self {
+        Self { key }
     }
 
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Acquires a read lock, runs `work` while the lock is held, and releases.
@@ -261,7 +263,7 @@ impl RwLock {
         timeout: AcquireTimeout,
     ) -> Result<RwLockReadGuard, Error> {
         let options = AcquireOptions::new(operation, &RwLockRule, Mode::Shared, timeout);
-        let inner = self.resource.acquire(options).await?;
+        let inner = self.key.acquire(options).await?;
         Ok(RwLockReadGuard { inner })
     }
 
@@ -271,7 +273,7 @@ impl RwLock {
         timeout: AcquireTimeout,
     ) -> Result<RwLockWriteGuard, Error> {
         let options = AcquireOptions::new(operation, &RwLockRule, Mode::Exclusive, timeout);
-        let inner = self.resource.acquire(options).await?;
+        let inner = self.key.acquire(options).await?;
         Ok(RwLockWriteGuard { inner })
     }
 }
@@ -280,7 +282,7 @@ impl_lock!(RwLock, RwLockWriteGuard, write, try_write, try_write_for);
 
 impl fmt::Debug for RwLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RwLock").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("RwLock").field("name", &self.key).finish_non_exhaustive()
     }
 }
 

@@ -185,7 +185,7 @@ impl Session for ScriptedSession {
 
 struct Fixture {
     script: Arc<Script>,
-    resource: Resource,
+    key: KeyHandle,
     path: KeyPath,
 }
 
@@ -195,20 +195,20 @@ async fn setup(responses: impl IntoIterator<Item = ScriptedResponse>) -> Fixture
     let builder =
         Coordinator::builder(ScriptedBackend(script.clone())).ttl(TTL).request_timeout(REQUEST_TIMEOUT);
     let coordinator = builder.runtime(Handle::current()).connect().await.unwrap();
-    let resource = Resource::new(coordinator, KeyKind::Register, "one");
-    let path = resource.path("test").unwrap();
-    Fixture { script, resource, path }
+    let key = KeyHandle::new(coordinator, KeyKind::Register, "one");
+    let path = key.path("test").unwrap();
+    Fixture { script, key, path }
 }
 
 impl Fixture {
     async fn read(&self) -> Result<u64, ErrorKind> {
-        let read = self.resource.read_register("read", &self.path).await;
+        let read = self.key.read_register("read", &self.path).await;
         read.map(|read| read.map_or(0, |read| read.version)).map_err(|error| error.kind())
     }
 
     async fn write(&self) -> Result<RegisterWriteOutcome, ErrorKind> {
         let write = RegisterWrite { value: Bytes::new(), if_version: None, if_held: None };
-        self.resource.write_register("write", &self.path, write).await.map_err(|error| error.kind())
+        self.key.write_register("write", &self.path, write).await.map_err(|error| error.kind())
     }
 
     /// Waits until the register has at least `version`.
@@ -216,7 +216,7 @@ impl Fixture {
         let enough = move |read: Option<&VersionedValue>| {
             read.map(|read| read.version).filter(|present| *present >= version)
         };
-        let wait = self.resource.wait_for_register_within("wait", &self.path, timeout, enough);
+        let wait = self.key.wait_for_register_within("wait", &self.path, timeout, enough);
         wait.await.map_err(|error| error.kind())
     }
 }
@@ -253,8 +253,8 @@ async fn a_write_is_repeated_only_if_it_was_not_applied() {
 #[tokio::test(start_paused = true)]
 async fn a_failed_retry_does_not_hide_a_lost_reply() {
     for later in [Failure::Unavailable, Failure::SessionLost] {
-        let Fixture { script, resource, .. } = setup([Fails(Failure::Indeterminate), Fails(later)]).await;
-        let result = request_idempotent(resource.coordinator().engine(), |_| script.call()).await;
+        let Fixture { script, key, .. } = setup([Fails(Failure::Indeterminate), Fails(later)]).await;
+        let result = request_idempotent(key.coordinator().engine(), |_| script.call()).await;
         assert!(script.calls() > 1);
         assert!(result.is_err_and(|error| error.is_indeterminate()), "{later:?}");
     }
@@ -361,7 +361,7 @@ async fn timeout_distinguishes_unmet_condition_from_no_response() {
 async fn a_shutdown_ends_waits_and_lets_requests_end() {
     let answer = Arc::new(Notify::new());
     let fixture = setup([After(answer.clone())]).await;
-    let coordinator = fixture.resource.coordinator().clone();
+    let coordinator = fixture.key.coordinator().clone();
     let (written, waited, down, ()) = tokio::join!(
         fixture.write(),
         async {

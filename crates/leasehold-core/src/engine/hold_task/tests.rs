@@ -6,7 +6,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::EntryPatch;
-use crate::client::coordinator::{HeldGuard, Resource};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::backend_error::BackendErrorKind;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
@@ -22,10 +23,10 @@ use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
 async fn hold(fake: &FakeBackend, mode: Mode, limits: HoldLimits) -> HeldGuard {
-    let resource = Resource::new(fake.coordinator().await, KeyKind::Mutex, "one");
+    let key = KeyHandle::new(fake.coordinator().await, KeyKind::Mutex, "one");
     let options =
         AcquireOptions { limits, ..AcquireOptions::new("lock", &FifoRule, mode, AcquireTimeout::Never) };
-    resource.acquire(options).await.unwrap()
+    key.acquire(options).await.unwrap()
 }
 
 async fn held(fake: &FakeBackend) -> HeldGuard {

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use super::queue_watch;
 use super::shared::{CohortShared, WeakShared};
 use super::state::MaintenanceAction;
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::engine::acquisition::AcquireOptions;
 use crate::error::{Error, ErrorKind};
@@ -25,7 +25,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 pub(super) fn start(shared: &Arc<CohortShared>) {
     let maintenance = CohortMaintenance { shared: Arc::downgrade(shared), has_ended: false };
     // If the runtime has shut down, the task is dropped immediately, which notifies the waiters.
-    shared.mutex.resource().coordinator().engine().driver.spawn(maintenance.run());
+    shared.mutex.key().coordinator().engine().driver.spawn(maintenance.run());
 }
 
 struct CohortMaintenance {
@@ -51,7 +51,7 @@ impl CohortMaintenance {
                     let _ = entry.release().await;
                 }
                 MaintenanceAction::Hold { entry, rest } => {
-                    let engine = shared.mutex.resource().coordinator().engine().clone();
+                    let engine = shared.mutex.key().coordinator().engine().clone();
                     let wake_maintenance = shared.wake_maintenance.clone();
                     // Dropping the last handle and guard must release the entry during the wait.
                     drop(shared);
@@ -83,9 +83,9 @@ impl CohortMaintenance {
     fn shut_down(&self) {
         let Some(shared) = self.shared.upgrade() else { return };
         let waiters = shared.state.lock().take_waiters(false);
-        let resource = shared.mutex.resource();
+        let key = shared.mutex.key();
         CohortShared::notify_waiters(waiters, || {
-            Err(resource.error(ErrorKind::Closed, "lock", "the coordinator is shut down"))
+            Err(key.error(ErrorKind::Closed, "lock", "the coordinator is shut down"))
         });
     }
 }
@@ -97,11 +97,9 @@ impl Drop for CohortMaintenance {
         }
         if let Some(shared) = self.shared.upgrade() {
             let waiters = shared.state.lock().on_maintenance_dropped();
-            let resource = shared.mutex.resource();
+            let key = shared.mutex.key();
             let detail = LossReason::DriverGone.to_string();
-            CohortShared::notify_waiters(waiters, || {
-                Err(resource.error(ErrorKind::DriverGone, "lock", &detail))
-            });
+            CohortShared::notify_waiters(waiters, || Err(key.error(ErrorKind::DriverGone, "lock", &detail)));
         }
     }
 }
@@ -113,7 +111,7 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
     shared.others_ahead.store(false, Ordering::Relaxed);
     let request = shared.mutex.acquire_options(operation, timeout);
     let request = AcquireOptions { waiting_flag: Some(shared.others_ahead.clone()), ..request };
-    let mut acquired = pin!(shared.mutex.resource().acquire_internal(request));
+    let mut acquired = pin!(shared.mutex.key().acquire_internal(request));
     let acquired: Result<Option<HeldGuard>, Error> = loop {
         tokio::select! {
             biased;

@@ -234,7 +234,7 @@ impl CohortMutex {
         timeout: AcquireTimeout,
     ) -> Result<CohortMutexGuard, Error> {
         let turn: Option<Turn> = self.shared.acquire(operation, timeout).await?;
-        let inner = turn.ok_or_else(|| self.shared.mutex.resource().busy_error(operation))?;
+        let inner = turn.ok_or_else(|| self.shared.mutex.key().busy_error(operation))?;
         Ok(CohortMutexGuard { inner })
     }
 }

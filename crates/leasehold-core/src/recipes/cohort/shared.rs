@@ -15,7 +15,7 @@ use super::config::CohortConfig;
 use super::guard::Turn;
 use super::maintenance;
 use super::state::{Arrival, CohortState, Departure, HandoffAction, TurnResult, Waiter};
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};
@@ -54,7 +54,7 @@ impl CohortShared {
         timeout: AcquireTimeout,
     ) -> Result<Option<Turn>, Error> {
         let since = Instant::now();
-        let error = |kind, detail: &str| self.mutex.resource().error(kind, operation, detail);
+        let error = |kind, detail: &str| self.mutex.key().error(kind, operation, detail);
         if let Some(reason) = self.invalid_reason {
             return Err(error(ErrorKind::InvalidArgument, reason));
         }
@@ -106,7 +106,7 @@ impl CohortShared {
     fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDropHandle<()>> {
         let AcquireTimeout::After(timeout) = timeout else { return None };
         let deadline = deadline_after(since, timeout)?;
-        let driver = &self.mutex.resource().coordinator().engine().driver;
+        let driver = &self.mutex.key().coordinator().engine().driver;
         // Even the creation of a `Sleep` needs a runtime.
         let timer = async move { sleep_until(deadline).await };
         Some(AbortOnDropHandle::new(driver.spawn(timer)))
@@ -116,10 +116,10 @@ impl CohortShared {
         if self.state.lock().is_held() || self.others_ahead.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let resource = self.mutex.resource();
-        Err(match resource.coordinator().engine().connection_error() {
-            Some(error) => resource.add_context(Error::from_backend(operation, error)),
-            None => resource.error(ErrorKind::Unavailable, operation, "the service did not answer in time"),
+        let key = self.mutex.key();
+        Err(match key.coordinator().engine().connection_error() {
+            Some(error) => key.add_context(Error::from_backend(operation, error)),
+            None => key.error(ErrorKind::Unavailable, operation, "the service did not answer in time"),
         })
     }
 

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::config::CohortConfig;
 use super::guard::Turn;
 use super::tenure::Tenure;
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::engine::held::Held;
 use crate::error::Error;
 

@@ -16,7 +16,7 @@
 use tokio::time::Instant;
 
 use super::config::CohortConfig;
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::engine::held::Held;
 use crate::util::environment::deadline_after;
 

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::held::CompositeHeld;
 use super::state::CompositeState;
-use crate::client::coordinator::HeldGuard;
 use crate::client::guard::guard_methods;
+use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::{deadline_after, sleep_until_deadline};

@@ -26,9 +26,9 @@ pub struct CompositeMember {
 
 impl CompositeMember {
     pub(crate) fn new(label: Arc<str>, mutex: &Mutex, hold: Option<Held>) -> Self {
-        let resource = mutex.resource();
-        let namespace = resource.coordinator().namespace().clone();
-        let name = resource.name().clone();
+        let key = mutex.key();
+        let namespace = key.coordinator().namespace().clone();
+        let name = key.name().clone();
         Self { label, namespace, name, hold, is_required: false }
     }
 

@@ -121,7 +121,9 @@ use std::ops::Deref;
 
 use self::enter_leave::{BarrierFailure, Enter, Leave, PartyView, entering_mode, leaving_mode};
 use self::round::Round;
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
 use crate::engine::acquisition::AcquireOptions;
@@ -169,8 +171,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// ```
 #[derive(Clone)]
 pub struct DoubleBarrier {
-    resource: Resource,
-    rounds: Resource,
+    key: KeyHandle,
+    rounds: KeyHandle,
     parties: u32,
 }
 
@@ -179,15 +181,15 @@ impl Coordinator {
     /// invalid arguments are reported by `enter`.
     pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
         let name = name.as_ref();
-        let rounds = Resource::new(self.clone(), KeyKind::DoubleBarrierRound, name);
-        DoubleBarrier { resource: Resource::new(self.clone(), KeyKind::DoubleBarrier, name), rounds, parties }
+        let rounds = KeyHandle::new(self.clone(), KeyKind::DoubleBarrierRound, name);
+        DoubleBarrier { key: KeyHandle::new(self.clone(), KeyKind::DoubleBarrier, name), rounds, parties }
     }
 }
 
 impl DoubleBarrier {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Returns the number of parties per round.
@@ -221,7 +223,7 @@ impl DoubleBarrier {
     pub async fn enter(&self) -> Result<DoubleBarrierGuard, Error> {
         const ENTER: &str = "enter";
         if self.parties == 0 {
-            return Err(self.resource.error(
+            return Err(self.key.error(
                 ErrorKind::InvalidArgument,
                 ENTER,
                 "the number of parties must be at least 1",
@@ -230,11 +232,11 @@ impl DoubleBarrier {
         let register = self.rounds.path(ENTER)?;
         let options =
             AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
-        let guard = self.resource.acquire(options).await?;
-        let view = PartyView::new(self.resource.held_condition(ENTER, guard.held())?, register, self.parties);
+        let guard = self.key.acquire(options).await?;
+        let view = PartyView::new(self.key.held_condition(ENTER, guard.held())?, register, self.parties);
         let entered = tokio::select! {
             biased;
-            entered = self.resource.wait_for(ENTER, Enter::new(view.clone())) => entered?,
+            entered = self.key.wait_for(ENTER, Enter::new(view.clone())) => entered?,
             _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
         match entered {
@@ -260,30 +262,30 @@ impl DoubleBarrier {
     }
 
     async fn check_unused(&self, operation: &'static str) -> Result<(), Error> {
-        let path = self.resource.path(operation)?;
-        self.resource.wait_for_withdrawals(&path).await;
-        if self.resource.entries(operation, path).await?.is_empty() {
+        let path = self.key.path(operation)?;
+        self.key.wait_for_withdrawals(&path).await;
+        if self.key.entries(operation, path).await?.is_empty() {
             return Ok(());
         }
         let detail = "the double barrier has parties; delete it after all have left";
-        Err(self.resource.error(ErrorKind::InUse, operation, detail))
+        Err(self.key.error(ErrorKind::InUse, operation, detail))
     }
 
     fn driver_gone_error(&self, operation: &'static str) -> Error {
-        self.resource.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
+        self.key.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
     }
 
     fn error(&self, operation: &'static str, held: &Held, failure: BarrierFailure) -> Error {
         match failure {
             BarrierFailure::PeerLost => {
-                self.resource.error(ErrorKind::PeerLost, operation, "a party disappeared without leaving")
+                self.key.error(ErrorKind::PeerLost, operation, "a party disappeared without leaving")
             }
             BarrierFailure::Mismatch(others) => {
                 let detail = format!(
                     "this barrier expects {} parties, but another client expects {others}",
                     self.parties
                 );
-                self.resource.error(ErrorKind::Mismatch, operation, &detail)
+                self.key.error(ErrorKind::Mismatch, operation, &detail)
             }
             BarrierFailure::Lost => {
                 let state = held.state();
@@ -299,7 +301,7 @@ impl DoubleBarrier {
 impl fmt::Debug for DoubleBarrier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DoubleBarrier")
-            .field("name", &self.resource)
+            .field("name", &self.key)
             .field("parties", &self.parties)
             .finish_non_exhaustive()
     }
@@ -370,7 +372,7 @@ impl DoubleBarrierGuard {
     /// coordinator shutdown ends the wait.
     pub async fn leave(self) -> Result<(), Error> {
         let barrier = self.barrier.clone();
-        let driver = barrier.resource.coordinator().engine().driver.clone();
+        let driver = barrier.key.coordinator().engine().driver.clone();
         // A join error means the task was dropped with its runtime.
         driver.spawn(self.leave_now()).await.unwrap_or_else(|_| Err(barrier.driver_gone_error(LEAVE)))
     }
@@ -381,7 +383,7 @@ impl DoubleBarrierGuard {
         guard.change(LEAVE, change).await?;
         let outcome = tokio::select! {
             biased;
-            outcome = barrier.resource.wait_for(LEAVE, Leave::new(view, round)) => outcome?,
+            outcome = barrier.key.wait_for(LEAVE, Leave::new(view, round)) => outcome?,
             _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
         let outcome = outcome.map_err(|failure| barrier.error(LEAVE, guard.held(), failure));

@@ -118,13 +118,13 @@ impl Election {
         F: FnOnce(Held) -> W + Clone,
         W: Future<Output = Result<(), BoxError>>,
     {
-        let stop = self.resource.coordinator().engine().draining.child_token();
+        let stop = self.key.coordinator().engine().draining.child_token();
         let policy = StopPolicy::new(stop.clone(), self.grace);
 
         let work = Box::new(work);
         let leading = async move {
             let campaign = || self.campaign_in_loop(&policy);
-            run_until_stopped(&self.resource, &policy.request, campaign, work, |_end| {}).await
+            run_until_stopped(&self.key, &policy.request, campaign, work, |_end| {}).await
         };
         (stop, leading)
     }
@@ -132,6 +132,6 @@ impl Election {
     async fn campaign_in_loop(&self, policy: &StopPolicy) -> Result<Leadership, Error> {
         let options = AcquireOptions::persistent("lead", &FifoRule, Mode::Exclusive, self.value.clone());
         let options = AcquireOptions { stop_policy: Some(policy.clone()), ..options };
-        self.resource.acquire(options).await.map(Leadership::new)
+        self.key.acquire(options).await.map(Leadership::new)
     }
 }

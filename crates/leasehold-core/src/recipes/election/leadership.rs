@@ -1,7 +1,7 @@
 //! The leader's guard.
 
-use crate::client::coordinator::HeldGuard;
 use crate::client::guard::guard_methods;
+use crate::client::held_guard::HeldGuard;
 use crate::client::local_leaders::Registration;
 use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;

@@ -39,8 +39,8 @@ impl Election {
     /// # }
     /// ```
     pub fn held(&self) -> Option<Held> {
-        let path = self.resource.path("held").ok()?;
-        self.resource.coordinator().local_leaders().held(&path)
+        let path = self.key.path("held").ok()?;
+        self.key.coordinator().local_leaders().held(&path)
     }
 
     /// Waits until this coordinator [leads](Election::is_leader), and returns the hold. Returns
@@ -68,11 +68,11 @@ impl Election {
     /// Dropping the future has no effect.
     pub async fn wait_until_leader(&self) -> Result<Held, Error> {
         const OPERATION: &str = "wait_until_leader";
-        let path = self.resource.path(OPERATION)?;
-        let coordinator = self.resource.coordinator();
+        let path = self.key.path(OPERATION)?;
+        let coordinator = self.key.coordinator();
         tokio::select! {
             biased;
-            () = coordinator.engine().stopped() => Err(self.resource.closed_error(OPERATION)),
+            () = coordinator.engine().stopped() => Err(self.key.closed_error(OPERATION)),
             held = coordinator.local_leaders().wait(&path) => Ok(held),
         }
     }

@@ -25,8 +25,9 @@ use bytes::Bytes;
 pub use leadership::Leadership;
 pub use watch::{Candidate, LeaderStream};
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
 use crate::client::foreign_path::ForeignPath;
+use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::DEFAULT_GRACE;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
@@ -92,7 +93,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// token](crate::FencingToken) with each write, and make the resource reject lower tokens.
 #[derive(Clone)]
 pub struct Election {
-    resource: Arc<Resource>,
+    key: Arc<KeyHandle>,
     value: Bytes,
     grace: Duration,
 }
@@ -101,7 +102,7 @@ impl Coordinator {
     /// Returns a handle to the election `name`. Performs no I/O; an invalid name is reported on
     /// first use.
     pub fn election(&self, name: impl AsRef<str>) -> Election {
-        Election::from_resource(Resource::new(self.clone(), KeyKind::Election, name.as_ref()))
+        Election::from_key(KeyHandle::new(self.clone(), KeyKind::Election, name.as_ref()))
     }
 }
 
@@ -112,18 +113,18 @@ impl ForeignPath {
     /// # Errors
     /// Same as [`ForeignPath::mutex`].
     pub fn election(&self) -> Result<Election, Error> {
-        Ok(Election::from_resource(self.resource(Recipe::Election, None)?))
+        Ok(Election::from_key(self.key(Recipe::Election, None)?))
     }
 }
 
 impl Election {
-    fn from_resource(resource: Resource) -> Self {
-        Self { resource: Arc::new(resource), value: Bytes::new(), grace: DEFAULT_GRACE }
+    fn from_key(key: KeyHandle) -> Self {
+        Self { key: Arc::new(key), value: Bytes::new(), grace: DEFAULT_GRACE }
     }
 
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Sets the value that each campaign of this handle publishes, also in [`Election::lead`]. The
@@ -159,7 +160,7 @@ impl Election {
     /// This includes an entry created later by a request in flight.
     pub async fn campaign(&self) -> Result<Leadership, Error> {
         let options = self.candidacy("campaign", AcquireTimeout::Never);
-        Ok(Leadership::new(self.resource.acquire(options).await?))
+        Ok(Leadership::new(self.key.acquire(options).await?))
     }
 
     /// Becomes the leader if there is no leader or candidate.
@@ -176,7 +177,7 @@ impl Election {
     /// Same as [`Election::campaign`].
     pub async fn try_campaign(&self) -> Result<Leadership, Error> {
         let options = self.candidacy("try_campaign", AcquireTimeout::Immediate);
-        self.resource.acquire(options).await.map(Leadership::new)
+        self.key.acquire(options).await.map(Leadership::new)
     }
 
     /// Campaigns for at most `timeout`, including the time for requests. A zero timeout acts like
@@ -192,7 +193,7 @@ impl Election {
     /// Same as [`Election::campaign`].
     pub async fn try_campaign_for(&self, timeout: Duration) -> Result<Leadership, Error> {
         let options = self.candidacy("try_campaign_for", timeout.into());
-        self.resource.acquire(options).await.map(Leadership::new)
+        self.key.acquire(options).await.map(Leadership::new)
     }
 
     fn candidacy(&self, operation: &'static str, timeout: AcquireTimeout) -> AcquireOptions {
@@ -205,6 +206,6 @@ impl Election {
 
 impl fmt::Debug for Election {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Election").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("Election").field("name", &self.key).finish_non_exhaustive()
     }
 }

@@ -72,9 +72,9 @@ impl Election {
     /// Dropping the future has no effect.
     pub async fn leader(&self) -> Result<Option<Candidate>, Error> {
         const OPERATION: &str = "leader";
-        let path = self.resource.path(OPERATION)?;
+        let path = self.key.path(OPERATION)?;
         let value_format = ValueFormat::of(&path);
-        let first = self.resource.read_with_retry(OPERATION, move |live| {
+        let first = self.key.read_with_retry(OPERATION, move |live| {
             let queue = live.session.queue(&path);
             async move {
                 let mut first = None;
@@ -87,7 +87,7 @@ impl Election {
                 }
             }
         });
-        let epoch = self.resource.coordinator().engine().epoch;
+        let epoch = self.key.coordinator().engine().epoch;
         Ok(first.await?.map(|entry| Candidate::new(value_format, epoch, &entry)))
     }
 
@@ -102,10 +102,10 @@ impl Election {
     /// Dropping the future has no effect.
     pub async fn candidates(&self) -> Result<Vec<Candidate>, Error> {
         const OPERATION: &str = "candidates";
-        let path = self.resource.path(OPERATION)?;
+        let path = self.key.path(OPERATION)?;
         let value_format = ValueFormat::of(&path);
-        let entries = self.resource.entries(OPERATION, path).await?;
-        let epoch = self.resource.coordinator().engine().epoch;
+        let entries = self.key.entries(OPERATION, path).await?;
+        let epoch = self.key.coordinator().engine().epoch;
         Ok(entries.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
     }
 
@@ -121,11 +121,11 @@ impl Election {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName).
     pub fn watch(&self) -> Result<LeaderStream, Error> {
-        let path = self.resource.path("watch")?;
+        let path = self.key.path("watch")?;
         let value_format = ValueFormat::of(&path);
-        let coordinator = self.resource.coordinator().clone();
+        let coordinator = self.key.coordinator().clone();
         let states = coordinator.watch_queue(path, WatchScope::First);
-        let name = self.resource.name().clone();
+        let name = self.key.name().clone();
         Ok(LeaderStream { name, value_format, coordinator, states, last: None })
     }
 }

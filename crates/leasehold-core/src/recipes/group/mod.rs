@@ -17,8 +17,10 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
 use crate::client::guard::guard_methods;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::KeyKind;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::hold_task::EntryPatch;
@@ -59,21 +61,21 @@ pub use streams::{GroupEvent, GroupEventStream, MemberStream};
 /// ```
 #[derive(Clone)]
 pub struct Group {
-    resource: Resource,
+    key: KeyHandle,
 }
 
 impl Coordinator {
     /// Returns a handle to the group `name`. Performs no I/O; an invalid name is reported on first
     /// use.
     pub fn group(&self, name: impl AsRef<str>) -> Group {
-        Group { resource: Resource::new(self.clone(), KeyKind::Group, name.as_ref()) }
+        Group { key: KeyHandle::new(self.clone(), KeyKind::Group, name.as_ref()) }
     }
 }
 
 impl Group {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Joins the group with a public value. Waits only for the service.
@@ -98,7 +100,7 @@ impl Group {
     pub async fn join(&self, value: impl IntoValue) -> Result<Membership, Error> {
         let options = AcquireOptions::new("join", &AlwaysGranted, MEMBER_MODE, AcquireTimeout::Never);
         let options = AcquireOptions { payload: value.into_value(), ..options };
-        Ok(Membership { inner: self.resource.acquire(options).await? })
+        Ok(Membership { inner: self.key.acquire(options).await? })
     }
 
     /// Joins the group, and rejoins whenever the membership is lost.
@@ -130,9 +132,9 @@ impl Group {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        let path = self.resource.path("members")?;
-        let entries = self.resource.entries("members", path).await?;
-        Ok(member::members(&entries, self.resource.coordinator().engine().epoch))
+        let path = self.key.path("members")?;
+        let entries = self.key.entries("members", path).await?;
+        Ok(member::members(&entries, self.key.coordinator().engine().epoch))
     }
 
     /// Returns a stream of member lists: the current list, then the list after each change.
@@ -143,7 +145,7 @@ impl Group {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
     pub fn watch(&self) -> Result<MemberStream, Error> {
-        MemberStream::new(self.resource.clone(), "watch")
+        MemberStream::new(self.key.clone(), "watch")
     }
 
     /// Returns a stream of the differences between the states of [`Group::watch`]. The stream
@@ -156,23 +158,23 @@ impl Group {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName)
     pub fn events(&self) -> Result<GroupEventStream, Error> {
-        Ok(GroupEventStream::new(MemberStream::new(self.resource.clone(), "events")?))
+        Ok(GroupEventStream::new(MemberStream::new(self.key.clone(), "events")?))
     }
 
-    pub(crate) fn resource(&self) -> &Resource {
-        &self.resource
+    pub(crate) fn key(&self) -> &KeyHandle {
+        &self.key
     }
 
     /// Joins for a persistent membership.
     async fn join_patiently(&self, value: Bytes) -> Result<Membership, Error> {
         let options = AcquireOptions::persistent("join_persistent", &AlwaysGranted, MEMBER_MODE, value);
-        Ok(Membership { inner: self.resource.acquire(options).await? })
+        Ok(Membership { inner: self.key.acquire(options).await? })
     }
 }
 
 impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Group").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("Group").field("name", &self.key).finish_non_exhaustive()
     }
 }
 

@@ -72,7 +72,7 @@ impl PersistentMembership {
         let (leave, leave_request) = oneshot::channel();
         let (sender, state) = watch::channel(MembershipState::Member(membership.id()));
         let task = RejoinTask { group: group.clone(), values, state: sender };
-        group.resource.coordinator().engine().driver.spawn(task.run(membership, leave_request));
+        group.key.coordinator().engine().driver.spawn(task.run(membership, leave_request));
         Ok(Self { group: group.clone(), value, state, leave })
     }
 
@@ -172,7 +172,7 @@ impl PersistentMembership {
             None if matches!(*self.state.borrow(), MembershipState::Ended(_)) => Ok(()),
             None => {
                 let detail = LossReason::DriverGone.to_string();
-                Err(self.group.resource.error(ErrorKind::Indeterminate, "release", &detail))
+                Err(self.group.key.error(ErrorKind::Indeterminate, "release", &detail))
             }
         }
     }
@@ -186,7 +186,7 @@ impl fmt::Debug for PersistentMembership {
 
 /// Returns the error for a task dropped with its runtime.
 fn driver_gone_error(group: &Group) -> Error {
-    group.resource.error(ErrorKind::DriverGone, "join_persistent", &LossReason::DriverGone.to_string())
+    group.key.error(ErrorKind::DriverGone, "join_persistent", &LossReason::DriverGone.to_string())
 }
 
 struct RejoinTask {
@@ -235,7 +235,7 @@ impl RejoinTask {
         membership: &Membership,
         leave_request: &mut oneshot::Receiver<LeaveReply>,
     ) -> MembershipEnd {
-        let engine = self.group.resource.coordinator().engine().clone();
+        let engine = self.group.key.coordinator().engine().clone();
         let mut change = None;
         loop {
             let publish = async {
@@ -255,7 +255,7 @@ impl RejoinTask {
                 reply = &mut *leave_request => return MembershipEnd::Leave(reply.ok()),
                 _ = membership.lost() => return MembershipEnd::Lost,
                 () = engine.draining.cancelled() => {
-                    let closed = self.group.resource.error(ErrorKind::Closed, "join_persistent", "the coordinator is shut down");
+                    let closed = self.group.key.error(ErrorKind::Closed, "join_persistent", "the coordinator is shut down");
                     return MembershipEnd::Error(closed);
                 }
                 published = publish => match published {
@@ -271,7 +271,7 @@ impl RejoinTask {
 
     /// Publishes the end, then replies to the caller of `release`, if any.
     fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), Error>) {
-        self.end(self.group.resource.add_context(Error::lost("join_persistent", LossReason::Released)));
+        self.end(self.group.key.add_context(Error::lost("join_persistent", LossReason::Released)));
         if let Some(reply) = reply {
             // The caller may have dropped its future.
             let _ = reply.send(outcome);

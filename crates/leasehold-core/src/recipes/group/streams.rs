@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 use futures_util::stream::{Stream, StreamExt};
 
 use super::member::{Member, members};
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::error::Error;
 
@@ -29,21 +29,21 @@ use crate::error::Error;
 pub struct MemberStream {
     states: QueueStates,
     /// Identifies the group and keeps the session alive.
-    resource: Resource,
+    key: KeyHandle,
     /// The last delivered item.
     last: Option<Vec<Member>>,
 }
 
 impl MemberStream {
-    pub(super) fn new(resource: Resource, operation: &'static str) -> Result<Self, Error> {
-        let path = resource.path(operation)?;
-        let states = resource.coordinator().watch_queue(path, WatchScope::All);
-        Ok(Self { states, resource, last: None })
+    pub(super) fn new(key: KeyHandle, operation: &'static str) -> Result<Self, Error> {
+        let path = key.path(operation)?;
+        let states = key.coordinator().watch_queue(path, WatchScope::All);
+        Ok(Self { states, key, last: None })
     }
 
     /// Returns the group's name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Waits for a new state and returns the latest. Returns `None` after the coordinator is shut
@@ -62,7 +62,7 @@ impl Stream for MemberStream {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Vec<Member>>> {
         loop {
             let Some(entries) = ready!(self.states.poll_next(context)) else { return Poll::Ready(None) };
-            let state = members(&entries, self.resource.coordinator().engine().epoch);
+            let state = members(&entries, self.key.coordinator().engine().epoch);
             // A change of the queue may leave the members unchanged.
             if self.last.as_ref() != Some(&state) {
                 self.last = Some(state.clone());
@@ -74,7 +74,7 @@ impl Stream for MemberStream {
 
 impl fmt::Debug for MemberStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemberStream").field("group", &self.resource).finish_non_exhaustive()
+        f.debug_struct("MemberStream").field("group", &self.key).finish_non_exhaustive()
     }
 }
 

@@ -26,7 +26,8 @@ use std::time::Duration;
 
 use self::round::{LatchConflict, LatchRound};
 use self::waiter::{LatchWaitOutcome, LatchWaiter};
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
 use crate::contract::key_path::KeyKind;
@@ -65,7 +66,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// its latch vanishes: by a restart without data, a failover, a restore, an eviction or a deletion.
 #[derive(Clone)]
 pub struct CountDownLatch {
-    resource: Resource,
+    key: KeyHandle,
     count: u32,
 }
 
@@ -73,14 +74,14 @@ impl Coordinator {
     /// Returns a handle to the latch `name`, which counts down from `count`. Performs no I/O; an
     /// invalid name or count is reported on first use.
     pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
-        CountDownLatch { resource: Resource::new(self.clone(), KeyKind::Latch, name.as_ref()), count }
+        CountDownLatch { key: KeyHandle::new(self.clone(), KeyKind::Latch, name.as_ref()), count }
     }
 }
 
 impl CountDownLatch {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Reads the remaining count. An unused latch has the full count, and this call does not create
@@ -97,7 +98,7 @@ impl CountDownLatch {
     pub async fn count(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count";
         self.check_count(OPERATION)?;
-        let record = self.resource.read_record(OPERATION).await?;
+        let record = self.key.read_record(OPERATION).await?;
         Ok(self.round(OPERATION, &record)?.remaining)
     }
 
@@ -113,7 +114,7 @@ impl CountDownLatch {
     pub async fn count_down(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count_down";
         self.check_count(OPERATION)?;
-        self.resource
+        self.key
             .update(OPERATION, None, |record| {
                 if record.version == 0 {
                     return Ok(Update::Reserve);
@@ -177,11 +178,11 @@ impl CountDownLatch {
             }
             Ok(Update::Write(round.next().encode().into(), 0))
         };
-        let found = self.resource.update(OPERATION, None, compute).await?;
+        let found = self.key.update(OPERATION, None, compute).await?;
 
         if found > 0 && found < self.count {
             let detail = format!("the count is {found} of {}; finish the round first", self.count);
-            return Err(self.resource.error(ErrorKind::Conflict, OPERATION, &detail));
+            return Err(self.key.error(ErrorKind::Conflict, OPERATION, &detail));
         }
         Ok(found == 0)
     }
@@ -205,26 +206,26 @@ impl CountDownLatch {
             ready(match value.as_deref().and_then(LatchRound::decode) {
                 Some(LatchRound { remaining: remaining @ 1.., .. }) => {
                     let detail = format!("the count is {remaining}; count down to zero first");
-                    Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail))
+                    Err(self.key.error(ErrorKind::InUse, OPERATION, &detail))
                 }
                 _ => Ok(()),
             })
         };
-        self.resource.delete_record(OPERATION, check).await
+        self.key.delete_record(OPERATION, check).await
     }
 
     async fn wait_until_open(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<(), Error> {
         self.check_count(operation)?;
-        let path = self.resource.path(operation)?;
-        let waiter = LatchWaiter::new(self.count, self.resource.random_nonce(operation)?);
-        match self.resource.wait_for_register_within(operation, &path, timeout, waiter).await? {
+        let path = self.key.path(operation)?;
+        let waiter = LatchWaiter::new(self.count, self.key.random_nonce(operation)?);
+        match self.key.wait_for_register_within(operation, &path, timeout, waiter).await? {
             Some(LatchWaitOutcome::Opened) => Ok(()),
             Some(LatchWaitOutcome::Conflict(conflict)) => Err(self.error(operation, conflict)),
             Some(LatchWaitOutcome::Unknown) => {
                 let detail = "the latch has vanished, so it is unknown whether the count reached zero";
-                Err(self.resource.error(ErrorKind::Indeterminate, operation, detail))
+                Err(self.key.error(ErrorKind::Indeterminate, operation, detail))
             }
-            None => Err(self.resource.error(ErrorKind::TimedOut, operation, "the count is still above zero")),
+            None => Err(self.key.error(ErrorKind::TimedOut, operation, "the count is still above zero")),
         }
     }
 
@@ -232,7 +233,7 @@ impl CountDownLatch {
         if self.count > 0 {
             return Ok(());
         }
-        Err(self.resource.error(ErrorKind::InvalidArgument, operation, "a latch's count must be at least 1"))
+        Err(self.key.error(ErrorKind::InvalidArgument, operation, "a latch's count must be at least 1"))
     }
 
     fn round(&self, operation: &'static str, record: &RegisterRecord) -> Result<LatchRound, Error> {
@@ -244,11 +245,11 @@ impl CountDownLatch {
 
     fn error(&self, operation: &'static str, conflict: LatchConflict) -> Error {
         match conflict {
-            LatchConflict::Foreign => self.resource.corrupt_register(operation),
+            LatchConflict::Foreign => self.key.corrupt_register(operation),
             LatchConflict::OtherCount(theirs) => {
                 let detail =
                     format!("the existing latch counts down from {theirs}, this handle from {}", self.count);
-                self.resource.error(ErrorKind::Mismatch, operation, &detail)
+                self.key.error(ErrorKind::Mismatch, operation, &detail)
             }
         }
     }
@@ -257,7 +258,7 @@ impl CountDownLatch {
 impl fmt::Debug for CountDownLatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CountDownLatch")
-            .field("name", &self.resource)
+            .field("name", &self.key)
             .field("count", &self.count)
             .finish_non_exhaustive()
     }

@@ -109,13 +109,13 @@ struct OrderedMember<'a> {
 }
 
 impl OrderedMember<'_> {
-    fn key(&self) -> (&str, &str, &str) {
-        (self.label, self.mutex.resource().coordinator().namespace().as_str(), self.mutex.name())
+    fn sort_key(&self) -> (&str, &str, &str) {
+        (self.label, self.mutex.key().coordinator().namespace().as_str(), self.mutex.name())
     }
 
     /// Returns the backend and path. Members with equal identities are certainly the same lock.
     fn identity(&self) -> (*const (), &KeyPath) {
-        let engine = self.mutex.resource().coordinator().engine();
+        let engine = self.mutex.key().coordinator().engine();
         (Arc::as_ptr(&engine.backend).cast(), &self.path)
     }
 }
@@ -226,7 +226,7 @@ impl MultiLock {
                 return Ok(deliver(&order, acquired));
             };
 
-            let busy = || next.mutex.resource().busy_error(operation).with_member(next.label);
+            let busy = || next.mutex.key().busy_error(operation).with_member(next.label);
             let Some(remaining) = deadline.remaining() else {
                 roll_back(acquired, timeout).await;
                 return Err(busy());
@@ -257,15 +257,15 @@ impl MultiLock {
         }
         let mut order = Vec::with_capacity(self.members.len());
         for Member { label, mutex } in &self.members {
-            let path = mutex.resource().path(operation).map_err(|error| error.with_member(label))?;
+            let path = mutex.key().path(operation).map_err(|error| error.with_member(label))?;
             order.push(OrderedMember { label, mutex, path });
         }
-        order.sort_by(|a, b| a.key().cmp(&b.key()));
+        order.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
         let twice = |member: &OrderedMember<'_>, detail: &str| {
-            let error = member.mutex.resource().error(ErrorKind::InvalidArgument, operation, detail);
+            let error = member.mutex.key().error(ErrorKind::InvalidArgument, operation, detail);
             Err(error.with_member(member.label))
         };
-        if let Some(pair) = order.windows(2).find(|pair| pair[0].key() == pair[1].key()) {
+        if let Some(pair) = order.windows(2).find(|pair| pair[0].sort_key() == pair[1].sort_key()) {
             return twice(&pair[0], "the lock is named twice");
         }
         let mut labels = HashMap::with_capacity(order.len());

@@ -43,13 +43,13 @@ impl Once {
             let removals = sample.iter().map(|path| self.remove_if_expired(operation, path, &times));
             join_all(removals).await.into_iter().collect::<Result<(), Error>>()
         };
-        let engine = self.resource.coordinator().engine();
+        let engine = self.key.coordinator().engine();
         tokio::select! {
             biased;
             () = engine.draining.cancelled() => Ok(()),
             (replaced, removed) = join(self.replace_latest(operation, own), removal) => replaced.and(removed),
-            () = self.resource.sleep(engine.request_timeout) => {
-                Err(self.resource.error(ErrorKind::Unavailable, operation, "the service did not answer in time"))
+            () = self.key.sleep(engine.request_timeout) => {
+                Err(self.key.error(ErrorKind::Unavailable, operation, "the service did not answer in time"))
             }
         }
     }
@@ -58,26 +58,25 @@ impl Once {
     pub(super) async fn make_room(&self, operation: &'static str) -> Infallible {
         // Only once, or the runner would confirm its own clock.
         let times = loop {
-            self.resource.sleep(ROOM_INTERVAL).await;
+            self.key.sleep(ROOM_INTERVAL).await;
             if let Ok(times) = self.recent_times(operation).await {
                 break times;
             }
         };
         let mut after = String::new();
         loop {
-            let page = self.resource.list_registers_after(operation, KeyKind::Once, "", &after, SAMPLE_SIZE);
+            let page = self.key.list_registers_after(operation, KeyKind::Once, "", &after, SAMPLE_SIZE);
             let mut page = page.await.unwrap_or_default();
             page.truncate(SAMPLE_SIZE);
             join_all(page.iter().map(|path| self.remove_if_expired(operation, path, &times))).await;
             after = page.get(SAMPLE_SIZE - 1).map_or("", KeyPath::last_segment).to_owned();
-            self.resource.sleep(ROOM_INTERVAL).await;
+            self.key.sleep(ROOM_INTERVAL).await;
         }
     }
 
     async fn sample(&self, operation: &'static str) -> Result<Vec<KeyPath>, Error> {
         let own = self.record_path(operation)?;
-        let list =
-            |after, count| self.resource.list_registers_after(operation, KeyKind::Once, "", after, count);
+        let list = |after, count| self.key.list_registers_after(operation, KeyKind::Once, "", after, count);
         let mut sample = list(own.last_segment(), SAMPLE_SIZE).await?;
         if sample.len() < SAMPLE_SIZE {
             let first = list("", SAMPLE_SIZE - sample.len()).await?;
@@ -89,22 +88,22 @@ impl Once {
 
     /// Adds the local time to the recent times, and returns their previous state.
     async fn recent_times(&self, operation: &'static str) -> Result<RecentTimes, Error> {
-        let coordinator = self.resource.coordinator();
+        let coordinator = self.key.coordinator();
         let path = KeyPath::recent_times(coordinator.namespace());
-        let stored = self.resource.read_register(operation, &path).await?;
+        let stored = self.key.read_register(operation, &path).await?;
         let (host, now) = self.local_time();
         let recent = stored.as_ref().map(|stored| RecentTimes::decode(&stored.value)).unwrap_or_default();
         if let Some(next) = recent.after_completion(host, now) {
             let if_version = Some(stored.map_or(0, |stored| stored.version));
             let write = RegisterWrite { value: next.encode().into(), if_version, if_held: None };
             // A full service refuses the write, but accepts deletions.
-            let _ = self.resource.write_register(operation, &path, write).await;
+            let _ = self.key.write_register(operation, &path, write).await;
         }
         Ok(recent)
     }
 
     fn local_time(&self) -> (&str, SystemTime) {
-        let engine = self.resource.coordinator().engine();
+        let engine = self.key.coordinator().engine();
         (&engine.holder.host, engine.options.clock.wall_time())
     }
 
@@ -114,11 +113,11 @@ impl Once {
         path: &KeyPath,
         times: &RecentTimes,
     ) -> Result<(), Error> {
-        let Some(stored) = self.resource.read_register(operation, path).await? else { return Ok(()) };
+        let Some(stored) = self.key.read_register(operation, path).await? else { return Ok(()) };
         let (host, now) = self.local_time();
         let is_expired = |record: Record| record.is_expired(times.trusted(host, now, &record.host));
         if Record::decode(&stored.value).is_some_and(is_expired) {
-            self.resource.delete_register(operation, path, stored.version).await?;
+            self.key.delete_register(operation, path, stored.version).await?;
         }
         Ok(())
     }

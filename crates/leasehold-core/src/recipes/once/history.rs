@@ -120,7 +120,7 @@ impl Once {
         const OPERATION: &str = "delete";
         let path = self.record_path(OPERATION)?;
         self.runs.wait_for_withdrawals(&self.runs.path(OPERATION)?).await;
-        let stored = self.resource.read_register_confirmed(OPERATION, &path).await?;
+        let stored = self.key.read_register_confirmed(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
         let record = record.filter(|record| !self.is_expired(record));
         // Beside a valid record, further holders are about to find the record, and do not run.
@@ -128,13 +128,13 @@ impl Once {
         if runner.is_some_and(|runner| record.is_none_or(|record| record.attempt == runner.entry.attempt())) {
             let detail =
                 format!("{} is running; wait for its end, or ask the runner to release", self.subject());
-            return Err(self.resource.error(ErrorKind::InUse, OPERATION, &detail));
+            return Err(self.key.error(ErrorKind::InUse, OPERATION, &detail));
         }
         let Some(stored) = stored else { return Ok(false) };
         if self.occurrence.is_some() {
             self.delete_pointer(OPERATION).await?;
         }
-        let engine = self.resource.coordinator().engine().clone();
+        let engine = self.key.coordinator().engine().clone();
         let attempt_of = |value: &_| Record::decode(value).map(|record| record.attempt);
         let version = stored.version;
         let attempt = attempt_of(&stored.value);
@@ -151,7 +151,7 @@ impl Once {
             })
             .await
         };
-        self.resource.run_to_completion(OPERATION, deletion).await.map(|()| true)
+        self.key.run_to_completion(OPERATION, deletion).await.map(|()| true)
     }
 
     /// Returns a handle for each occurrence that may have a run lock or a record.
@@ -161,8 +161,8 @@ impl Once {
         }
         let prefix = join_names(self.name(), "");
         let paths = match kind {
-            KeyKind::OnceRun => self.resource.list_queues(HISTORY, kind, &prefix).await?,
-            _ => self.resource.list_registers(HISTORY, kind, &prefix).await?,
+            KeyKind::OnceRun => self.key.list_queues(HISTORY, kind, &prefix).await?,
+            _ => self.key.list_registers(HISTORY, kind, &prefix).await?,
         };
         let handle = |path: &KeyPath| match path.name().strip_prefix(&prefix)? {
             "" => Some(self.clone()),
@@ -176,11 +176,11 @@ impl Once {
     async fn outwait_dead_runner(&self, operation: &'static str) -> Result<bool, Error> {
         const MAX_WAIT: Duration = Duration::from_secs(60);
         let path = self.runs.path(operation)?;
-        let pending = self.resource.read_with_retry(operation, move |live| {
+        let pending = self.key.read_with_retry(operation, move |live| {
             std::future::ready(Ok(live.session.queue(&path).pending_expiry(Mode::Exclusive)))
         });
         let Some(time) = pending.await?.filter(|time| *time <= MAX_WAIT) else { return Ok(false) };
-        self.resource.sleep(time).await;
+        self.key.sleep(time).await;
         Ok(true)
     }
 
@@ -190,8 +190,7 @@ impl Once {
         {
             contenders = self.runs.contenders(Recipe::Once).await;
         }
-        let contenders =
-            contenders.map_err(|error| self.resource.add_context(error.with_operation(operation)))?;
+        let contenders = contenders.map_err(|error| self.key.add_context(error.with_operation(operation)))?;
         Ok(contenders.into_iter().next())
     }
 

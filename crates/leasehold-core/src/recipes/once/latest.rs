@@ -37,8 +37,7 @@ impl Once {
         }
         let value = format!("{} {occurrence}", own.attempt).into();
         let write = RegisterWrite { value, if_version: Some(version), if_held: None };
-        if self.resource.write_register(operation, &path, write).await?
-            == RegisterWriteOutcome::VersionDiffers
+        if self.key.write_register(operation, &path, write).await? == RegisterWriteOutcome::VersionDiffers
             && self.read_pointer(operation).await?.target.is_some_and(|(attempt, _)| attempt != own.attempt)
         {
             self.begin_retention(operation, own.attempt, own.completed_at).await?;
@@ -50,17 +49,17 @@ impl Once {
     pub(super) async fn delete_pointer(&self, operation: &'static str) -> Result<(), Error> {
         let Pointer { path, version, target } = self.read_pointer(operation).await?;
         if target.is_some_and(|(_, latest)| latest.occurrence == self.occurrence) {
-            self.resource.delete_register(operation, &path, version).await?;
+            self.key.delete_register(operation, &path, version).await?;
         }
         Ok(())
     }
 
     async fn read_pointer(&self, operation: &'static str) -> Result<Pointer, Error> {
-        let namespace = self.resource.coordinator().namespace();
+        let namespace = self.key.coordinator().namespace();
         let name = join_names(self.name(), "");
         let path = KeyPath::new(namespace, KeyKind::Once, name.trim_end_matches('/'))
-            .map_err(|error| self.resource.error(ErrorKind::InvalidName, operation, &error.to_string()))?;
-        let stored = self.resource.read_register(operation, &path).await?;
+            .map_err(|error| self.key.error(ErrorKind::InvalidName, operation, &error.to_string()))?;
+        let stored = self.key.read_register(operation, &path).await?;
         let target = stored.as_ref().and_then(|stored| {
             let (attempt, occurrence) = std::str::from_utf8(&stored.value).ok()?.split_once(' ')?;
             Some((attempt.parse().ok()?, self.occurrence(occurrence)))
@@ -77,12 +76,12 @@ impl Once {
         now: SystemTime,
     ) -> Result<(), Error> {
         let path = self.record_path(operation)?;
-        let Some(stored) = self.resource.read_register(operation, &path).await? else { return Ok(()) };
+        let Some(stored) = self.key.read_register(operation, &path).await? else { return Ok(()) };
         let is_open = |record: &Record| record.attempt == attempt && record.expires_at.is_none();
         let Some(mut record) = Record::decode(&stored.value).filter(is_open) else { return Ok(()) };
         record.expires_at =
             now.max(record.completed_at).checked_add(Self::DEFAULT_RETENTION).and_then(stored_time);
         let write = RegisterWrite { value: record.encode(), if_version: Some(stored.version), if_held: None };
-        self.resource.write_register(operation, &path, write).await.map(drop)
+        self.key.write_register(operation, &path, write).await.map(drop)
     }
 }

@@ -43,7 +43,9 @@ pub use history::{Occurrence, OccurrenceState};
 pub use job_result::JobResult;
 pub use record::Completion;
 
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::{KeyKind, KeyPath, join_names};
 use crate::contract::session::VersionedValue;
@@ -148,9 +150,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 #[derive(Clone)]
 pub struct Once {
     /// The job, for errors and requests.
-    resource: Resource,
+    key: KeyHandle,
     /// The queue of the run lock. The record has the same name.
-    runs: Resource,
+    runs: KeyHandle,
     /// `None` for a non-recurring job.
     occurrence: Option<Arc<str>>,
     retention: Option<Duration>,
@@ -162,8 +164,8 @@ impl Coordinator {
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         let name = name.as_ref();
         Once {
-            resource: Resource::new(self.clone(), KeyKind::Once, name),
-            runs: Resource::new(self.clone(), KeyKind::OnceRun, &join_names(name, "")),
+            key: KeyHandle::new(self.clone(), KeyKind::Once, name),
+            runs: KeyHandle::new(self.clone(), KeyKind::OnceRun, &join_names(name, "")),
             occurrence: None,
             retention: None,
         }
@@ -183,10 +185,10 @@ impl Once {
     /// name counts as three bytes. The same limit applies to a job without occurrences.
     #[must_use]
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
-        let coordinator = self.resource.coordinator().clone();
+        let coordinator = self.key.coordinator().clone();
         let occurrence = occurrence.as_ref();
         Self {
-            runs: Resource::new(coordinator, KeyKind::OnceRun, &join_names(self.name(), occurrence)),
+            runs: KeyHandle::new(coordinator, KeyKind::OnceRun, &join_names(self.name(), occurrence)),
             occurrence: Some(occurrence.into()),
             ..self.clone()
         }
@@ -205,7 +207,7 @@ impl Once {
 
     /// Returns the name as given, without the occurrence.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Runs `work` unless the job is completed, and returns the completion from any node.
@@ -302,7 +304,7 @@ impl Once {
         // The runner may have completed without having released yet.
         let Some(done) = self.read_completion(OPERATION).await? else {
             let detail = format!("{} is already running", self.subject());
-            return Err(self.resource.error(ErrorKind::Busy, OPERATION, &detail));
+            return Err(self.key.error(ErrorKind::Busy, OPERATION, &detail));
         };
         Ok(Ok(done))
     }
@@ -352,7 +354,7 @@ impl Once {
         timeout: AcquireTimeout,
     ) -> Result<HeldGuard, Error> {
         let options = AcquireOptions::new(operation, &FifoRule, Mode::Exclusive, timeout);
-        self.runs.acquire(options).await.map_err(|error| self.resource.add_context(error))
+        self.runs.acquire(options).await.map_err(|error| self.key.add_context(error))
     }
 
     async fn read_completion(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
@@ -362,14 +364,14 @@ impl Once {
 
     /// Returns the register's version, and the record even if expired.
     async fn read_record(&self, operation: &'static str) -> Result<(u64, Option<Record>), Error> {
-        match self.resource.read_register(operation, &self.record_path(operation)?).await? {
+        match self.key.read_register(operation, &self.record_path(operation)?).await? {
             Some(stored) => Ok((stored.version, Some(self.decode(operation, &stored.value)?))),
             None => Ok((0, None)),
         }
     }
 
     fn is_expired(&self, record: &Record) -> bool {
-        record.is_expired(self.resource.coordinator().engine().options.clock.wall_time())
+        record.is_expired(self.key.coordinator().engine().options.clock.wall_time())
     }
 
     async fn wait_until_done(
@@ -378,7 +380,7 @@ impl Once {
         timeout: AcquireTimeout,
     ) -> Result<Completion, Error> {
         let path = self.record_path(operation)?;
-        let clock = self.resource.coordinator().engine().options.clock.clone();
+        let clock = self.key.coordinator().engine().options.clock.clone();
         let mut first_read = None;
         let check = move |stored: Option<&VersionedValue>| {
             // A record written during the wait counts, however short its retention.
@@ -388,10 +390,10 @@ impl Once {
             (!(is_old && is_expired)).then(|| value.clone())
         };
 
-        let value = self.resource.wait_for_register_within(operation, &path, timeout, check).await?;
+        let value = self.key.wait_for_register_within(operation, &path, timeout, check).await?;
         let Some(value) = value else {
             let detail = format!("{} is not complete yet", self.subject());
-            return Err(self.resource.error(ErrorKind::TimedOut, operation, &detail));
+            return Err(self.key.error(ErrorKind::TimedOut, operation, &detail));
         };
         self.decode(operation, &value).map(Completion::from)
     }
@@ -402,7 +404,7 @@ impl Once {
                 "the record of {} is damaged; delete the record (`leasehold forget`) to run the work again",
                 self.subject()
             );
-            self.resource.error(ErrorKind::Corrupt, operation, &detail)
+            self.key.error(ErrorKind::Corrupt, operation, &detail)
         })
     }
 
@@ -415,17 +417,17 @@ impl Once {
 
     fn check(&self, operation: &'static str) -> Result<(), Error> {
         self.record_path(operation)?;
-        self.resource.check_conditional_writes(operation)
+        self.key.check_conditional_writes(operation)
     }
 
     /// Validates the name, the occurrence and their combination, and returns the record's path.
     fn record_path(&self, operation: &'static str) -> Result<KeyPath, Error> {
-        self.resource.path(operation)?;
-        let namespace = self.resource.coordinator().namespace();
+        self.key.path(operation)?;
+        let namespace = self.key.coordinator().namespace();
         let path_of = |name: &str, what: &str| {
             KeyPath::new(namespace, KeyKind::Once, name).map_err(|error| {
                 let detail = format!("{what}: {error}");
-                self.resource.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
+                self.key.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
             })
         };
         if let Some(occurrence) = &self.occurrence {
@@ -441,7 +443,7 @@ mod history;
 impl fmt::Debug for Once {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Once")
-            .field("name", &self.resource)
+            .field("name", &self.key)
             .field("occurrence", &self.occurrence)
             .finish_non_exhaustive()
     }

@@ -18,7 +18,7 @@ use std::panic::resume_unwind;
 
 use super::record::{Completion, Record, stored_time, whole_millis};
 use super::{JobResult, Once};
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::client::work::{Ending, report_error, report_panic, run_work};
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::Engine;
@@ -66,12 +66,12 @@ impl Once {
         if let Some(done) = found.filter(|found| !self.is_expired(found)) {
             return Ok(Ok(done.into()));
         }
-        let engine = self.resource.coordinator().engine();
+        let engine = self.key.coordinator().engine();
         let begun = engine.options.clock.now();
         let result = match run_job(engine, held, work).await {
             Ok(Ok(result)) => result.into_bytes(),
             Ok(Err(error)) => return Ok(Err(error)),
-            Err(lost) => return Err(self.resource.add_context(lost)),
+            Err(lost) => return Err(self.key.add_context(lost)),
         };
         if result.len() > Self::MAX_RESULT_BYTES {
             let detail = format!(
@@ -79,7 +79,7 @@ impl Once {
                 result.len(),
                 Self::MAX_RESULT_BYTES
             );
-            return Err(self.resource.error(ErrorKind::TooLarge, operation, &detail));
+            return Err(self.key.error(ErrorKind::TooLarge, operation, &detail));
         }
         let clock = &engine.options.clock;
         let now = engine.options.clock.wall_time();
@@ -111,7 +111,7 @@ impl Once {
         record: Record,
         mut version: u64,
     ) -> Result<Record, Error> {
-        let mut backoff = transient_backoff(&self.resource.coordinator().engine().random_source);
+        let mut backoff = transient_backoff(&self.key.coordinator().engine().random_source);
         let path = self.record_path(operation)?;
         let entry = held.state().held_entry();
         let write = |version| {
@@ -120,18 +120,18 @@ impl Once {
                 if_version: Some(version),
                 if_held: Some(entry.clone()),
             };
-            self.resource.write_register(operation, &path, write)
+            self.key.write_register(operation, &path, write)
         };
         let counts = |found: &Record| found.attempt == record.attempt || !self.is_expired(found);
         let mut in_doubt = None;
         let error = loop {
             if !held.is_held() {
-                break self.resource.lost_error(operation, held);
+                break self.key.lost_error(operation, held);
             }
             let found = match write(version).await {
                 Ok(RegisterWriteOutcome::Written { .. }) => return Ok(record.clone()),
                 Ok(RegisterWriteOutcome::VersionDiffers) => self.read_record(operation).await,
-                Ok(RegisterWriteOutcome::NotHeld) => break self.resource.lost_error(operation, held),
+                Ok(RegisterWriteOutcome::NotHeld) => break self.key.lost_error(operation, held),
                 Err(error) => Err(error),
             };
             match found {
@@ -141,11 +141,11 @@ impl Once {
                     ErrorKind::Unavailable => {}
                     ErrorKind::Indeterminate => in_doubt = Some(error),
                     // The shutdown's grace period has expired, which also ended the hold.
-                    ErrorKind::Closed => break self.resource.lost_error(operation, held),
+                    ErrorKind::Closed => break self.key.lost_error(operation, held),
                     _ => break error,
                 },
             }
-            self.resource.sleep(backoff.next_delay()).await;
+            self.key.sleep(backoff.next_delay()).await;
         };
         // After a loss, the next runner may have completed.
         if in_doubt.is_none() && error.kind() != ErrorKind::Lost {

@@ -34,7 +34,8 @@ use super::publisher::{Publisher, TooManyClaims};
 use super::report::Report;
 use super::room::Room;
 use super::runs::MAX_PROOF_TIME;
-use crate::client::coordinator::{HeldGuard, Resource};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::contract::contenders::AttemptId;
 use crate::engine::claims::{Claims, ItemKey, MemberState};
@@ -80,7 +81,7 @@ struct Situation {
 }
 
 pub(super) struct Claimant<'a> {
-    group: &'a Resource,
+    group: &'a KeyHandle,
     run: &'a mut RunState,
     id: AttemptId,
     joined_at: Instant,
@@ -100,7 +101,7 @@ pub(super) struct Claimant<'a> {
 impl<'a> Claimant<'a> {
     /// `claims` are those with which the member has joined.
     pub(super) fn new(
-        group: &'a Resource,
+        group: &'a KeyHandle,
         membership: &'a HeldGuard,
         claims: Claims,
         run: &'a mut RunState,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::claims::ItemKey;
 use crate::error::Error;
@@ -17,7 +17,7 @@ pub(super) struct ItemList {
 impl ItemList {
     /// # Errors
     /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item's lock has no valid name.
-    pub(super) fn new(group: &Resource, names: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, Error> {
+    pub(super) fn new(group: &KeyHandle, names: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, Error> {
         let mut items = BTreeMap::<_, Vec<_>>::new();
         for name in names {
             let name = name.as_ref();
@@ -41,6 +41,6 @@ impl ItemList {
 }
 
 /// Returns the lock of an item of `group`.
-pub(super) fn lock_of(group: &Resource, item: &str) -> Resource {
-    Resource::new(group.coordinator().clone(), KeyKind::Partition, &join_names(group.name(), item))
+pub(super) fn lock_of(group: &KeyHandle, item: &str) -> KeyHandle {
+    KeyHandle::new(group.coordinator().clone(), KeyKind::Partition, &join_names(group.name(), item))
 }

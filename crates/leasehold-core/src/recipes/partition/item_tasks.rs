@@ -25,7 +25,7 @@ use super::item_list::lock_of;
 use super::owned_item::OwnedItem;
 use super::runs::Runs;
 use super::task_set::TaskSet;
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::run_until_stopped;
 use crate::contract::contenders::Mode;
 use crate::engine::acquisition::AcquireOptions;
@@ -36,7 +36,7 @@ use crate::util::sync::Mutex;
 
 /// The tasks of a run of a partition.
 pub(super) struct ItemTasks {
-    group: Resource,
+    group: KeyHandle,
     /// The token and the grace period of the run.
     policy: StopPolicy,
     run_loop: RunLoop,
@@ -67,7 +67,7 @@ pub(super) enum TaskEnd {
 impl ItemTasks {
     /// # Errors
     /// Same as [`TaskSet::new`].
-    pub(super) fn new<F, W>(group: &Resource, policy: StopPolicy, work: F) -> Result<Self, Error>
+    pub(super) fn new<F, W>(group: &KeyHandle, policy: StopPolicy, work: F) -> Result<Self, Error>
     where
         F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
@@ -162,7 +162,7 @@ impl ItemTasks {
 /// The state of an item's task.
 struct ItemLoop {
     item: Arc<str>,
-    lock: Resource,
+    lock: KeyHandle,
     policy: StopPolicy,
     runs: Arc<Mutex<Runs>>,
 }

@@ -17,14 +17,15 @@ use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
 use super::claimant::{Claimant, RunState};
-use crate::client::coordinator::{HeldGuard, Resource};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::engine::acquisition::AcquireOptions;
 use crate::error::Error;
 use crate::recipes::group::MEMBER_MODE;
 use crate::rules::AlwaysGranted;
 
 pub(super) struct Member {
-    group: Resource,
+    group: KeyHandle,
     /// The application's value in the entry.
     value: Bytes,
     run: RunState,
@@ -32,7 +33,7 @@ pub(super) struct Member {
 }
 
 impl Member {
-    pub(super) fn new(group: Resource, value: Bytes, run: RunState) -> Self {
+    pub(super) fn new(group: KeyHandle, value: Bytes, run: RunState) -> Self {
         Self { group, value, run, membership: None }
     }
 
@@ -69,7 +70,7 @@ impl Member {
 }
 
 /// Leaves the group. Ignores errors, because only releasing the items matters.
-async fn leave(group: &Resource, membership: Option<HeldGuard>) {
+async fn leave(group: &KeyHandle, membership: Option<HeldGuard>) {
     let Some(membership) = membership else { return };
 
     // The entry also ends with its session, so a blocked driver does not keep this task waiting.

@@ -131,7 +131,7 @@ impl Group {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        let items = ItemList::new(self.resource(), items)?;
+        let items = ItemList::new(self.key(), items)?;
         Ok(Partition {
             group: self.clone(),
             items: watch::Sender::new(Arc::new(items)),
@@ -186,7 +186,7 @@ impl Partition {
         I: IntoIterator,
         I::Item: AsRef<str>,
     {
-        let items = ItemList::new(self.group.resource(), items)?;
+        let items = ItemList::new(self.group.key(), items)?;
         self.items.send_replace(Arc::new(items));
         Ok(())
     }
@@ -217,19 +217,19 @@ impl Partition {
         F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let resource = self.group.resource();
-        let draining = &resource.coordinator().engine().draining;
+        let key = self.group.key();
+        let draining = &key.coordinator().engine().draining;
         let stop = draining.child_token();
         let policy = StopPolicy::new(stop.clone(), self.grace);
 
         let run = RunState {
             list: self.items.subscribe(),
             settling_time: self.settling_time,
-            tasks: ItemTasks::new(resource, policy, Box::new(work))?,
+            tasks: ItemTasks::new(key, policy, Box::new(work))?,
             health: Health::new(),
         };
-        let mut member = TaskSet::new(resource)?;
-        member.spawn(Member::new(resource.clone(), self.value.clone(), run).run(stop.clone()));
+        let mut member = TaskSet::new(key)?;
+        member.spawn(Member::new(key.clone(), self.value.clone(), run).run(stop.clone()));
 
         // Busy work in the caller's task can use up Tokio's budget before each poll of this future.
         let ended = pin!(unconstrained(member.join_next()));

@@ -19,7 +19,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::client::coordinator::{HeldGuard, Resource};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::engine::claims::Claims;
 use crate::engine::hold_task::EntryPatch;
 use crate::engine::stall::Stall;
@@ -44,7 +45,7 @@ pub(super) struct TooManyClaims {
 }
 
 pub(super) struct Publisher<'a> {
-    group: &'a Resource,
+    group: &'a KeyHandle,
     membership: &'a HeldGuard,
     published: Claims,
     published_at: Instant,
@@ -54,7 +55,7 @@ pub(super) struct Publisher<'a> {
 
 impl<'a> Publisher<'a> {
     /// `published` are the claims with which the member has joined.
-    pub(super) fn new(group: &'a Resource, membership: &'a HeldGuard, published: Claims) -> Self {
+    pub(super) fn new(group: &'a KeyHandle, membership: &'a HeldGuard, published: Claims) -> Self {
         let stall = Stall::new(group.coordinator().engine());
         Self { group, membership, published, published_at: Instant::now(), state: State::Idle, stall }
     }

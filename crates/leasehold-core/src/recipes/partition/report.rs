@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::KeyPath;
 use crate::engine::Engine;
 use crate::observability::{PartitionEvent, Reporter};
@@ -17,7 +17,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn new(group: &Resource, path: &KeyPath) -> Self {
+    pub(super) fn new(group: &KeyHandle, path: &KeyPath) -> Self {
         let engine = group.coordinator().engine().clone();
         let reporter = Reporter::new(group.name().clone(), path, engine.origin());
         Self { engine, reporter, unclaimed: 0, is_offering: false }

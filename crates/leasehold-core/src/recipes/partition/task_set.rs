@@ -6,13 +6,13 @@ use std::panic::resume_unwind;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::error::{Error, ErrorKind};
 use crate::observability::in_current_span;
 
 /// A set of tasks of a partition's run. A drop aborts the tasks.
 pub(super) struct TaskSet<T> {
-    group: Resource,
+    group: KeyHandle,
     runtime: Handle,
     tasks: JoinSet<T>,
 }
@@ -20,7 +20,7 @@ pub(super) struct TaskSet<T> {
 impl<T: Send + 'static> TaskSet<T> {
     /// # Errors
     /// [`ErrorKind::InvalidConfig`] outside a Tokio runtime.
-    pub(super) fn new(group: &Resource) -> Result<Self, Error> {
+    pub(super) fn new(group: &KeyHandle) -> Result<Self, Error> {
         let runtime = Handle::try_current().map_err(|_| {
             let detail = "each item needs a task; call this method inside a Tokio runtime";
             group.error(ErrorKind::InvalidConfig, "run", detail)

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::QuorumLock;
 use super::maintenance::QuorumMaintenance;
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::engine::held::any_lost;
 use crate::engine::queue_places::{Admission, QueuePlace};
 use crate::error::{Error, ErrorKind};
@@ -144,7 +144,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     async fn wait_for_place(&mut self) -> Result<QueuePlace, Error> {
-        let first = self.lock.members[0].mutex.resource();
+        let first = self.lock.members[0].mutex.key();
         let places = first.coordinator().quorum_places(&first.path(self.operation)?);
         let mut ticket = match places.request() {
             Admission::Placed(place) => return Ok(place),

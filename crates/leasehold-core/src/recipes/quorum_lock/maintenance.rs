@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use super::QuorumLock;
 use super::acquire::MemberRequest;
-use crate::client::coordinator::HeldGuard;
+use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::error::{Error, ErrorKind};

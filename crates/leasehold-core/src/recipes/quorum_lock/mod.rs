@@ -154,7 +154,7 @@ struct Member {
 
 impl Member {
     fn coordinator(&self) -> &Coordinator {
-        self.mutex.resource().coordinator()
+        self.mutex.key().coordinator()
     }
 
     /// Waits until the session has not been live for `timeout`.
@@ -202,7 +202,7 @@ impl QuorumLock {
             return refused(format!("two members have the label {:?}", pair[0].label));
         }
         for (at, member) in members.iter().enumerate() {
-            member.mutex.resource().path(OPERATION).map_err(|error| error.with_member(&member.label))?;
+            member.mutex.key().path(OPERATION).map_err(|error| error.with_member(&member.label))?;
             let service = |member: &Member| Arc::as_ptr(&member.coordinator().engine().backend).cast::<()>();
             if let Some(other) = members[..at].iter().find(|other| service(other) == service(member)) {
                 return refused(format!(

@@ -18,7 +18,8 @@ use futures_util::Stream;
 
 pub use stream::RegisterStream;
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::{RegisterRecord, without_placeholder};
 use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOutcome};
 use crate::contract::key_path::KeyKind;
@@ -91,7 +92,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// - The service keeps confirmed writes. After a failover, Redis can show an older version and
 ///   accept a conditional write on it.
 pub struct Register<T = Bytes> {
-    resource: Resource,
+    key: KeyHandle,
     encode: fn(&T) -> io::Result<Bytes>,
     decode: fn(Bytes) -> io::Result<T>,
 }
@@ -121,7 +122,7 @@ impl Coordinator {
     /// first use.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
         Register {
-            resource: Resource::new(self.clone(), KeyKind::Register, name.as_ref()),
+            key: KeyHandle::new(self.clone(), KeyKind::Register, name.as_ref()),
             encode: |bytes| Ok(bytes.clone()),
             decode: Ok,
         }
@@ -148,7 +149,7 @@ impl Register {
     /// ```
     pub fn json<T: serde::Serialize + serde::de::DeserializeOwned>(self) -> Register<T> {
         Register {
-            resource: self.resource,
+            key: self.key,
             encode: |value| Ok(serde_json::to_vec(value)?.into()),
             decode: |bytes| Ok(serde_json::from_slice(&bytes)?),
         }
@@ -158,7 +159,7 @@ impl Register {
 impl<T> Register<T> {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Reads the value and its version. Returns `None` if the register is unwritten or deleted.
@@ -175,7 +176,7 @@ impl<T> Register<T> {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn read(&self) -> Result<Option<VersionedValue<T>>, Error> {
-        self.decoded("read", &self.resource.read_record("read").await?)
+        self.decoded("read", &self.key.read_record("read").await?)
     }
 
     /// Writes `value` unconditionally and returns the new version.
@@ -317,7 +318,7 @@ impl<T> Register<T> {
     /// Once polled, the register may be deleted even if the future is dropped. A value written
     /// after the drop is never deleted.
     pub async fn delete(&self) -> Result<bool, Error> {
-        self.resource.delete_record("delete", |_| ready(Ok(()))).await
+        self.key.delete_record("delete", |_| ready(Ok(()))).await
     }
 
     /// Deletes the register if its version is `version`. Succeeds only if this call made the
@@ -333,7 +334,7 @@ impl<T> Register<T> {
     /// Same as [`Register::delete`].
     pub async fn compare_and_delete(&self, version: u64) -> Result<(), Error> {
         const OPERATION: &str = "compare_and_delete";
-        let has_deleted = self.resource.delete_version(OPERATION, version).await?;
+        let has_deleted = self.key.delete_version(OPERATION, version).await?;
         if !has_deleted {
             return Err(self.conflict_error(OPERATION, version));
         }
@@ -381,8 +382,8 @@ impl<T> Register<T> {
     where
         T: Send + 'static,
     {
-        self.resource.path("watch")?;
-        Ok(RegisterStream::new(self.resource.name().clone(), self.values()))
+        self.key.path("watch")?;
+        Ok(RegisterStream::new(self.key.name().clone(), self.values()))
     }
 
     fn values(&self) -> impl Stream<Item = Result<Option<VersionedValue<T>>, Error>> + Send + 'static + use<T>
@@ -396,7 +397,7 @@ impl<T> Register<T> {
             let last = seen.clone().flatten();
             // After a restore, a version can name another value. So compare the whole content.
             let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
-            let mut stall = Stall::new(register.resource.coordinator().engine());
+            let mut stall = Stall::new(register.key.coordinator().engine());
             loop {
                 let freshness = Freshness::Continued { view: view.clone(), seen: last.clone() };
                 let error = match register.wait_until("watch", freshness, differs.clone()).await {
@@ -416,8 +417,8 @@ impl<T> Register<T> {
     async fn wait_until_readable(&self, stall: &mut Stall, error: Error) -> Result<(), Error> {
         let mut failure = Some(error);
         while let Some(error) = failure {
-            self.resource.sleep(stall.pause_after(error)?).await;
-            failure = self.resource.read_record("watch").await.err();
+            self.key.sleep(stall.pause_after(error)?).await;
+            failure = self.key.read_record("watch").await.err();
         }
         stall.end();
         Ok(())
@@ -430,24 +431,24 @@ impl<T> Register<T> {
         freshness: Freshness,
         accepts: impl Fn(Option<&VersionedValue>) -> bool + Send + 'static,
     ) -> Result<(Option<VersionedValue>, Option<VersionedValue<T>>), Error> {
-        let path = self.resource.path(operation)?;
+        let path = self.key.path(operation)?;
         let check = move |now: Option<&VersionedValue>| {
             let now = without_placeholder(now);
             accepts(now).then(|| now.cloned())
         };
-        let stored = self.resource.wait_for_register(operation, &path, freshness, check).await?;
+        let stored = self.key.wait_for_register(operation, &path, freshness, check).await?;
         let record = RegisterRecord::decode(stored.as_ref());
-        let record = record.ok_or_else(|| self.resource.corrupt_register(operation))?;
+        let record = record.ok_or_else(|| self.key.corrupt_register(operation))?;
         Ok((stored, self.decoded(operation, &record)?))
     }
 
     async fn put(&self, operation: &'static str, value: T, held: Option<&Held>) -> Result<u64, Error> {
         let value = self.encoded(operation, &value)?;
-        match self.resource.write_record(operation, Precondition::Any, &value, held).await? {
+        match self.key.write_record(operation, Precondition::Any, &value, held).await? {
             WriteOutcome::Written { version } => Ok(version),
             WriteOutcome::VersionDiffers => {
                 let detail = "unexpected reply: a version conflict for a write without a version condition";
-                Err(self.resource.error(ErrorKind::Corrupt, operation, detail))
+                Err(self.key.error(ErrorKind::Corrupt, operation, detail))
             }
         }
     }
@@ -460,7 +461,7 @@ impl<T> Register<T> {
         held: Option<&Held>,
     ) -> Result<u64, Error> {
         let value = self.encoded(operation, &value)?;
-        match self.resource.write_record(operation, Precondition::Version(version), &value, held).await? {
+        match self.key.write_record(operation, Precondition::Version(version), &value, held).await? {
             WriteOutcome::Written { version } => Ok(version),
             WriteOutcome::VersionDiffers => Err(self.conflict_error(operation, version)),
         }
@@ -473,7 +474,7 @@ impl<T> Register<T> {
         mut compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>,
     ) -> Result<Updated<T>, Error> {
         let outcome = self
-            .resource
+            .key
             .update_within(operation, timeout, None, |seen| {
                 Ok(match compute(self.decoded(operation, seen)?) {
                     Some(value) => Update::Write(self.encoded(operation, &value)?, Some(value)),
@@ -489,14 +490,14 @@ impl<T> Register<T> {
             UpdateOutcome::Written(_, None) | UpdateOutcome::Kept(_) => Ok(Updated::Declined),
             UpdateOutcome::TimedOut => {
                 let detail = "each try until the timeout conflicted with another writer";
-                Err(self.resource.error(ErrorKind::Conflict, operation, detail))
+                Err(self.key.error(ErrorKind::Conflict, operation, detail))
             }
         }
     }
 
     fn conflict_error(&self, operation: &'static str, expected: u64) -> Error {
         let detail = format!("the register does not match version {expected}; read it again");
-        self.resource.error(ErrorKind::Conflict, operation, &detail)
+        self.key.error(ErrorKind::Conflict, operation, &detail)
     }
 
     fn encoded(&self, operation: &'static str, value: &T) -> Result<Bytes, Error> {
@@ -504,7 +505,7 @@ impl<T> Register<T> {
         let checked = (self.encode)(value).and_then(|bytes| (self.decode)(bytes.clone()).map(|_| bytes));
         checked.map_err(|error| {
             let detail = "the value cannot be encoded and decoded again; check its numbers and map keys";
-            self.resource.error(ErrorKind::InvalidArgument, operation, detail).with_source(error)
+            self.key.error(ErrorKind::InvalidArgument, operation, detail).with_source(error)
         })
     }
 
@@ -517,7 +518,7 @@ impl<T> Register<T> {
         let value = (self.decode)(value).map_err(|error| {
             let expected = std::any::type_name::<T>();
             let detail = format!("the value is not a valid {expected}; use the writer's type, or overwrite");
-            self.resource.error(ErrorKind::Corrupt, operation, &detail).with_source(error)
+            self.key.error(ErrorKind::Corrupt, operation, &detail).with_source(error)
         })?;
         Ok(Some(VersionedValue { value, version }))
     }
@@ -525,12 +526,12 @@ impl<T> Register<T> {
 
 impl<T> Clone for Register<T> {
     fn clone(&self) -> Self {
-        Self { resource: self.resource.clone(), ..*self }
+        Self { key: self.key.clone(), ..*self }
     }
 }
 
 impl<T> fmt::Debug for Register<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Register").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("Register").field("name", &self.key).finish_non_exhaustive()
     }
 }

@@ -9,7 +9,7 @@ use super::state::State;
 use super::timetable::Timetable;
 use super::wall_time::WallTime;
 use crate::admin::{Admin, Recipe, Stored};
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::RegisterRecord;
 use crate::client::register_write::Update;
 use crate::contract::key_path::KeyKind;
@@ -241,7 +241,7 @@ impl Admin {
         })
     }
 
-    fn schedule_register(&self, name: &str) -> Resource {
-        Resource::new(self.coordinator().clone(), KeyKind::ScheduleState, name)
+    fn schedule_register(&self, name: &str) -> KeyHandle {
+        KeyHandle::new(self.coordinator().clone(), KeyKind::ScheduleState, name)
     }
 }

@@ -34,7 +34,7 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use super::state::{Claim, FormerTimetable, Occurrence, Phase, RunRecord, SkippedRange, State};
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::RegisterRecord;
 use crate::error::{Error, ErrorKind};
 
@@ -54,8 +54,11 @@ pub(super) enum DecodeError {
 /// Reads and decodes a schedule's register. Returns `None` if the register has no value.
 ///
 /// # Errors
-/// As [`Resource::read_record`] and [`decode_state`].
-pub(super) async fn read_state(register: &Resource, operation: &'static str) -> Result<Option<State>, Error> {
+/// As [`KeyHandle::read_record`] and [`decode_state`].
+pub(super) async fn read_state(
+    register: &KeyHandle,
+    operation: &'static str,
+) -> Result<Option<State>, Error> {
     let stored = register.read_record(operation).await?;
     decode_state(register, operation, &stored)
 }
@@ -65,7 +68,7 @@ pub(super) async fn read_state(register: &Resource, operation: &'static str) -> 
 /// # Errors
 /// [`ErrorKind::Corrupt`] if the state is damaged, or has a newer format.
 pub(super) fn decode_state(
-    register: &Resource,
+    register: &KeyHandle,
     operation: &'static str,
     stored: &RegisterRecord,
 ) -> Result<Option<State>, Error> {

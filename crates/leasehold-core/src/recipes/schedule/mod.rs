@@ -74,7 +74,9 @@ pub use self::run::{Run, Skipped};
 use self::term::Term;
 pub use self::timetable::Timetable;
 use self::wall_time::WallTime;
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::stop_on;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
@@ -133,8 +135,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 #[must_use = "a schedule does nothing until it runs"]
 pub struct Schedule {
-    queue: Resource,
-    register: Resource,
+    queue: KeyHandle,
+    register: KeyHandle,
     policy: Policy,
     timeout: Duration,
     grace: Duration,
@@ -153,8 +155,8 @@ impl Coordinator {
             max_delay: Duration::MAX,
         };
         Schedule {
-            queue: Resource::new(self.clone(), KeyKind::Schedule, name.as_ref()),
-            register: Resource::new(self.clone(), KeyKind::ScheduleState, name.as_ref()),
+            queue: KeyHandle::new(self.clone(), KeyKind::Schedule, name.as_ref()),
+            register: KeyHandle::new(self.clone(), KeyKind::ScheduleState, name.as_ref()),
             policy,
             timeout: Duration::MAX,
             grace: Duration::MAX,

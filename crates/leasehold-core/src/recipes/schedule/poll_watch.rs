@@ -33,7 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::OPERATION;
 use super::state::State;
 use super::wall_time::{LATE, WallTime};
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::register_record::RegisterRecord;
 use crate::contract::contenders::AttemptId;
 use crate::contract::session::VersionedValue;
@@ -76,7 +76,7 @@ pub(super) struct GivenUp;
 
 impl PollWatch {
     /// Starts to watch a candidate for a job with this `timeout`. Cancels `end_hold` to give up.
-    pub(super) fn start(register: &Resource, timeout: Duration, end_hold: CancellationToken) -> Self {
+    pub(super) fn start(register: &KeyHandle, timeout: Duration, end_hold: CancellationToken) -> Self {
         let progress = watch::Sender::new(Progress { role: Role::Candidate, is_woken: false });
         let shared = Arc::new(Shared { progress, application: AtomicWaker::new() });
 
@@ -139,7 +139,7 @@ impl Wake for Shared {
 
 async fn give_up_when_stuck(
     shared: Arc<Shared>,
-    register: Resource,
+    register: KeyHandle,
     timeout: Duration,
     end_hold: CancellationToken,
 ) {
@@ -164,7 +164,7 @@ async fn give_up_when_stuck(
 }
 
 /// Waits until a term that has just been woken must give up.
-async fn wait_until_in_the_way(register: &Resource, role: Role, timeout: Duration) {
+async fn wait_until_in_the_way(register: &KeyHandle, role: Role, timeout: Duration) {
     sleep(LATE).await;
 
     let Role::Leader(entry) = role else { return };
@@ -177,7 +177,7 @@ async fn wait_until_in_the_way(register: &Resource, role: Role, timeout: Duratio
 }
 
 /// Follows the stored state until its [`time_to_give_up`] has come.
-async fn wait_until_late(register: &Resource, entry: AttemptId, timeout: Duration) -> Result<(), Error> {
+async fn wait_until_late(register: &KeyHandle, entry: AttemptId, timeout: Duration) -> Result<(), Error> {
     let path = register.path(OPERATION)?;
     let clock = &register.coordinator().engine().options.clock;
 

@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::OPERATION;
 use super::encoding::read_state;
 use super::wall_time::{LATE, WallTime};
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::DEFAULT_GRACE;
 use crate::engine::Engine;
 use crate::engine::held::Held;
@@ -75,7 +75,7 @@ pub(super) struct LateTimer {
 
 impl LateTimer {
     /// Sets the time at which the next run should start. A change ends the current report.
-    pub(super) fn expect(&mut self, register: &Resource, held: &Held, start: Option<WallTime>) {
+    pub(super) fn expect(&mut self, register: &KeyHandle, held: &Held, start: Option<WallTime>) {
         if start == self.start {
             return;
         }
@@ -86,7 +86,7 @@ impl LateTimer {
     }
 }
 
-async fn report_when_late(register: Resource, held: Held, mut start: WallTime) {
+async fn report_when_late(register: KeyHandle, held: Held, mut start: WallTime) {
     let engine = register.coordinator().engine();
     let reporter = held.state().reporter();
     (start + LATE).wait(engine.options.clock.clone(), WallTime::EPOCH).await;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::timeout;
 
-use crate::client::coordinator::Resource;
+use crate::client::key_handle::KeyHandle;
 use crate::util::environment::Clock;
 
 /// The delay from which a run counts as late. It covers a takeover, and small clock differences.
@@ -48,9 +48,9 @@ impl WallTime {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Returns the time on the wall clock of the coordinator of `resource`.
-    pub(super) fn now(resource: &Resource) -> Self {
-        resource.coordinator().engine().options.clock.wall_time().into()
+    /// Returns the time on the wall clock of the coordinator of `key`.
+    pub(super) fn now(key: &KeyHandle) -> Self {
+        key.coordinator().engine().options.clock.wall_time().into()
     }
 
     /// Waits until `clock` has reached this time, or shows a time before `start`. Must run on the

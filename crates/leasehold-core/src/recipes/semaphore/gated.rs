@@ -37,7 +37,8 @@ use async_trait::async_trait;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::client::coordinator::{HeldGuard, Resource};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::client::requests::Condition;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::Mode;
@@ -57,13 +58,13 @@ type PermitResult = Result<Option<HeldGuard>, Error>;
 /// Acquires a permit for the application through the gate lock.
 ///
 /// # Errors
-/// Same as [`Resource::acquire`].
+/// Same as [`KeyHandle::acquire`].
 ///
 /// # Cancel safety
 /// Dropping the future withdraws the entries from both queues.
 pub(crate) async fn acquire(
-    gate_lock: &Resource,
-    permits: &Resource,
+    gate_lock: &KeyHandle,
+    permits: &KeyHandle,
     options: AcquireOptions,
 ) -> Result<HeldGuard, Error> {
     let AcquireOptions { operation, rule, mode, timeout, .. } = options;
@@ -94,8 +95,8 @@ pub(crate) async fn acquire(
 }
 
 struct GatedAcquire {
-    gate_lock: Resource,
-    permits: Resource,
+    gate_lock: KeyHandle,
+    permits: KeyHandle,
     operation: &'static str,
     rule: &'static dyn GrantRule,
     mode: Mode,
@@ -205,9 +206,9 @@ struct OutcomeRecorder {
 }
 
 impl OutcomeRecorder {
-    fn new(resource: &Resource, path: &KeyPath) -> Self {
-        let origin = resource.coordinator().engine().origin();
-        let reporter = Reporter::new(resource.name().clone(), path, origin);
+    fn new(key: &KeyHandle, path: &KeyPath) -> Self {
+        let origin = key.coordinator().engine().origin();
+        let reporter = Reporter::new(key.name().clone(), path, origin);
         Self { reporter, since: Instant::now(), outcome: AcquireOutcome::Cancelled }
     }
 }

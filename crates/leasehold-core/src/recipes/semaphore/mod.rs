@@ -8,9 +8,11 @@ use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
-use crate::client::coordinator::{Coordinator, HeldGuard, Resource};
+use crate::client::coordinator::Coordinator;
 use crate::client::foreign_path::ForeignPath;
 use crate::client::guard::guard_methods;
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
 use crate::contract::recipe::Recipe;
@@ -88,9 +90,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// end of the queue with a new session.
 #[derive(Clone)]
 pub struct Semaphore {
-    resource: Resource,
+    key: KeyHandle,
     /// The lock for acquiring permits, if the semaphore is shared with a foreign client.
-    gate_lock: Option<Resource>,
+    gate_lock: Option<KeyHandle>,
     limit: u32,
 }
 
@@ -100,7 +102,7 @@ impl Coordinator {
     ///
     /// A mutex or a read/write lock of the same name is a separate lock, and takes no permit.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
-        Semaphore::from_resource(Resource::new(self.clone(), KeyKind::Semaphore, name.as_ref()), None, limit)
+        Semaphore::from_key(KeyHandle::new(self.clone(), KeyKind::Semaphore, name.as_ref()), None, limit)
     }
 }
 
@@ -117,19 +119,19 @@ impl ForeignPath {
     /// # Errors
     /// Same as [`ForeignPath::mutex`].
     pub fn semaphore(&self, limit: u32) -> Result<Semaphore, Error> {
-        let permits = self.resource(Recipe::Semaphore, Some(limit))?;
-        Ok(Semaphore::from_resource(permits, self.gate_lock(Recipe::Semaphore)?, limit))
+        let permits = self.key(Recipe::Semaphore, Some(limit))?;
+        Ok(Semaphore::from_key(permits, self.gate_lock(Recipe::Semaphore)?, limit))
     }
 }
 
 impl Semaphore {
-    fn from_resource(resource: Resource, gate_lock: Option<Resource>, limit: u32) -> Self {
-        Self { resource, gate_lock, limit }
+    fn from_key(key: KeyHandle, gate_lock: Option<KeyHandle>, limit: u32) -> Self {
+        Self { key, gate_lock, limit }
     }
 
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Returns the limit of this handle.
@@ -265,8 +267,8 @@ impl Semaphore {
     ) -> Result<SemaphorePermit, Error> {
         let options = self.acquire_options(operation, count, timeout)?;
         let inner = match &self.gate_lock {
-            Some(lock) => gated::acquire(lock, &self.resource, options).await?,
-            None => self.resource.acquire(options).await?,
+            Some(lock) => gated::acquire(lock, &self.key, options).await?,
+            None => self.key.acquire(options).await?,
         };
         Ok(SemaphorePermit { inner, count })
     }
@@ -278,13 +280,13 @@ impl Semaphore {
         timeout: AcquireTimeout,
     ) -> Result<AcquireOptions, Error> {
         let limit = self.limit;
-        let bad = |detail: &str| Err(self.resource.error(ErrorKind::InvalidArgument, operation, detail));
+        let bad = |detail: &str| Err(self.key.error(ErrorKind::InvalidArgument, operation, detail));
         match count {
             _ if limit == 0 => bad("the limit is 0, but must be at least 1"),
             2.. if self.gate_lock.is_some() => {
                 let detail =
                     "the other client takes permits one by one, so several cannot be acquired atomically";
-                Err(self.resource.error(ErrorKind::Unsupported, operation, detail))
+                Err(self.key.error(ErrorKind::Unsupported, operation, detail))
             }
             0 => bad("at least 1 permit must be requested"),
             _ if count > limit => bad(&format!("{count} permits requested, but the limit is {limit}")),
@@ -298,7 +300,7 @@ impl Semaphore {
 
 impl fmt::Debug for Semaphore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Semaphore").field("name", &self.resource).field("limit", &self.limit).finish()
+        f.debug_struct("Semaphore").field("name", &self.key).field("limit", &self.limit).finish()
     }
 }
 

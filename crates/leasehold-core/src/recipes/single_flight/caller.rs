@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use super::patience::Patience;
 use super::requests::{Requests, Task};
-use crate::client::coordinator::{HeldGuard, Resource};
 use crate::client::flights::{Events, Flight, Phase, Seat};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::KeyPath;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
@@ -36,7 +37,7 @@ pub(super) enum Step {
 
 /// A call that has missed the cache.
 pub(super) struct Caller<'a> {
-    resource: &'a Resource,
+    key: &'a KeyHandle,
     operation: &'static str,
     deadline: Deadline,
     patience: &'a Patience,
@@ -52,13 +53,13 @@ pub(super) struct Caller<'a> {
 
 impl<'a> Caller<'a> {
     pub(super) fn join(
-        resource: &'a Resource,
+        key: &'a KeyHandle,
         operation: &'static str,
         path: KeyPath,
         timeout: AcquireTimeout,
         patience: &'a Patience,
     ) -> Self {
-        let seat = resource.coordinator().flights().join(path);
+        let seat = key.coordinator().flights().join(path);
         let mut ticket = 0;
         let mut at_start = Events::default();
         let mut last_reply = None;
@@ -70,7 +71,7 @@ impl<'a> Caller<'a> {
             false
         });
         Self {
-            resource,
+            key,
             operation,
             deadline: Deadline::new(timeout),
             patience,
@@ -96,9 +97,9 @@ impl<'a> Caller<'a> {
     }
 
     async fn wait(&mut self) -> Result<Step, Error> {
-        let engine = self.resource.coordinator().engine();
+        let engine = self.key.coordinator().engine();
         let mut sessions = engine.current_session.clone();
-        let mut timer = pin!(expired(self.resource, self.deadline));
+        let mut timer = pin!(expired(self.key, self.deadline));
         let mut is_expired = self.deadline.remaining().is_none();
         while !engine.draining.is_cancelled() {
             let mut step = None;
@@ -124,11 +125,11 @@ impl<'a> Caller<'a> {
                 return step;
             }
             if let Some(task) = task {
-                let resource = self.resource.clone();
+                let key = self.key.clone();
                 let operation = self.operation;
                 let path = self.seat.path.clone();
                 let flight = self.seat.flight.clone();
-                Requests { resource, operation, path, flight }.spawn(task);
+                Requests { key, operation, path, flight }.spawn(task);
             }
             tokio::select! {
                 biased;
@@ -140,12 +141,12 @@ impl<'a> Caller<'a> {
                 _ = self.seat.changes.changed() => {}
             }
         }
-        Err(self.resource.closed_error(self.operation))
+        Err(self.key.closed_error(self.operation))
     }
 
     /// Returns the next step, or `None` if the caller must wait.
     fn decide(&self, flight: &mut Flight, is_expired: bool) -> Option<Result<Step, Error>> {
-        let error = |kind, detail| Some(Err(self.resource.error(kind, self.operation, detail)));
+        let error = |kind, detail| Some(Err(self.key.error(kind, self.operation, detail)));
         let events = flight.events;
         if events.errors > self.at_start.errors {
             return flight.last_error.clone().map(|error| Err(error.with_operation(self.operation)));
@@ -238,10 +239,10 @@ impl Drop for Caller<'_> {
     }
 }
 
-async fn expired(resource: &Resource, deadline: Deadline) {
+async fn expired(key: &KeyHandle, deadline: Deadline) {
     match deadline.remaining() {
         Some(AcquireTimeout::Never | AcquireTimeout::Immediate) => pending().await,
-        Some(AcquireTimeout::After(time)) => resource.sleep(time).await,
+        Some(AcquireTimeout::After(time)) => key.sleep(time).await,
         None => {}
     }
 }

@@ -71,7 +71,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::client::coordinator::{Coordinator, Resource};
+use crate::client::coordinator::Coordinator;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::engine::held::Held;
 use crate::engine::hold::work_ignoring_stop;
@@ -146,7 +147,7 @@ use patience::{Patience, detach_on_drop};
 /// remembered: a later call loads again.
 #[derive(Clone)]
 pub struct SingleFlight {
-    resource: Resource,
+    key: KeyHandle,
 }
 
 impl Coordinator {
@@ -154,14 +155,14 @@ impl Coordinator {
     /// [`mutex(name)`](Coordinator::mutex). Performs no I/O; an invalid name is reported on first
     /// use.
     pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
-        SingleFlight { resource: Resource::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
+        SingleFlight { key: KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
     }
 }
 
 impl SingleFlight {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.resource.name()
+        self.key.name()
     }
 
     /// Returns the cached value. After a miss, loads the value or waits for a running load.
@@ -262,7 +263,7 @@ impl SingleFlight {
         F: FnOnce(Held) -> W + Send + 'static,
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let path = self.resource.path(operation)?;
+        let path = self.key.path(operation)?;
         let begun = Instant::now();
         if let Some(found) = lookup.clone()().await.transpose() {
             return Ok(found);
@@ -271,7 +272,7 @@ impl SingleFlight {
         let patience = Arc::<Patience>::default();
         let call =
             flight.after_miss(operation, path, timeout, patience.clone(), move || lookup.clone()(), load);
-        detach_on_drop(self.resource.coordinator().engine(), Box::pin(call), patience, begun).await
+        detach_on_drop(self.key.coordinator().engine(), Box::pin(call), patience, begun).await
     }
 
     /// Works like [`SingleFlight::try_get_or_load_for`], but a drop ends both closures, which can
@@ -290,7 +291,7 @@ impl SingleFlight {
         W: Future<Output = Result<T, E>>,
     {
         const OPERATION: &str = "get_or_load";
-        let path = self.resource.path(OPERATION)?;
+        let path = self.key.path(OPERATION)?;
         let timeout = timeout.map_or(AcquireTimeout::Never, Into::into);
         if let Some(found) = lookup().await.transpose() {
             return Ok(found);
@@ -313,7 +314,7 @@ impl SingleFlight {
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<T, E>>,
     {
-        let mut caller = Caller::join(&self.resource, operation, path, timeout, &patience);
+        let mut caller = Caller::join(&self.key, operation, path, timeout, &patience);
         let guard = loop {
             let failure = match caller.next_step().await {
                 Ok(Step::Load(guard)) => break guard,
@@ -333,7 +334,7 @@ impl SingleFlight {
                 return Err(error);
             }
         };
-        let min_time = caller.waited().min(self.resource.coordinator().engine().options.ttl);
+        let min_time = caller.waited().min(self.key.coordinator().engine().options.ttl);
         // The work owns the caller, so a panic is counted before the release.
         let work = move |held| async move {
             if let Some(found) = lookup().await.transpose() {
@@ -344,7 +345,7 @@ impl SingleFlight {
         let granted = Instant::now();
         let exhausted = async {
             let limit = min_time.max(*patience.wait().await);
-            self.resource.sleep(limit.saturating_sub(granted.elapsed())).await;
+            self.key.sleep(limit.saturating_sub(granted.elapsed())).await;
         };
         let value = tokio::select! {
             biased;
@@ -358,12 +359,12 @@ impl SingleFlight {
 
     /// Returns the error for a call that has stopped waiting.
     fn busy_error(&self, operation: &'static str) -> Error {
-        self.resource.error(ErrorKind::Busy, operation, "the value is still loading")
+        self.key.error(ErrorKind::Busy, operation, "the value is still loading")
     }
 }
 
 impl fmt::Debug for SingleFlight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SingleFlight").field("name", &self.resource).finish_non_exhaustive()
+        f.debug_struct("SingleFlight").field("name", &self.key).finish_non_exhaustive()
     }
 }

@@ -7,8 +7,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::hold_end::HoldEnd;
-use crate::client::coordinator::{HeldGuard, Resource};
 use crate::client::flights::{Flight, Phase};
+use crate::client::held_guard::HeldGuard;
+use crate::client::key_handle::KeyHandle;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyPath;
 use crate::engine::acquisition::AcquireOptions;
@@ -40,7 +41,7 @@ pub(super) enum Task {
 
 /// The context of a [`Task`].
 pub(super) struct Requests {
-    pub(super) resource: Resource,
+    pub(super) key: KeyHandle,
     pub(super) operation: &'static str,
     pub(super) path: KeyPath,
     pub(super) flight: watch::Sender<Flight>,
@@ -49,7 +50,7 @@ pub(super) struct Requests {
 impl Requests {
     /// Runs `task` on the driver, as long as the flight has a caller.
     pub(super) fn spawn(self, task: Task) {
-        let engine = self.resource.coordinator().engine().clone();
+        let engine = self.key.coordinator().engine().clone();
         let parent = CallerSpan::current(engine.origin());
         engine.driver.spawn(async move {
             tokio::select! {
@@ -119,7 +120,7 @@ impl Requests {
         tokio::select! {
             biased;
             grant = in_queue => grant,
-            ended = self.resource.wait_for(self.operation, HoldEnd::new(self.path.clone())) => ended.map(|()| None),
+            ended = self.key.wait_for(self.operation, HoldEnd::new(self.path.clone())) => ended.map(|()| None),
         }
     }
 
@@ -172,7 +173,7 @@ impl Requests {
     }
 
     async fn probe(&self) -> Result<(), Error> {
-        self.resource.entries(self.operation, self.path.clone()).await?;
+        self.key.entries(self.operation, self.path.clone()).await?;
         self.flight.send_modify(record_reply);
         Ok(())
     }
@@ -183,18 +184,18 @@ impl Requests {
         waiting_since: Option<Instant>,
     ) -> Result<Option<HeldGuard>, Error> {
         let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, timeout);
-        self.resource.acquire_internal(AcquireOptions { waiting_since, ..options }).await
+        self.key.acquire_internal(AcquireOptions { waiting_since, ..options }).await
     }
 
     /// Runs `wait` until the coordinator has lost its session and fails to open a new session.
     async fn unless_unreachable<T>(&self, wait: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let mut sessions = self.resource.coordinator().engine().current_session.clone();
+        let mut sessions = self.key.coordinator().engine().current_session.clone();
         let refusal =
             async { sessions.wait_for(|session| session.error.is_some()).await.ok()?.error.clone() };
         tokio::select! {
             biased;
             output = wait => output,
-            Some(error) = refusal => Err(self.resource.add_context(Error::from_backend(self.operation, error))),
+            Some(error) = refusal => Err(self.key.add_context(Error::from_backend(self.operation, error))),
         }
     }
 }

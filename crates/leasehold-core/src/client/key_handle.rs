@@ -1,0 +1,136 @@
+//! The handle through which a recipe reaches its queue or register.
+//!
+//! [`requests`](super::requests) and [`register`](super::register) add further methods.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::client::coordinator::Coordinator;
+use crate::client::held_guard::HeldGuard;
+use crate::client::update_turns::{Active, Activity, Turn};
+use crate::contract::key_path::{KeyKind, KeyPath, NameError};
+use crate::contract::loss::LossReason;
+use crate::engine::acquisition::{AcquireOptions, AcquireRequest};
+use crate::error::{Error, ErrorKind};
+
+/// A name of a given kind on a coordinator. Creating it sends no request; the first operation
+/// reports an invalid name.
+#[derive(Clone)]
+pub(crate) struct KeyHandle {
+    coordinator: Coordinator,
+    name: Arc<str>,
+    path: Result<KeyPath, NameError>,
+    /// Set in a handle for the requests of a [`Turn`].
+    activity: Option<Activity>,
+}
+
+impl KeyHandle {
+    pub(crate) fn new(coordinator: Coordinator, kind: KeyKind, name: &str) -> Self {
+        let path = KeyPath::new(coordinator.namespace(), kind, name);
+        Self { coordinator, name: name.into(), path, activity: None }
+    }
+
+    /// Creates a handle for a validated path.
+    pub(crate) fn at_path(coordinator: Coordinator, name: Arc<str>, path: KeyPath) -> Self {
+        Self { coordinator, name, path: Ok(path), activity: None }
+    }
+
+    pub(crate) fn coordinator(&self) -> &Coordinator {
+        &self.coordinator
+    }
+
+    /// Waits for the turn to update the register at `path`. Also returns the handle through which
+    /// the requests count as the turn's activity.
+    pub(super) async fn take_turn(&self, path: &KeyPath, deadline: Option<Instant>) -> (Turn, Self) {
+        let driver = &self.coordinator.engine().driver;
+        let turn = self.coordinator.update_turns().take(driver, path, deadline).await;
+        let key = Self { activity: Some(turn.activity.clone()), ..self.clone() };
+        (turn, key)
+    }
+
+    /// Keeps the handle's turn, if any, until the result is dropped.
+    pub(super) fn keep_turn(&self) -> Option<Active> {
+        self.activity.as_ref().map(Activity::begin)
+    }
+
+    /// Returns the unescaped name.
+    pub(crate) fn name(&self) -> &Arc<str> {
+        &self.name
+    }
+
+    /// Returns the path of the name.
+    ///
+    /// # Errors
+    /// [`ErrorKind::InvalidName`]
+    pub(crate) fn path(&self, operation: &'static str) -> Result<KeyPath, Error> {
+        self.path.clone().map_err(|error| {
+            self.error(ErrorKind::InvalidName, operation, &error.to_string()).with_source(error)
+        })
+    }
+
+    /// Builds the request for the engine.
+    ///
+    /// # Errors
+    /// [`ErrorKind::InvalidName`], or [`ErrorKind::InvalidArgument`] for invalid hold limits.
+    pub(crate) fn request(&self, options: AcquireOptions) -> Result<AcquireRequest, Error> {
+        let path = self.path(options.operation)?;
+        if let Some(reason) = options.limits.invalid_reason() {
+            return Err(self.error(ErrorKind::InvalidArgument, options.operation, reason));
+        }
+
+        let may_outlive_guard = !options.limits.min.is_zero() || options.stop_policy.is_some();
+        let _keep_alive = may_outlive_guard.then(|| self.coordinator.keep_alive());
+        Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
+    }
+
+    /// Acquires for the application.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Busy`] if the lock stayed busy until the timeout, and the engine's errors.
+    pub(crate) async fn acquire(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
+        let operation = options.operation;
+        let Some(guard) = self.acquire_internal(options).await? else {
+            return Err(self.busy_error(operation));
+        };
+
+        guard.mark_delivered();
+        Ok(guard)
+    }
+
+    /// Acquires part of a larger acquisition, to be [delivered](HeldGuard::mark_delivered) later.
+    /// Returns `None` if the lock stayed busy until the timeout.
+    pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
+        let grant = self.coordinator.acquire(self.request(options)?).await?;
+        Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))
+    }
+
+    pub(crate) fn error(&self, kind: ErrorKind, operation: &'static str, detail: &str) -> Error {
+        self.add_context(Error::new(kind, operation, detail))
+    }
+
+    pub(crate) fn busy_error(&self, operation: &'static str) -> Error {
+        self.add_context(Error::busy(operation))
+    }
+
+    /// Returns the error for a coordinator shutdown or a stopped driver.
+    pub(crate) fn closed_error(&self, operation: &'static str) -> Error {
+        if self.coordinator.engine().draining.is_cancelled() {
+            self.error(ErrorKind::Closed, operation, "the coordinator is shut down")
+        } else {
+            self.error(ErrorKind::DriverGone, operation, &LossReason::DriverGone.to_string())
+        }
+    }
+
+    /// Adds the name and the backend to an error.
+    pub(crate) fn add_context(&self, error: Error) -> Error {
+        error.with_name(self.name.clone()).with_backend(self.coordinator.backend_name())
+    }
+}
+
+impl fmt::Debug for KeyHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.name)
+    }
+}
