@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
-use crate::client::register_record::check_record as record;
+use crate::client::register::record::check_record as record;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::fencing_token::FencingToken;
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};

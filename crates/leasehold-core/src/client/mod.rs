@@ -11,12 +11,7 @@ pub(crate) mod key_handle;
 pub(crate) mod local_leaders;
 pub(crate) mod lock;
 pub(crate) mod queue_watcher;
-pub(crate) mod register_create;
-mod register_delete;
-pub(crate) mod register_record;
-mod register_requests;
-pub(crate) mod register_wait;
-pub(crate) mod register_write;
+pub(crate) mod register;
 pub(crate) mod requests;
 #[cfg(feature = "signal")]
 pub(crate) mod signal;

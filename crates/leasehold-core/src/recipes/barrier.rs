@@ -4,11 +4,11 @@
 //!
 //! 1. The state is a register with the value `set` or `lifted`. An absent register means lifted.
 //! 2. `set` and `lift` write only if the state differs, by compare-and-set
-//!    ([`crate::client::register_write`]). So a delayed write cannot undo a later write.
+//!    ([`crate::client::register::write`]). So a delayed write cannot undo a later write.
 //! 3. A waiter reads the register at the start and after each change
-//!    ([`crate::client::register_wait`]). Only a read ends the wait, never a wake-up alone. A
+//!    ([`crate::client::register::wait`]). Only a read ends the wait, never a wake-up alone. A
 //!    single event per process wakes all waiters.
-//! 4. Only a lifted barrier is deleted ([`crate::client::register_delete`]).
+//! 4. Only a lifted barrier is deleted ([`crate::client::register::delete`]).
 //! 5. A waiter that has seen the barrier set needs proof of a later lift. By step 2, the writes
 //!    alternate. So the proof is a later write in the header of a lifted barrier, or two in the
 //!    header of a set barrier. A deletion, a restore and a loss of data leave no such proof.
@@ -23,8 +23,8 @@ use bytes::Bytes;
 
 use crate::client::coordinator::Coordinator;
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::RegisterRecord;
-use crate::client::register_write::Update;
+use crate::client::register::record::RegisterRecord;
+use crate::client::register::write::Update;
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::error::{Error, ErrorKind};

@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! The state is a register with a decimal number. An increment reads the number and writes the sum
-//! by compare-and-set, at most once. See [`crate::client::register_write`], which also handles
+//! by compare-and-set, at most once. See [`crate::client::register::write`], which also handles
 //! dropped futures.
 
 use std::fmt;
@@ -11,8 +11,8 @@ use std::future::ready;
 
 use crate::client::coordinator::Coordinator;
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::RegisterRecord;
-use crate::client::register_write::Update;
+use crate::client::register::record::RegisterRecord;
+use crate::client::register::write::Update;
 use crate::contract::key_path::KeyKind;
 use crate::error::{Error, ErrorKind};
 

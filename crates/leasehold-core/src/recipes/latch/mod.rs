@@ -4,10 +4,10 @@
 //!
 //! 1. The state is a register with the value `first=<f>&round=<r>&count=<n>&left=<k>`. A register
 //!    without a value means the full count.
-//! 2. A count-down is a compare-and-set, applied at most once ([`crate::client::register_write`]).
-//! 3. Only a latch at zero can be reset or deleted ([`crate::client::register_delete`]).
+//! 2. A count-down is a compare-and-set, applied at most once ([`crate::client::register::write`]).
+//! 3. Only a latch at zero can be reset or deleted ([`crate::client::register::delete`]).
 //! 4. The first round's number is the version of the replaced placeholder
-//!    ([`crate::client::register_create`]). A reset adds 1. So the number is below the register's
+//!    ([`crate::client::register::create`]). A reset adds 1. So the number is below the register's
 //!    version, and rises even across a deletion.
 //! 5. So a later round of the same latch proves that a round reached zero. The module
 //!    [`waiter`] relies on this proof.
@@ -28,8 +28,8 @@ use self::round::{LatchConflict, LatchRound};
 use self::waiter::{LatchWaitOutcome, LatchWaiter};
 use crate::client::coordinator::Coordinator;
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::RegisterRecord;
-use crate::client::register_write::Update;
+use crate::client::register::record::RegisterRecord;
+use crate::client::register::write::Update;
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::error::{Error, ErrorKind};

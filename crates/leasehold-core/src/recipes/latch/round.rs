@@ -1,6 +1,6 @@
 //! The register value of a count-down latch.
 
-use crate::client::register_record::RegisterRecord;
+use crate::client::register::record::RegisterRecord;
 
 /// The latest round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

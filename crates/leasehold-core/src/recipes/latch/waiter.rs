@@ -3,12 +3,12 @@
 //! # Implementation
 //!
 //! 1. A waiter *joins* a round by reading or creating the round, and reads again after each change
-//!    ([`crate::client::register_wait`]).
+//!    ([`crate::client::register::wait`]).
 //! 2. The wait succeeds if the joined round is at zero, or if the same latch has a later round.
 //! 3. A loss of the register cannot be told from a deletion. So the wait fails if the register has
 //!    no latch, a different latch, or an earlier round. A waiter never creates its latch again.
 //! 4. A waiter creates a missing latch, which protects the count and refuses deletions. The waiter
-//!    uses the two steps of [`crate::client::register_create`], so a late request creates no latch
+//!    uses the two steps of [`crate::client::register::create`], so a late request creates no latch
 //!    after a deletion.
 //! 5. If the second step is refused or gets no reply, the next read normally shows the placeholder
 //!    or a round of this latch. Otherwise either the round is over, or only the placeholder was
@@ -17,9 +17,9 @@
 use async_trait::async_trait;
 
 use super::round::{LatchConflict, LatchRound};
-use crate::client::register_create::{Reservation, reserve_register};
-use crate::client::register_record::{RegisterRecord, WriteId, encode_first, without_placeholder};
-use crate::client::register_wait::RegisterCheck;
+use crate::client::register::create::{Reservation, reserve_register};
+use crate::client::register::record::{RegisterRecord, WriteId, encode_first, without_placeholder};
+use crate::client::register::wait::RegisterCheck;
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome, Session, VersionedValue};

@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! A handle has only a name and a codec. [`crate::client::register_record`] defines the value and
-//! its header of write ids. [`crate::client::register_write`] implements writes,
-//! [`crate::client::register_delete`] deletions, and [`crate::client::register_wait`] waits. They
+//! A handle has only a name and a codec. [`crate::client::register::record`] defines the value and
+//! its header of write ids. [`crate::client::register::write`] implements writes,
+//! [`crate::client::register::delete`] deletions, and [`crate::client::register::wait`] waits. They
 //! also handle dropped futures.
 
 mod stream;
@@ -20,8 +20,8 @@ pub use stream::RegisterStream;
 
 use crate::client::coordinator::Coordinator;
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::{RegisterRecord, without_placeholder};
-use crate::client::register_write::{Precondition, Update, UpdateOutcome, WriteOutcome};
+use crate::client::register::record::{RegisterRecord, without_placeholder};
+use crate::client::register::write::{Precondition, Update, UpdateOutcome, WriteOutcome};
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;

@@ -35,7 +35,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 
 use super::state::{Claim, FormerTimetable, Occurrence, Phase, RunRecord, SkippedRange, State};
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::RegisterRecord;
+use crate::client::register::record::RegisterRecord;
 use crate::error::{Error, ErrorKind};
 
 const FORMAT_PREFIX: &str = "schedule/";

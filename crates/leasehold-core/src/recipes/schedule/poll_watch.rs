@@ -34,7 +34,7 @@ use super::OPERATION;
 use super::state::State;
 use super::wall_time::{LATE, WallTime};
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::RegisterRecord;
+use crate::client::register::record::RegisterRecord;
 use crate::contract::contenders::AttemptId;
 use crate::contract::session::VersionedValue;
 use crate::engine::register_view::Freshness;

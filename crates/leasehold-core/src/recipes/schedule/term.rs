@@ -18,7 +18,7 @@ use super::state::State;
 use super::timers::{LateTimer, Timeout, sleep_until};
 use super::wall_time::{LATE, WallTime};
 use super::{OPERATION, Schedule};
-use crate::client::register_write::Update;
+use crate::client::register::write::Update;
 use crate::client::work::{Ending, describe_chain, panic_message, report_error, report_panic, run_work};
 use crate::contract::loss::LossReason;
 use crate::contract::session::VersionedValue;

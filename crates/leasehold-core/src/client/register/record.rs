@@ -9,7 +9,7 @@
 //! value follows the line.
 //!
 //! A *placeholder* is a register with the line `leasehold/1 reserved` and no value. Applications
-//! see an absent register. See [`crate::client::register_create`].
+//! see an absent register. See [`crate::client::register::create`].
 //!
 //! # Implementation
 //!

@@ -5,11 +5,11 @@
 //! Version 0 returns with each deletion. So a write on condition of version 0 could be applied
 //! twice, or after a refusal. Therefore a value is created in two steps.
 //!
-//! 1. The first step writes a [placeholder](crate::client::register_record) if the register is
+//! 1. The first step writes a [placeholder](crate::client::register::record) if the register is
 //!    absent. Applications see no change, so this request may be repeated or arrive late.
 //!    Concurrent writers share a placeholder.
 //! 2. The second step replaces the placeholder by compare-and-set. Its base is above 0, so
-//!    [`crate::client::register_write`] applies the write at most once, and never after a deletion.
+//!    [`crate::client::register::write`] applies the write at most once, and never after a deletion.
 //! 3. A refused second step does not prove that a value existed, because the placeholder may have
 //!    been deleted. So the writer starts again, until a success or the read of a value.
 //! 4. Both steps of a guarded write require the hold. If the second step fails permanently, the
@@ -20,8 +20,8 @@
 use bytes::Bytes;
 
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::PLACEHOLDER;
-use crate::client::register_write::{Precondition, WriteOutcome, is_indeterminate};
+use crate::client::register::record::PLACEHOLDER;
+use crate::client::register::write::{Precondition, WriteOutcome, is_indeterminate};
 use crate::client::requests::{RequestError, request_idempotent};
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::KeyPath;

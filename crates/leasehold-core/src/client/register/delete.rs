@@ -8,7 +8,7 @@
 //! 2. A version never repeats. So a late or repeated request cannot delete a newer value.
 //! 3. After a lost reply, the request is repeated for a request timeout. If the service refuses the
 //!    repetition, a read on the same session decides:
-//!    - The header shows a write on the version ([`crate::client::register_record`], step 4). Then
+//!    - The header shows a write on the version ([`crate::client::register::record`], step 4). Then
 //!      no request of this deletion is ever applied, so a new start is safe.
 //!    - The register has no value. Then this caller or a rival has deleted the version.
 //!    - Any different content may have been created after this deletion. To start again could
@@ -18,7 +18,7 @@
 //! 6. Dropping the future starts no further deletion. A started deletion may still be applied.
 
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::{RegisterRecord, without_placeholder};
+use crate::client::register::record::{RegisterRecord, without_placeholder};
 use crate::client::requests::request_idempotent;
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::{DeleteOutcome, VersionedValue};

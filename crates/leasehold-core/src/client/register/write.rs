@@ -3,7 +3,7 @@
 //! # Implementation
 //!
 //! If the reply to a write ([`KeyHandle::write_record`]) is lost, the write ids in the register
-//! reveal the outcome ([`crate::client::register_record`]):
+//! reveal the outcome ([`crate::client::register::record`]):
 //!
 //! ```text
 //! send ── reply ────────────────────────────────────────→ written or refused
@@ -14,7 +14,7 @@
 //! ```
 //!
 //! 1. The resend has the same id and base version, so at most one of the two requests is applied.
-//!    The base is never 0 ([`crate::client::register_create`]). An unconditional write is only
+//!    The base is never 0 ([`crate::client::register::create`]). An unconditional write is only
 //!    looked up, because a resend could overwrite newer data or undo a deletion.
 //! 2. A refused resend says nothing about the first request. The following read decides: it uses
 //!    the same session and is as new as the refusal. `NotHeld` is final for both requests, because
@@ -26,7 +26,7 @@
 //! 4. An update ([`KeyHandle::update_within`]) reads, computes, and writes if the version is
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
 //!    the writers. Some caller always succeeds, because only an applied write or deletion causes a
-//!    conflict. The updates of a coordinator [take turns](super::update_turns).
+//!    conflict. The updates of a coordinator [take turns](crate::client::update_turns).
 //! 5. An update with nothing to write ends only after a read that cannot be stale (`Session`
 //!    contract, clause 5). Without `fresh_reads`, a confirmed read follows the first read. If it
 //!    shows another version, the update computes again, and needs no further confirmation.
@@ -43,7 +43,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::client::key_handle::KeyHandle;
-use crate::client::register_record::{RegisterRecord, WriteId, WriteStatus, encode_first};
+use crate::client::register::record::{RegisterRecord, WriteId, WriteStatus, encode_first};
 use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
 use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
