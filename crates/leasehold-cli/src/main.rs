@@ -1,21 +1,16 @@
 //! The `leasehold` command: runs commands under distributed locks, and lists holders and waiters.
 
-mod acquire_timeout;
 mod args;
 mod blocker;
 mod commands;
 mod connection;
 mod contender;
 mod exit;
-mod lock_request;
-mod lock_target;
+mod lock;
 mod occurrence;
 mod output;
 mod progress;
 mod schedule_listing;
-mod service;
-#[cfg(feature = "redis")]
-mod single_key;
 mod status_line;
 mod stored_names;
 mod supervise;

@@ -7,12 +7,12 @@ use leasehold::admin::ContenderInfo;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::acquire_timeout::AcquireTimeout;
 use crate::blocker::{Blocker, holders_text};
 use crate::exit::CliError;
-use crate::lock_request::{AnyGuard, LockRequest};
-use crate::lock_target::LockTarget;
-use crate::service::Service;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::request::{AnyGuard, LockRequest};
+use crate::lock::service::Service;
+use crate::lock::target::LockTarget;
 use crate::status_line::StatusLine;
 use crate::supervise::Signals;
 
@@ -73,7 +73,7 @@ async fn show_progress<T>(
     let coordinator = match service {
         Service::Queues(coordinator) => coordinator,
         #[cfg(feature = "redis")]
-        Service::SingleKey(lock) => return crate::single_key::show_waiting(lock, line).await,
+        Service::SingleKey(lock) => return crate::lock::single_key::show_waiting(lock, line).await,
     };
     let mut queue = place.admin(coordinator).watch(request.recipe(), place.name_or_path())?;
     let mut seen = None;

@@ -7,7 +7,7 @@ use crate::commands::force_release::requester_name;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::RecipeArg;
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
-use crate::lock_target::LockTarget;
+use crate::lock::target::LockTarget;
 use crate::output::{self, Format};
 
 /// Ask the holder of a lock to release it

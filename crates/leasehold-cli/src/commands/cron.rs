@@ -30,7 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::run::purpose_of;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, status_of};
-use crate::lock_request::AnyGuard;
+use crate::lock::request::AnyGuard;
 use crate::output::{self, note};
 use crate::supervise::{Limits, Outcome, Signals, find_executable, supervise};
 use crate::warnings;

@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::run::purpose_of;
-use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, LOST};
-use crate::lock_request::{AnyGuard, LockRequest};
-use crate::lock_target::LockTarget;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::request::{AnyGuard, LockRequest};
+use crate::lock::service::Service;
+use crate::lock::target::LockTarget;
 use crate::output::{FLUSH_TIMEOUT, Format, line_aside};
 use crate::progress::{WaitOutcome, acquire_with_progress};
-use crate::service::Service;
 use crate::supervise::{self, Hold, Limits, Signals};
 
 /// Campaign in an election, and lead

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit};
-use crate::lock_target::LockTarget;
+use crate::lock::target::LockTarget;
 use crate::output::{self, Format};
 
 /// Take a lock from its holder
@@ -77,8 +77,8 @@ async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
 
 #[cfg(feature = "redis")]
 async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    use crate::acquire_timeout::AcquireTimeout;
-    use crate::single_key::{connect, summary};
+    use crate::lock::acquire_timeout::AcquireTimeout;
+    use crate::lock::single_key::{connect, summary};
 
     let lock = connect(connection, &arguments.lock_target, None, AcquireTimeout::Never).await?;
     let Some(holder) = lock.holder().await? else {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliResult, Exit};
-use crate::lock_target::LockTarget;
+use crate::lock::target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
 
 /// Show the leader of an election

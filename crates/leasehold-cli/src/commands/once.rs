@@ -24,11 +24,11 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::run::purpose_of;
-use crate::acquire_timeout::AcquireTimeout;
 use crate::blocker::Blocker;
 use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, LOST};
-use crate::lock_request::AnyGuard;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::request::AnyGuard;
 use crate::output::{format_timestamp, note};
 use crate::supervise::{Limits, Outcome, Signals, supervise};
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 use clap::Args;
 use leasehold::config::parse_duration;
 
-use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit};
-use crate::lock_request::LockRequest;
-use crate::lock_target::LockTarget;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::request::LockRequest;
+use crate::lock::service::Service;
+use crate::lock::target::LockTarget;
 use crate::progress::{WaitOutcome, acquire_with_progress};
-use crate::service::Service;
 use crate::supervise::{self, Limits, Signals};
 
 /// Run a command under a lock

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::connection::ConnectionArgs;
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliResult, Exit};
-use crate::lock_target::LockTarget;
+use crate::lock::target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
 use crate::status_line::truncate_to_width;
 

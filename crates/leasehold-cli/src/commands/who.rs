@@ -9,7 +9,7 @@ use leasehold_core::backend::{join_names, split_names};
 use crate::connection::{ConnectionArgs, close_session};
 use crate::contender::{self, RecipeArg};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
-use crate::lock_target::LockTarget;
+use crate::lock::target::LockTarget;
 use crate::occurrence::{self, MAX_SHOWN_RECORDS};
 use crate::output::{self, Format};
 
@@ -126,8 +126,8 @@ fn exit_for(is_held: bool) -> Exit {
 
 #[cfg(feature = "redis")]
 async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
-    use crate::acquire_timeout::AcquireTimeout;
-    use crate::single_key::{connect, holder_json, summary};
+    use crate::lock::acquire_timeout::AcquireTimeout;
+    use crate::lock::single_key::{connect, holder_json, summary};
 
     let lock = connect(connection, &arguments.lock_target, None, AcquireTimeout::Never).await?;
     let holder = lock.holder().await?;

@@ -12,10 +12,10 @@ use leasehold::{
 use leasehold_core::backend::Liveness;
 use tokio::sync::watch;
 
-use crate::acquire_timeout::AcquireTimeout;
 use crate::exit::CliError;
-use crate::lock_target::LockTarget;
-use crate::service::Service;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::service::Service;
+use crate::lock::target::LockTarget;
 use crate::supervise::Hold;
 
 /// The kind of lock to acquire.

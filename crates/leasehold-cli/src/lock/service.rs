@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use leasehold::Coordinator;
 
-use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::{self, ConnectionArgs};
 use crate::exit::CliError;
-use crate::lock_target::LockTarget;
+use crate::lock::acquire_timeout::AcquireTimeout;
 #[cfg(feature = "redis")]
-use crate::single_key;
+use crate::lock::single_key;
+use crate::lock::target::LockTarget;
 
 pub(crate) enum Service {
     Queues(Coordinator),

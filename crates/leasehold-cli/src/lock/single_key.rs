@@ -6,10 +6,10 @@ use leasehold::redis::{SingleKeyClient, SingleKeyHolder, SingleKeyLock};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::acquire_timeout::AcquireTimeout;
 use crate::connection::ConnectionArgs;
 use crate::exit::CliError;
-use crate::lock_target::LockTarget;
+use crate::lock::acquire_timeout::AcquireTimeout;
+use crate::lock::target::LockTarget;
 use crate::output::format_duration;
 use crate::progress::REFRESH_INTERVAL;
 use crate::status_line::StatusLine;

@@ -9,7 +9,7 @@ use leasehold_core::backend::join_names;
 
 use crate::contender::RecipeArg;
 use crate::exit::CliError;
-use crate::lock_request::LockRequest;
+use crate::lock::request::LockRequest;
 
 /// The values of `--layout`.
 const LAYOUTS: &[&str] = &[
