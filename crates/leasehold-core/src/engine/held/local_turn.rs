@@ -21,7 +21,8 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::SetOnce;
 use tokio::time::Instant;
 
-use super::{Held, HoldState, Presence};
+use super::Held;
+use super::state::{HoldState, Presence};
 use crate::contract::fencing_token::FencingToken;
 use crate::util::sync::Mutex;
 
