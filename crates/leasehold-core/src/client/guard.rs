@@ -6,7 +6,6 @@
 //! the last ([`Arc::into_inner`]). The last owner releases or drops the guard.
 
 use std::fmt;
-use std::future::Future;
 use std::ops::Deref;
 use std::sync::Arc;
 

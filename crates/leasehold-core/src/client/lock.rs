@@ -1,7 +1,6 @@
 //! The interface of all exclusive locks.
 
 use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 use crate::client::guard::{Guard, work_and_release};

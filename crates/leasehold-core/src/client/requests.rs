@@ -19,7 +19,6 @@
 //! 7. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
 //!    and its outcome is then unknown.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -9,7 +9,6 @@
 
 use std::any::Any;
 use std::error::Error as StdError;
-use std::future::Future;
 use std::iter::successors;
 use std::panic::AssertUnwindSafe;
 

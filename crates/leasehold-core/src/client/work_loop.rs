@@ -21,7 +21,7 @@
 //!    Tokio's budget even if the work uses up the rest. It is exempt from the budget only if a
 //!    neighbour in its task has left none, because an exempt future with a backlog never yields.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The interface of all holds, and the loop that runs work under a hold.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;

@@ -24,7 +24,6 @@ pub(crate) mod waiting_line;
 pub(crate) mod window;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -3,7 +3,6 @@
 //! [`RwLockRule`] decides which entries hold. Its module explains safety and wake-ups.
 
 use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 use crate::client::coordinator::Coordinator;

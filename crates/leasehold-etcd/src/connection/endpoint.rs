@@ -12,7 +12,6 @@
 //!    [overtaken](ServerConnection::replace_stuck_token) by several probes counts as rejected.
 //! 5. A cancelled [`ServerConnection::request`] may have sent the request.
 
-use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 

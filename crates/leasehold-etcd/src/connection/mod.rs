@@ -40,7 +40,6 @@ pub(crate) mod txn_batcher;
 pub(crate) mod watch_mux;
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

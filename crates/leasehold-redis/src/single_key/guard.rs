@@ -1,7 +1,6 @@
 //! The guard of a single-key lock.
 
 use std::fmt;
-use std::future::Future;
 use std::ops::Deref;
 
 use leasehold_core::backend::{Liveness, LossReason, Withdrawal, Withdrawals, work_and_release};

@@ -27,7 +27,6 @@ pub(crate) mod tls;
 pub(crate) mod watch_retry;
 pub(crate) mod watches;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //!
 //! All functions pass their request to the client when called, before the future is polled.
 
-use std::future::Future;
-
 use zookeeper_client::{Client, CreateOptions, Error, MultiWriteResult, MultiWriter, Stat};
 
 use crate::error;

@@ -11,7 +11,6 @@
 //!    [handoff](crate::queue::handoff). It never answers a read.
 
 use std::collections::{HashMap, HashSet};
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

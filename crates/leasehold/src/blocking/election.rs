@@ -1,7 +1,7 @@
 //! The blocking election.
 
 use std::cell::RefCell;
-use std::future::{Future, ready};
+use std::future::ready;
 use std::time::Duration;
 
 use leasehold_core::election::Candidate;

@@ -1,7 +1,5 @@
 //! The blocking group.
 
-use std::future::Future;
-
 use leasehold_core::group::{GroupEvent, Member, MemberId};
 use leasehold_core::{Error, Held, IntoValue};
 

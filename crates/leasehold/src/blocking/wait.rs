@@ -11,7 +11,6 @@
 //! 4. After a timeout, the future is polled exactly once more, regardless of the flag. So a ready
 //!    result is not missed, and a future that always wakes itself still times out.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,5 @@
 //! The traits for a replica and for its source at the service.
 
-use std::future::Future;
-
 use futures_util::Stream;
 
 use crate::contract::backend_error::BackendError;

@@ -18,7 +18,7 @@
 //!    waits for contenders. The phase lasts through its first enqueue. In a backlog with equal
 //!    timeouts, each caller gets its place just before its deadline, and this is no outage.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -10,7 +10,6 @@
 //! 3. **A [pending expiry](super::dead_entries)** suspends the deadline too, and then postpones it
 //!    by the time of the wait.
 
-use std::future::Future;
 use std::time::Duration;
 
 use tokio::time::Instant;

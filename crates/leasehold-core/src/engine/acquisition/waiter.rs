@@ -20,7 +20,6 @@
 //!    that the read has refuted, and would cause the next at once.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::mem;
 use std::pin::{Pin, pin};
 

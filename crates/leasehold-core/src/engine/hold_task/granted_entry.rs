@@ -13,7 +13,6 @@
 //!    whether the change was applied.
 //! 3. **A dropped wait has no effect.** An update is dropped only when the hold ends.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -50,7 +50,7 @@ mod grant;
 mod granted_entry;
 
 use std::convert::Infallible;
-use std::future::{Future, pending};
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 

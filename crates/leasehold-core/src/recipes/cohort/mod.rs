@@ -54,7 +54,6 @@ mod state;
 mod tenure;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

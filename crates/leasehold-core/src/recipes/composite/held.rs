@@ -1,7 +1,6 @@
 //! The hold of a multi-lock or a quorum lock.
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! The loop of campaigning and working. [`crate::client::work_loop`] has the argument.
 
-use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
 

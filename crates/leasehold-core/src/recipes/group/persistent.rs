@@ -21,7 +21,6 @@
 //!    the session.
 
 use std::fmt;
-use std::future::Future;
 
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};

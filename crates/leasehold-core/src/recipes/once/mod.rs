@@ -33,7 +33,6 @@ pub(crate) mod record;
 mod runner;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

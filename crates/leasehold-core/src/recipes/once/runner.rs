@@ -13,7 +13,6 @@
 //!    following read prove that nothing was recorded.
 //! 4. Dropping the future drops the work. The service may still apply a write already sent.
 
-use std::future::Future;
 use std::panic::resume_unwind;
 
 use super::record::{Completion, Record, stored_time, whole_millis};

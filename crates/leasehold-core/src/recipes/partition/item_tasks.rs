@@ -14,7 +14,6 @@
 //! 5. **A task writes the record of its [runs](super::runs)**, and the member copies the record.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;

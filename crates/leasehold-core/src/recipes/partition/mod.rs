@@ -34,7 +34,6 @@ mod runs;
 mod task_set;
 
 use std::fmt;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;

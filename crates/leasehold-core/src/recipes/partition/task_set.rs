@@ -1,6 +1,5 @@
 //! Tasks on the caller's runtime, which end with their owner.
 
-use std::future::Future;
 use std::panic::resume_unwind;
 
 use tokio::runtime::Handle;

@@ -44,7 +44,6 @@ mod acquire;
 mod maintenance;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -54,7 +54,6 @@ mod timetable;
 mod wall_time;
 
 use std::fmt;
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -17,7 +17,7 @@
 //!    `GivenUp` is final. So no work runs under the ended hold, and the entry can go at once.
 //! 5. A term that is polled again sees an ordinary loss, and the replica campaigns again.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};

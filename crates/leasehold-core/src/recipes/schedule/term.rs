@@ -1,6 +1,5 @@
 //! A leader's term: from the grant of its entry to the release. [`super`] has the argument.
 
-use std::future::Future;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

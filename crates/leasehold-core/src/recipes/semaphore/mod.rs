@@ -5,7 +5,6 @@
 mod gated;
 
 use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 use crate::client::coordinator::Coordinator;

@@ -65,7 +65,6 @@ mod patience;
 mod requests;
 
 use std::fmt;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

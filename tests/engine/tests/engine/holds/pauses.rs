@@ -1,6 +1,6 @@
 //! Work under a lock in a process that is paused for longer than the TTL.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 
