@@ -114,7 +114,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 const RECORD_GRACE: Duration = Duration::from_secs(5);
 
 /// The outcome of a call of the job. Only after `Ended` may the command have run.
-enum Attempt {
+enum CallOutcome {
     Ended(Exit),
     Busy,
     Unavailable(CliError),
@@ -141,15 +141,15 @@ async fn run_within(
     });
     let mut last_error = timeout.error(&arguments.name, arguments.quiet);
     loop {
-        let is_busy = matches!(outcome, Attempt::Busy);
+        let is_busy = matches!(outcome, CallOutcome::Busy);
         match outcome {
-            Attempt::Ended(exit) => return Ok(exit),
-            Attempt::Busy if !arguments.no_wait => {
+            CallOutcome::Ended(exit) => return Ok(exit),
+            CallOutcome::Busy if !arguments.no_wait => {
                 arguments.report("is running in another process; waiting");
                 last_error = timeout.error(&arguments.name, arguments.quiet);
             }
-            Attempt::Busy | Attempt::TimedOut => return Err(blocker.explain(last_error).await),
-            Attempt::Unavailable(error) => tokio::select! {
+            CallOutcome::Busy | CallOutcome::TimedOut => return Err(blocker.explain(last_error).await),
+            CallOutcome::Unavailable(error) => tokio::select! {
                 biased;
                 () = &mut elapsed => return Err(error),
                 () = sleep(backoff.next_delay()) => last_error = error,
@@ -173,7 +173,7 @@ async fn attempt(
     waits: bool,
     elapsed: impl Future<Output = ()>,
     signals: &mut Signals,
-) -> Result<Attempt, CliError> {
+) -> Result<CallOutcome, CliError> {
     let (grant, granted) = oneshot::channel();
     let (succeed, succeeded) = oneshot::channel();
     let work = |held| async {
@@ -183,19 +183,19 @@ async fn attempt(
     let mut completion = pin!(async { if waits { job.run(work).await } else { job.try_run(work).await } });
     let held: Held = tokio::select! {
         biased;
-        signal = signals.next_terminating(|| ()) => return Ok(Attempt::Ended(Exit::Signal(signal))),
+        signal = signals.next_terminating(|| ()) => return Ok(CallOutcome::Ended(Exit::Signal(signal))),
         completion = &mut completion => {
             let done = match completion.optional() {
                 Ok(Some(Ok(done))) => done,
-                Ok(_) => return Ok(Attempt::Busy),
-                Err(error) if error.is_retryable() => return Ok(Attempt::Unavailable(error.into())),
+                Ok(_) => return Ok(CallOutcome::Busy),
+                Err(error) if error.is_retryable() => return Ok(CallOutcome::Unavailable(error.into())),
                 Err(error) => return Err(error.into()),
             };
             arguments.report(&format!("was completed at {}", format_timestamp(done.completed_at())));
-            return Ok(Attempt::Ended(Exit::SUCCESS));
+            return Ok(CallOutcome::Ended(Exit::SUCCESS));
         }
         Ok(held) = granted => held,
-        () = elapsed => return Ok(Attempt::TimedOut),
+        () = elapsed => return Ok(CallOutcome::TimedOut),
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
     let mut limits = limits.clone();
@@ -226,5 +226,5 @@ async fn attempt(
             return Err(CliError::new(status, format!("{problem}: {message}")));
         }
     }
-    Ok(Attempt::Ended(exit))
+    Ok(CallOutcome::Ended(exit))
 }

@@ -105,7 +105,7 @@ impl DeadlineSender {
 
 /// The state of the deadline, as the watchdog sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Deadline {
+pub(super) enum DeadlineState {
     /// The job may run for this time.
     Ahead(Duration),
     Passed,
@@ -127,7 +127,7 @@ impl DeadlineReceiver {
     }
 
     /// Reads all pending messages, and returns the state of the latest deadline.
-    pub(super) fn check(&mut self) -> Deadline {
+    pub(super) fn check(&mut self) -> DeadlineState {
         let now = self.clock.now().since_origin();
 
         let mut message = Message::default();
@@ -135,18 +135,18 @@ impl DeadlineReceiver {
             match self.reader.read_exact(&mut message) {
                 Ok(()) => self.latest = Duration::from_nanos(u64::from_ne_bytes(message)),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(_) => return Deadline::Abandoned,
+                Err(_) => return DeadlineState::Abandoned,
             }
         }
 
-        if now < self.latest { Deadline::Ahead(self.latest - now) } else { Deadline::Passed }
+        if now < self.latest { DeadlineState::Ahead(self.latest - now) } else { DeadlineState::Passed }
     }
 
     /// Blocks until the deadline is no longer ahead.
-    pub(super) fn wait(&mut self) -> Deadline {
+    pub(super) fn wait(&mut self) -> DeadlineState {
         loop {
             match self.check() {
-                Deadline::Ahead(remaining) => self.sleep(remaining.min(MAX_SLEEP)),
+                DeadlineState::Ahead(remaining) => self.sleep(remaining.min(MAX_SLEEP)),
                 over => return over,
             }
         }
@@ -183,15 +183,15 @@ mod tests {
         (sender, receiver)
     }
 
-    fn deadline_of(session: &LivenessCell) -> Deadline {
+    fn deadline_of(session: &LivenessCell) -> DeadlineState {
         let (Liveness::Live { until } | Liveness::Suspect { until }) = session.current() else {
             panic!("the session is lost")
         };
-        Deadline::Ahead(until.saturating_since(session.clock().now()))
+        DeadlineState::Ahead(until.saturating_since(session.clock().now()))
     }
 
     /// Waits for the deadline on a thread, and returns when the thread has had time to fall asleep.
-    fn spawn_wait(mut receiver: DeadlineReceiver) -> mpsc::Receiver<Deadline> {
+    fn spawn_wait(mut receiver: DeadlineReceiver) -> mpsc::Receiver<DeadlineState> {
         let (report, outcome) = mpsc::channel();
         thread::spawn(move || report.send(receiver.wait()));
         assert!(outcome.recv_timeout(Duration::from_millis(100)).is_err());
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(receiver.check(), deadline_of(&session));
 
         hand.advance(HOUR / 10);
-        assert_eq!(receiver.check(), Deadline::Passed);
+        assert_eq!(receiver.check(), DeadlineState::Passed);
     }
 
     #[test]
@@ -225,7 +225,7 @@ mod tests {
         session.end(LossReason::SessionEnded);
 
         let (_sender, mut receiver) = connect(Some(&session), &clock);
-        assert_eq!(receiver.check(), Deadline::Passed);
+        assert_eq!(receiver.check(), DeadlineState::Passed);
     }
 
     #[test]
@@ -237,7 +237,7 @@ mod tests {
         sender.send_final(Duration::ZERO);
         session.record_renewal(clock.now(), HOUR * 2);
         assert_eq!(sender.forward_change().now_or_never(), None);
-        assert_eq!(receiver.check(), Deadline::Passed);
+        assert_eq!(receiver.check(), DeadlineState::Passed);
     }
 
     #[test]
@@ -252,7 +252,7 @@ mod tests {
         sender.send(clock.now() + HOUR * 2);
         hand.advance(HOUR);
 
-        assert_eq!(receiver.check(), Deadline::Ahead(HOUR));
+        assert_eq!(receiver.check(), DeadlineState::Ahead(HOUR));
     }
 
     #[test]
@@ -263,7 +263,7 @@ mod tests {
         let outcome = spawn_wait(receiver);
 
         hand.advance(HOUR);
-        assert_eq!(outcome.recv_timeout(TEST_TIMEOUT), Ok(Deadline::Passed));
+        assert_eq!(outcome.recv_timeout(TEST_TIMEOUT), Ok(DeadlineState::Passed));
     }
 
     #[test]
@@ -274,6 +274,6 @@ mod tests {
         let outcome = spawn_wait(receiver);
 
         drop(sender);
-        assert_eq!(outcome.recv_timeout(TEST_TIMEOUT), Ok(Deadline::Abandoned));
+        assert_eq!(outcome.recv_timeout(TEST_TIMEOUT), Ok(DeadlineState::Abandoned));
     }
 }

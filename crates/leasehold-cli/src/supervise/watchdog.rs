@@ -46,7 +46,7 @@ use nix::sys::signal::{SigSet, Signal::SIGTERM};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, wait};
 
-use super::deadline::{Deadline, DeadlineReceiver};
+use super::deadline::{DeadlineReceiver, DeadlineState};
 use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper};
 use super::launch;
 use super::link::{Order, Report};
@@ -103,7 +103,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     let group_witness = spawn_group_witness(socket)?;
     let group = Pid::from_child(&group_witness);
     let witness = spawn_signal_witness(witness_stdin).ok();
-    if deadlines.check() == Deadline::Passed {
+    if deadlines.check() == DeadlineState::Passed {
         Report::Expired.send(socket);
         return Ok(());
     }
@@ -116,7 +116,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     let job = Descendants { root: own_id(), strangers: Vec::new(), first, group };
     let deadline = deadlines.wait();
     // The signal witness outlasts a job that has ended by itself.
-    if deadline == Deadline::Passed && !job.is_empty(witness.as_slice()) {
+    if deadline == DeadlineState::Passed && !job.is_empty(witness.as_slice()) {
         let _ = announce.send(Report::Expired);
     }
     kill(&job, &reaper);

@@ -12,7 +12,7 @@
 //!    retry on conflict. The mode is written back unchanged. The holder merges in the same way (see
 //!    [`crate::engine::hold_task`]), so neither side overwrites the other. If the holder keeps
 //!    changing its entry, every try to write the flag can fail with a conflict. The task gives up
-//!    after both the request timeout and [`MIN_FLAG_ATTEMPTS`] tries.
+//!    after both the request timeout and [`MIN_FLAG_TRIES`] tries.
 //!
 //! A forced release has up to three steps, and ends as soon as the service reports the entry's
 //! deletion:
@@ -88,7 +88,7 @@ enum FlagOutcome {
 
 /// The outcome of waiting for the deletion of a flagged entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum WaitOutcome {
+enum ReleaseWait {
     /// The entry was deleted before the flag was written.
     NotFound,
     /// The holder withdrew the entry after the flag was written.
@@ -290,7 +290,7 @@ impl QueueAdmin {
     ) -> Result<Released, RequestError> {
         let ask = ReleaseFlag::Requested(requester.clone());
         if !grace.is_zero()
-            && let WaitOutcome::NotFound | WaitOutcome::Withdrawn =
+            && let ReleaseWait::NotFound | ReleaseWait::Withdrawn =
                 self.set_flag_and_wait(attempt, ask, grace).await?
         {
             return Ok(Released::ByHolder);
@@ -299,14 +299,14 @@ impl QueueAdmin {
             .set_flag_and_wait(attempt, ReleaseFlag::Forced(requester.clone()), LOSS_NOTICE_PERIOD)
             .await?
         {
-            WaitOutcome::NotFound => Ok(Released::ByHolder),
-            WaitOutcome::Withdrawn => Ok(Released::ByForce),
-            WaitOutcome::TimedOut => {
+            ReleaseWait::NotFound => Ok(Released::ByHolder),
+            ReleaseWait::Withdrawn => Ok(Released::ByForce),
+            ReleaseWait::TimedOut => {
                 // Forced even if the holder withdraws first, since it may have seen the flag.
                 self.withdraw(attempt).await?;
                 Ok(Released::ByForce)
             }
-            WaitOutcome::ForeignOwner => self.withdraw(attempt).await,
+            ReleaseWait::ForeignOwner => self.withdraw(attempt).await,
         }
     }
 
@@ -316,17 +316,17 @@ impl QueueAdmin {
         attempt: AttemptId,
         flag: ReleaseFlag,
         time: Duration,
-    ) -> Result<WaitOutcome, RequestError> {
+    ) -> Result<ReleaseWait, RequestError> {
         match self.set_flag(attempt, flag).await {
-            Ok(FlagOutcome::NotFound) => return Ok(WaitOutcome::NotFound),
-            Ok(FlagOutcome::Foreign) => return Ok(WaitOutcome::ForeignOwner),
+            Ok(FlagOutcome::NotFound) => return Ok(ReleaseWait::NotFound),
+            Ok(FlagOutcome::Foreign) => return Ok(ReleaseWait::ForeignOwner),
             Ok(FlagOutcome::Written) => {}
             Err(error) if error.affects_only_flag() => {}
             Err(error) => return Err(error),
         }
         match timeout(time, self.wait_until_deleted(attempt)).await {
-            Ok(true) => Ok(WaitOutcome::Withdrawn),
-            Ok(false) | Err(_) => Ok(WaitOutcome::TimedOut),
+            Ok(true) => Ok(ReleaseWait::Withdrawn),
+            Ok(false) | Err(_) => Ok(ReleaseWait::TimedOut),
         }
     }
 
@@ -383,7 +383,7 @@ impl QueueAdmin {
 
 /// The minimum number of tries to write a flag, so a slow service is not mistaken for a holder that
 /// keeps changing its entry.
-const MIN_FLAG_ATTEMPTS: u32 = 16;
+const MIN_FLAG_TRIES: u32 = 16;
 
 /// Merges the flag into the entry's value.
 async fn write_flag(
@@ -409,8 +409,7 @@ async fn write_flag(
         {
             Ok(UpdateEntryOutcome::Done { .. }) => return Ok(FlagOutcome::Written),
             Ok(UpdateEntryOutcome::VersionDiffers)
-                if tries < MIN_FLAG_ATTEMPTS || deadline.is_none_or(|deadline| Instant::now() < deadline) => {
-            }
+                if tries < MIN_FLAG_TRIES || deadline.is_none_or(|deadline| Instant::now() < deadline) => {}
             Ok(UpdateEntryOutcome::VersionDiffers) => {
                 let message = "the holder keeps changing its entry";
                 return Err(BackendError::new(BackendErrorKind::Unavailable, message));

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::client::coordinator::Coordinator;
 use crate::client::held_guard::HeldGuard;
-use crate::client::update_turns::{Active, Activity, Turn};
+use crate::client::update_turns::{Active, Activity, UpdateTurn};
 use crate::contract::key_path::{KeyKind, KeyPath, NameError};
 use crate::contract::loss::LossReason;
 use crate::engine::acquisition::{AcquireOptions, AcquireRequest};
@@ -22,7 +22,7 @@ pub(crate) struct KeyHandle {
     coordinator: Coordinator,
     name: Arc<str>,
     path: Result<KeyPath, NameError>,
-    /// Set in a handle for the requests of a [`Turn`].
+    /// Set in a handle for the requests of a [`UpdateTurn`].
     activity: Option<Activity>,
 }
 
@@ -43,7 +43,7 @@ impl KeyHandle {
 
     /// Waits for the turn to update the register at `path`. Also returns the handle through which
     /// the requests count as the turn's activity.
-    pub(super) async fn take_turn(&self, path: &KeyPath, deadline: Option<Instant>) -> (Turn, Self) {
+    pub(super) async fn take_turn(&self, path: &KeyPath, deadline: Option<Instant>) -> (UpdateTurn, Self) {
         let driver = &self.coordinator.engine().driver;
         let turn = self.coordinator.update_turns().take(driver, path, deadline).await;
         let key = Self { activity: Some(turn.activity.clone()), ..self.clone() };

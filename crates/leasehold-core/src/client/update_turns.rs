@@ -5,7 +5,7 @@
 //!
 //! # Implementation
 //!
-//! 1. The callers for a path form a [`Line`], which is a fair lock. A task on the driver holds the
+//! 1. The callers for a path form a [`UpdateLine`], which is a fair lock. A task on the driver holds the
 //!    lock for each caller, because the caller's own future may never be polled again.
 //! 2. The caller's requests count as its [`Activity`]. The turn ends when the caller is gone and
 //!    its last request has ended.
@@ -32,10 +32,10 @@ const MAX_IDLE_TIME: Duration = Duration::from_millis(250);
 
 /// The current line of each register.
 #[derive(Default)]
-pub(crate) struct UpdateTurns(PathCache<Mutex<Arc<Line>>>);
+pub(crate) struct UpdateTurns(PathCache<Mutex<Arc<UpdateLine>>>);
 
 #[derive(Default)]
-struct Line {
+struct UpdateLine {
     lock: Arc<tokio::sync::Mutex<()>>,
     dissolved: CancellationToken,
 }
@@ -61,12 +61,12 @@ impl Drop for Active {
 }
 
 /// A caller's turn.
-pub(crate) struct Turn {
-    line: Arc<Line>,
+pub(crate) struct UpdateTurn {
+    line: Arc<UpdateLine>,
     pub(crate) activity: Activity,
 }
 
-impl Turn {
+impl UpdateTurn {
     pub(crate) fn dissolve_line(&self) {
         self.line.dissolved.cancel();
     }
@@ -78,7 +78,12 @@ impl Turn {
 
 impl UpdateTurns {
     /// Waits for a turn, but not beyond `deadline`.
-    pub(crate) async fn take(&self, driver: &Driver, path: &KeyPath, deadline: Option<Instant>) -> Turn {
+    pub(crate) async fn take(
+        &self,
+        driver: &Driver,
+        path: &KeyPath,
+        deadline: Option<Instant>,
+    ) -> UpdateTurn {
         let current = self.0.get_or_insert_with(path, Mutex::default);
         let line = {
             let mut line = current.lock();
@@ -89,7 +94,7 @@ impl UpdateTurns {
         };
         let (activity, mut counts) = watch::channel(0);
         let (mut go, may_go) = oneshot::channel::<()>();
-        let turn = Turn { line: line.clone(), activity: Activity(activity) };
+        let turn = UpdateTurn { line: line.clone(), activity: Activity(activity) };
         let free = line.lock.clone().try_lock_owned();
         let must_wait = free.is_err();
         driver.spawn(async move {

@@ -67,7 +67,7 @@ pub(super) struct Acquisition {
     pub(super) timeout: AcquireTimeout,
 }
 
-enum AttemptOutcome {
+enum TryOutcome {
     Acquired(KeyOwner, Arc<LivenessCell>),
     Busy(Option<Duration>),
 }
@@ -117,8 +117,8 @@ impl Acquisition {
         let mut was_busy = false;
         loop {
             let (nothing, expiry) = match self.try_acquire().await {
-                Ok(AttemptOutcome::Acquired(owner, liveness)) => return Some(Ok(Some((owner, liveness)))),
-                Ok(AttemptOutcome::Busy(expiry)) => (Ok(None), expiry),
+                Ok(TryOutcome::Acquired(owner, liveness)) => return Some(Ok(Some((owner, liveness)))),
+                Ok(TryOutcome::Busy(expiry)) => (Ok(None), expiry),
                 // The timeout cut this attempt short, so report the previous result.
                 Err(error) if error.is_transient() && was_busy && self.timeout.is_expired() => {
                     (Ok(None), None)
@@ -144,7 +144,7 @@ impl Acquisition {
 
     /// Makes an attempt. Retries once if an existing connection gives no reply, because a firewall
     /// may have dropped the idle connection.
-    async fn try_acquire(&self) -> Result<AttemptOutcome, BackendError> {
+    async fn try_acquire(&self) -> Result<TryOutcome, BackendError> {
         let SingleKeyLock { client: keys, key, ttl, .. } = &self.lock;
         // Redis uses whole milliseconds, so round down for the local deadline too.
         let ttl = Duration::from_millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
@@ -175,7 +175,7 @@ impl Acquisition {
 
 /// Sends a request for the key. Each request has its own token, so the late effect of an unanswered
 /// request is not attributed to the next request.
-async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<AttemptOutcome, BackendError> {
+async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<TryOutcome, BackendError> {
     let clock = Clock::system();
     let sent_at = clock.now();
     match owner.acquire(limit).await {
@@ -185,11 +185,11 @@ async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<AttemptOutcome
             if !liveness.is_alive() {
                 // The reply took longer than the TTL.
                 tokio::spawn(owner.clean_up());
-                return Ok(AttemptOutcome::Busy(None));
+                return Ok(TryOutcome::Busy(None));
             }
-            Ok(AttemptOutcome::Acquired(owner, liveness))
+            Ok(TryOutcome::Acquired(owner, liveness))
         }
-        Ok(AcquireReply::Busy(expiry)) => Ok(AttemptOutcome::Busy(expiry)),
+        Ok(AcquireReply::Busy(expiry)) => Ok(TryOutcome::Busy(expiry)),
         Err(error) => {
             if error.kind() == BackendErrorKind::Indeterminate {
                 tokio::spawn(owner.clean_up());

@@ -21,7 +21,7 @@ pub(super) type RegisterTask<S> = Arc<ReplicaTask<RegisterSource<S>>>;
 /// A session's replicas, each created on its first read. An uncontended lock needs no replica.
 ///
 /// A replica loads after its creation, so it includes every change that the session knew before.
-pub(super) struct Replicas<S: Store> {
+pub(super) struct ReplicaTasks<S: Store> {
     store: Arc<S>,
     sweeper: Arc<ExpirySweeper>,
     closing: CancellationToken,
@@ -31,7 +31,7 @@ pub(super) struct Replicas<S: Store> {
     registers: PathCache<ReplicaTask<RegisterSource<S>>>,
 }
 
-impl<S: Store> Replicas<S> {
+impl<S: Store> ReplicaTasks<S> {
     pub(super) fn new(store: Arc<S>, closing: CancellationToken) -> Self {
         Self {
             store,

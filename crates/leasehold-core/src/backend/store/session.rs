@@ -20,7 +20,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::queue::StoreQueue;
-use super::replicas::Replicas;
+use super::replicas::ReplicaTasks;
 use super::{Request, Store};
 use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions, random_id};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -105,7 +105,7 @@ where
     let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
     let tasks = SessionTasks::new(&liveness);
     let state = Arc::new(SessionState {
-        replicas: Replicas::new(store.clone(), tasks.closing().clone()),
+        replicas: ReplicaTasks::new(store.clone(), tasks.closing().clone()),
         store,
         server,
         request_timeout: options.request_timeout,
@@ -124,7 +124,7 @@ where
 /// The state that a session shares with its queues and tasks.
 pub(super) struct SessionState<S: Store> {
     pub(super) store: Arc<S>,
-    pub(super) replicas: Replicas<S>,
+    pub(super) replicas: ReplicaTasks<S>,
     /// The store's name and address, for error messages.
     pub(super) server: String,
     pub(super) request_timeout: Duration,

@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::context::Acquisition;
-use super::deadline::Deadline;
+use super::deadline::CallerDeadline;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptId;
 use crate::contract::key_path::KeyKind;
@@ -53,7 +53,7 @@ pub(super) struct Caller<'a> {
     pub(super) acquisition: &'a Acquisition,
     /// The start of the wait.
     pub(super) since: Instant,
-    pub(super) deadline: Deadline,
+    pub(super) deadline: CallerDeadline,
     /// `None` once the caller has its result.
     reply: Option<oneshot::Sender<AcquireResult>>,
     phase: Phase,
@@ -97,7 +97,7 @@ impl<'a> Caller<'a> {
         Self {
             acquisition,
             since: options.waiting_since.unwrap_or(now),
-            deadline: Deadline::new(now, options.timeout, acquisition.engine.request_timeout),
+            deadline: CallerDeadline::new(now, options.timeout, acquisition.engine.request_timeout),
             reply: Some(reply),
             phase: Phase::Enqueuing,
             place: None,

@@ -19,14 +19,14 @@ use crate::util::environment::{deadline_after, sleep_until_deadline};
 
 /// The time at which the caller stops waiting.
 #[derive(Clone, Copy)]
-pub(super) enum Deadline {
+pub(super) enum CallerDeadline {
     Never,
     Running(Instant),
     /// The time may pass without stopping the caller.
     Suspended(Instant),
 }
 
-impl Deadline {
+impl CallerDeadline {
     pub(super) fn new(since: Instant, timeout: AcquireTimeout, request_timeout: Duration) -> Self {
         match timeout {
             // A try waits for no contender, but must wait for the service's reply.

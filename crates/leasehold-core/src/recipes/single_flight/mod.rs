@@ -26,7 +26,7 @@
 //!    without a waiter is released.
 //! 4. **No missed wake-up.** A single lock protects the flight. A caller reads the counts of events
 //!    before each lookup, and compares them afterwards. A new caller starts a round, or waits for
-//!    the end of the running round. Between processes, see [`hold_end`].
+//!    the end of the running round. Between processes, see [`holder_gone`].
 //! 5. **Progress.** A call loads at most once, and then returns. A *retry* is a lookup with the end
 //!    of a hold since the previous lookup. After three retries, a caller ignores the ends of holds.
 //!    After six retries, the caller is *overdue*: the caller ignores hits too, and so remains a
@@ -60,7 +60,7 @@
 //!     with each untaken grant, so the waiters of an overloaded runtime get a grant at last.
 
 mod caller;
-mod hold_end;
+mod holder_gone;
 mod patience;
 mod requests;
 

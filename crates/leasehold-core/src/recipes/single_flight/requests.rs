@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::hold_end::HoldEnd;
+use super::holder_gone::HolderGone;
 use crate::client::flights::{Flight, Phase};
 use crate::client::held_guard::HeldGuard;
 use crate::client::key_handle::KeyHandle;
@@ -120,7 +120,7 @@ impl Requests {
         tokio::select! {
             biased;
             grant = in_queue => grant,
-            ended = self.key.wait_for(self.operation, HoldEnd::new(self.path.clone())) => ended.map(|()| None),
+            ended = self.key.wait_for(self.operation, HolderGone::new(self.path.clone())) => ended.map(|()| None),
         }
     }
 

@@ -20,19 +20,19 @@ use crate::contract::queue::{QueueScope, WatchTarget};
 use crate::engine::LiveSession;
 
 /// The condition that the first entry at the start of the wait is gone.
-pub(super) struct HoldEnd {
+pub(super) struct HolderGone {
     path: KeyPath,
     holder: Option<AttemptId>,
 }
 
-impl HoldEnd {
+impl HolderGone {
     pub(super) fn new(path: KeyPath) -> Self {
         Self { path, holder: None }
     }
 }
 
 #[async_trait]
-impl Condition for HoldEnd {
+impl Condition for HolderGone {
     type Output = ();
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<()>, BackendError> {
