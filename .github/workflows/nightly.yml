@@ -46,7 +46,11 @@ jobs:
       options: --init --privileged --shm-size 4g
     steps:
       - *checkout
-      - uses: ./.github/actions/setup
+      - &setup
+        uses: ./.github/actions/setup
+        with:
+          # The gate's cache. A cache for each step would exceed the repository's quota.
+          cache: rest
       # ci/lib/servers.sh and ci/lib/tool.sh need micromamba, and a newer Go than Debian's.
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -82,7 +86,7 @@ jobs:
     container: *container
     steps:
       - *checkout
-      - uses: ./.github/actions/setup
+      - *setup
       - uses: actions/download-artifact@v6
         with:
           pattern: record-*

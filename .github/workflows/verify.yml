@@ -32,6 +32,10 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
+        with:
+          cache: ${{ matrix.name }}
+          # Each pull request can read the caches of the default branch.
+          save-cache: ${{ github.ref_name == github.event.repository.default_branch }}
       - run: ${{ matrix.command }}
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v5
