@@ -170,7 +170,10 @@ impl fmt::Display for ContenderInfo {
         if !purpose.is_empty() {
             write!(f, ", {purpose:?}")?;
         }
-        write!(f, ", enqueued {:?} ago", Duration::from_millis(details.age.as_millis() as u64))?;
+
+        let age = Duration::from_millis(details.age.as_millis() as u64);
+        write!(f, ", enqueued {age:?} ago")?;
+
         if let Some(claims) = &details.claims {
             write!(f, ", {}, claims: {}", claims.state, claims.count)?;
         }

@@ -24,6 +24,7 @@ pub use crate::engine::claims::MemberState;
 use crate::client::coordinator::Coordinator;
 use crate::client::key_handle::KeyHandle;
 use crate::contract::client_layout::ClientLayout;
+use crate::contract::key_path;
 use crate::error::{Error, ErrorKind};
 
 /// The default time for which [`Admin::force_release`] waits for the holder to release.
@@ -143,8 +144,8 @@ impl Admin {
     /// Dropping the future has no effect.
     pub async fn names(&self, recipe: Recipe, prefix: impl AsRef<str>) -> Result<Vec<String>, Error> {
         let prefix = prefix.as_ref();
-        // The key's name is only used in errors.
         let kind = recipe.kind();
+        // The key's name is only used in errors.
         let key = KeyHandle::new(self.coordinator.clone(), kind, prefix);
         if let Some(layout) = self.layout {
             let detail = format!("the paths of the {layout} layout cannot be listed");
@@ -288,12 +289,12 @@ impl fmt::Debug for Admin {
 
 /// Rejects a requester name that is too long to store in an entry.
 fn check_requester(key: &KeyHandle, operation: &'static str, requester: &str) -> Result<(), Error> {
-    if requester.len() <= crate::contract::key_path::MAX_NAME_BYTES {
+    if requester.len() <= key_path::MAX_NAME_BYTES {
         return Ok(());
     }
     let detail = format!(
         "the requester name may have at most {} bytes, but has {}",
-        crate::contract::key_path::MAX_NAME_BYTES,
+        key_path::MAX_NAME_BYTES,
         requester.len()
     );
     Err(key.error(ErrorKind::InvalidArgument, operation, &detail))

@@ -141,7 +141,7 @@ impl KeyHandle {
         requester: &str,
     ) -> Result<usize, Error> {
         let (admin, requester) = self.queue_admin(ASK, requester)?;
-        let outcome = self
+        let outcomes = self
             .run_to_completion(ASK, async move {
                 let holders = admin.holders(recipe).await?;
                 let asking = holders
@@ -150,13 +150,14 @@ impl KeyHandle {
                 try_join_all(asking).await
             })
             .await?;
-        self.count_asked(&outcome)
+
+        self.count_asked(&outcomes)
     }
 
     /// Asks the owner of `entry` to release. Returns `true` if the entry exists.
     pub(crate) async fn ask_entry_to_release(&self, entry: EntryId, requester: &str) -> Result<bool, Error> {
         let (admin, requester) = self.queue_admin(ASK, requester)?;
-        let flag = async move { admin.set_flag(entry.0, ReleaseFlag::Requested(requester)).await };
+        let flag = async move { admin.set_flag(entry.attempt(), ReleaseFlag::Requested(requester)).await };
         let outcome = self.run_to_completion(ASK, flag).await?;
         Ok(self.count_asked(&[outcome])? > 0)
     }
@@ -175,11 +176,14 @@ impl KeyHandle {
             let holders = admin.holders(recipe).await?;
             let breaking = holders.into_iter().map(|holder| admin.force_release(holder, &requester, grace));
             let outcomes = try_join_all(breaking).await?;
-            Ok(match outcomes.is_empty() {
-                true => Released::WasFree,
-                false if outcomes.contains(&Released::ByForce) => Released::ByForce,
-                false => Released::ByHolder,
-            })
+
+            if outcomes.is_empty() {
+                Ok(Released::WasFree)
+            } else if outcomes.contains(&Released::ByForce) {
+                Ok(Released::ByForce)
+            } else {
+                Ok(Released::ByHolder)
+            }
         })
         .await
     }
@@ -195,10 +199,12 @@ impl KeyHandle {
         let coordinator = self.coordinator().clone();
         self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
-            match admin.state_of(recipe, entry.0).await? {
+            match admin.state_of(recipe, entry.attempt()).await? {
                 None => Ok(Released::WasFree),
-                Some(ContenderState::Holding) => admin.force_release(entry.0, &requester, grace).await,
-                Some(ContenderState::Waiting) => admin.withdraw(entry.0).await,
+                Some(ContenderState::Holding) => {
+                    admin.force_release(entry.attempt(), &requester, grace).await
+                }
+                Some(ContenderState::Waiting) => admin.withdraw(entry.attempt()).await,
             }
         })
         .await
@@ -210,8 +216,8 @@ impl KeyHandle {
         Ok((QueueAdmin { engine: self.coordinator().engine().clone(), path }, requester.into()))
     }
 
-    fn count_asked(&self, outcome: &[FlagOutcome]) -> Result<usize, Error> {
-        if outcome.contains(&FlagOutcome::Foreign) {
+    fn count_asked(&self, outcomes: &[FlagOutcome]) -> Result<usize, Error> {
+        if outcomes.contains(&FlagOutcome::Foreign) {
             if self.path(ASK)?.foreign_layout().is_some() {
                 let detail = "an entry in another client's layout cannot store a release request";
                 return Err(self.error(ErrorKind::Unsupported, ASK, detail));
@@ -219,7 +225,8 @@ impl KeyHandle {
             let detail = "the entry's value is not in leasehold's format, so its owner cannot be asked";
             return Err(self.error(ErrorKind::Corrupt, ASK, detail));
         }
-        Ok(outcome.iter().filter(|outcome| **outcome == FlagOutcome::Written).count())
+
+        Ok(outcomes.iter().filter(|outcome| **outcome == FlagOutcome::Written).count())
     }
 }
 
@@ -288,17 +295,16 @@ impl QueueAdmin {
         requester: &Arc<str>,
         grace: Duration,
     ) -> Result<Released, RequestError> {
-        let ask = ReleaseFlag::Requested(requester.clone());
-        if !grace.is_zero()
-            && let ReleaseWait::NotFound | ReleaseWait::Withdrawn =
-                self.set_flag_and_wait(attempt, ask, grace).await?
-        {
-            return Ok(Released::ByHolder);
+        if !grace.is_zero() {
+            let requested = ReleaseFlag::Requested(requester.clone());
+            match self.set_flag_and_wait(attempt, requested, grace).await? {
+                ReleaseWait::NotFound | ReleaseWait::Withdrawn => return Ok(Released::ByHolder),
+                ReleaseWait::TimedOut | ReleaseWait::ForeignOwner => {}
+            }
         }
-        match self
-            .set_flag_and_wait(attempt, ReleaseFlag::Forced(requester.clone()), LOSS_NOTICE_PERIOD)
-            .await?
-        {
+
+        let forced = ReleaseFlag::Forced(requester.clone());
+        match self.set_flag_and_wait(attempt, forced, LOSS_NOTICE_PERIOD).await? {
             ReleaseWait::NotFound => Ok(Released::ByHolder),
             ReleaseWait::Withdrawn => Ok(Released::ByForce),
             ReleaseWait::TimedOut => {
@@ -335,19 +341,19 @@ impl QueueAdmin {
         let mut backoff = transient_backoff(&self.engine.random_source);
         while let Ok(live) = self.engine.live_session().await {
             let queue = live.session.queue(&self.path);
-            let changed = async {
+            let watching = async {
                 let Some(entry) = queue.entry(attempt).await? else { return Ok(true) };
-                queue
-                    .wait(QueueScope::Whole, WatchTarget::Entry { attempt, mode: entry.mode, version: None })
-                    .await?;
+                let target = WatchTarget::Entry { attempt, mode: entry.mode, version: None };
+                queue.wait(QueueScope::Whole, target).await?;
                 Ok::<_, BackendError>(false)
             };
-            let looked = tokio::select! {
-                looked = changed => looked,
+
+            let is_deleted = tokio::select! {
+                is_deleted = watching => is_deleted,
                 _ = live.liveness().wait_loss_noticed() => continue,
                 () = self.engine.abandon.cancelled() => return false,
             };
-            match looked {
+            match is_deleted {
                 Ok(true) => return true,
                 Ok(false) => backoff = transient_backoff(&self.engine.random_source),
                 Err(_) => sleep(backoff.next_delay()).await,
@@ -370,8 +376,8 @@ impl QueueAdmin {
                     }
                     Ok(WithdrawOutcome::NotFound) => Ok(Released::ByHolder),
                     Err(error) => {
-                        let lost = error.kind() == BackendErrorKind::Indeterminate;
-                        unanswered.fetch_or(lost, Ordering::Relaxed);
+                        let is_reply_lost = error.kind() == BackendErrorKind::Indeterminate;
+                        unanswered.fetch_or(is_reply_lost, Ordering::Relaxed);
                         Err(error)
                     }
                 }
@@ -398,21 +404,27 @@ async fn write_flag(
         tries += 1;
         let Some(entry) = queue.entry(attempt).await? else { return Ok(FlagOutcome::NotFound) };
         let Some(mut value) = value_format.decode(&entry.value) else { return Ok(FlagOutcome::Foreign) };
-        if !flag.add_to(&mut value) {
+
+        let is_new = flag.add_to(&mut value);
+        if !is_new {
             return Ok(FlagOutcome::Written);
         }
-        let mode = entry.mode;
-        let if_version = Some(entry.version);
-        match queue
-            .update_entry(UpdateEntry { attempt, mode, value: value_format.encode(&value), if_version })
-            .await
-        {
+
+        let update = UpdateEntry {
+            attempt,
+            mode: entry.mode,
+            value: value_format.encode(&value),
+            if_version: Some(entry.version),
+        };
+        match queue.update_entry(update).await {
             Ok(UpdateEntryOutcome::Done { .. }) => return Ok(FlagOutcome::Written),
-            Ok(UpdateEntryOutcome::VersionDiffers)
-                if tries < MIN_FLAG_TRIES || deadline.is_none_or(|deadline| Instant::now() < deadline) => {}
             Ok(UpdateEntryOutcome::VersionDiffers) => {
-                let message = "the holder keeps changing its entry";
-                return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+                let may_retry =
+                    tries < MIN_FLAG_TRIES || deadline.is_none_or(|deadline| Instant::now() < deadline);
+                if !may_retry {
+                    let message = "the holder keeps changing its entry";
+                    return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+                }
             }
             Err(error) if error.kind() == BackendErrorKind::NoEntry => return Ok(FlagOutcome::NotFound),
             Err(error) => return Err(error),

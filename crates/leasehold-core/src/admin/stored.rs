@@ -91,8 +91,10 @@ impl Admin {
         }
         let paths = key.list_registers("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(KeyPath::name).collect();
-        // A name without a slash is the pointer to a job's latest record.
-        names.retain(|name| stored != Stored::Record || name.contains('/'));
+        if stored == Stored::Record {
+            // A name without a slash is the pointer to a job's latest record.
+            names.retain(|name| name.contains('/'));
+        }
         names.sort_unstable();
         Ok(names)
     }

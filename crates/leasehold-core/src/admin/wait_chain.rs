@@ -15,12 +15,14 @@
 //!    waiters are read again. Only unchanged holders count for the second search.
 //! 5. Every request is a read, so dropping the future has no effect.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::{Admin, ContenderInfo};
+use super::{Admin, ContenderInfo, ContenderState};
 use crate::contract::contenders::{Contender, Contenders};
 use crate::contract::recipe::Recipe;
 use crate::error::Error;
@@ -32,6 +34,9 @@ const BLOCKING: [Recipe; 4] = [Recipe::Mutex, Recipe::RwLock, Recipe::Semaphore,
 const SECOND_LOOK: Duration = Duration::from_secs(2);
 
 const CONCURRENT_READS: usize = 16;
+
+/// The index of the lock at which a chain starts.
+const FIRST_LOCK: usize = 0;
 
 /// The result of [`Admin::why`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -100,18 +105,15 @@ impl Admin {
     pub async fn why(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<WaitChain, Error> {
         let name = name.as_ref();
         let mut locks = vec![self.read_lock(recipe, name.to_owned()).await?];
-        if locks[0].contenders.iter().any(|contender| contender.details.is_some()) {
-            let mut names = Vec::new();
-            for recipe in BLOCKING {
-                names.extend(self.names(recipe, "").await?.into_iter().map(|name| (recipe, name)));
-            }
-            names.retain(|(other_recipe, other)| (*other_recipe, other.as_str()) != (recipe, name));
+        if locks[FIRST_LOCK].contenders.iter().any(|contender| contender.details.is_some()) {
+            let mut names = self.blocking_names().await?;
+            names.retain(|(other_recipe, other)| *other_recipe != recipe || other != name);
             locks.extend(self.read_locks(names).await?);
         }
         let graph = Graph::new(&locks);
         let (links, reached) = graph.follow();
         let stuck = graph.stuck_holders(&reached);
-        let suspects: BTreeSet<_> = stuck.iter().map(|(lock, _)| *lock).collect();
+        let suspects: BTreeSet<_> = stuck.iter().map(|holder| holder.lock).collect();
         if suspects.is_empty() {
             return Ok(WaitChain { links, deadlock: Vec::new() });
         }
@@ -127,12 +129,23 @@ impl Admin {
         Ok(WaitChain { links, deadlock: Graph::new(&again).cycle() })
     }
 
-    async fn read_lock(&self, recipe: Recipe, name: String) -> Result<Lock, Error> {
-        Ok(Lock { contenders: self.contenders(recipe, &name).await?, recipe, name })
+    /// Lists the locks of the [`BLOCKING`] recipes.
+    async fn blocking_names(&self) -> Result<Vec<(Recipe, String)>, Error> {
+        let mut all = Vec::new();
+        for recipe in BLOCKING {
+            let names = self.names(recipe, "").await?;
+            all.extend(names.into_iter().map(|name| (recipe, name)));
+        }
+        Ok(all)
+    }
+
+    async fn read_lock(&self, recipe: Recipe, name: String) -> Result<LockQueue, Error> {
+        let contenders = self.contenders(recipe, &name).await?;
+        Ok(LockQueue { recipe, name, contenders })
     }
 
     /// Reads the locks, in the order of `names`.
-    async fn read_locks(&self, names: Vec<(Recipe, String)>) -> Result<Vec<Lock>, Error> {
+    async fn read_locks(&self, names: Vec<(Recipe, String)>) -> Result<Vec<LockQueue>, Error> {
         // Collected first: the compiler cannot prove that a stream over closures is `Send`.
         let reads: Vec<_> =
             names.into_iter().map(|(recipe, name)| Box::pin(self.read_lock(recipe, name))).collect();
@@ -140,52 +153,87 @@ impl Admin {
     }
 }
 
-struct Lock {
+struct LockQueue {
     recipe: Recipe,
     name: String,
     contenders: Vec<ContenderInfo>,
 }
 
-/// The index of a lock, and the position in its queue.
-type Node = (usize, usize);
+/// A contender in a [`Graph`]. Nodes are ordered by lock, then by position.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Node {
+    /// The index of the lock.
+    lock: usize,
+    /// The position in the lock's queue.
+    position: usize,
+}
+
+impl Node {
+    /// Returns the range of all nodes of `lock`.
+    fn all_of(lock: usize) -> Range<Node> {
+        Node { lock, position: 0 }..Node { lock: lock + 1, position: 0 }
+    }
+}
+
+/// A pending step of [`Graph::follow`]. `waiter` has led to the lock.
+enum Step {
+    /// Goes from a lock to its holders.
+    Lock { depth: usize, waiter: Option<Node>, lock: usize },
+    /// Goes from a holder to the locks that its process waits for.
+    Holder { depth: usize, waiter: Option<Node>, holder: Node },
+}
+
+/// The way by which the search for a cycle has reached a holder.
+struct Arrival {
+    /// The holder that depends on `waiter`.
+    former: Node,
+    /// A waiter for the lock of the reached holder.
+    waiter: Node,
+}
 
 struct Graph<'a> {
-    locks: &'a [Lock],
+    locks: &'a [LockQueue],
     /// The waiters of the blocking recipes, under each of their job ids.
     waiters: HashMap<&'a str, Vec<Node>>,
 }
 
 impl<'a> Graph<'a> {
-    fn new(locks: &'a [Lock]) -> Self {
+    fn new(locks: &'a [LockQueue]) -> Self {
         let mut waiters = HashMap::<_, Vec<_>>::new();
-        for (index, lock) in locks.iter().enumerate().filter(|(_, lock)| BLOCKING.contains(&lock.recipe)) {
-            for (position, waiter) in lock.contenders.iter().enumerate().filter(|(_, it)| !it.holds()) {
-                let ids = waiter.details.iter().flat_map(|details| details.job.split_terminator('.'));
-                ids.for_each(|id| waiters.entry(id).or_default().push((index, position)));
+        let blocking = locks.iter().enumerate().filter(|(_, lock)| BLOCKING.contains(&lock.recipe));
+        for (index, lock) in blocking {
+            let waiting = lock.contenders.iter().enumerate().filter(|(_, contender)| !contender.holds());
+            for (position, waiter) in waiting {
+                let Some(details) = &waiter.details else { continue };
+                for id in details.job.split_terminator('.') {
+                    waiters.entry(id).or_default().push(Node { lock: index, position });
+                }
             }
         }
         Self { locks, waiters }
     }
 
-    fn contender(&self, (lock, position): Node) -> &'a ContenderInfo {
-        &self.locks[lock].contenders[position]
+    fn contender(&self, node: Node) -> &'a ContenderInfo {
+        &self.locks[node.lock].contenders[node.position]
     }
 
-    fn nodes(&self, lock: usize, holds: bool) -> impl DoubleEndedIterator<Item = Node> {
-        let all = (0..self.locks[lock].contenders.len()).map(move |position| (lock, position));
-        all.filter(move |node| self.contender(*node).holds() == holds)
+    fn nodes(&self, lock: usize, state: ContenderState) -> impl DoubleEndedIterator<Item = Node> {
+        let all = (0..self.locks[lock].contenders.len()).map(move |position| Node { lock, position });
+        all.filter(move |node| self.contender(*node).state == state)
     }
 
     /// Returns the waiters on which `holder` depends, sorted.
     fn waits_of(&self, holder: Node) -> Vec<Node> {
         let Some(of_holder) = &self.contender(holder).details else { return Vec::new() };
         let own_id = of_holder.job.rsplit('.').next().unwrap_or_default();
-        // A forked process has the ids of its parent.
+
         let is_related = |waiter: &Node| {
-            self.contender(*waiter).details.as_ref().is_some_and(|it| {
-                it.job != of_holder.job
-                    || (&it.holder.host, it.holder.pid) == (&of_holder.holder.host, of_holder.holder.pid)
-            })
+            let Some(of_waiter) = &self.contender(*waiter).details else { return false };
+            let is_descendant = of_waiter.job != of_holder.job;
+            // Equal ids are not enough: a forked process has the ids of its parent.
+            let is_same_process = of_waiter.holder.host == of_holder.holder.host
+                && of_waiter.holder.pid == of_holder.holder.pid;
+            is_descendant || is_same_process
         };
         self.waiters.get(own_id).into_iter().flatten().copied().filter(is_related).collect()
     }
@@ -194,21 +242,21 @@ impl<'a> Graph<'a> {
     fn stuck_waits_of(&self, holder: Node, stuck: &HashSet<Node>) -> impl Iterator<Item = Node> {
         let job = |node| self.contender(node).details.as_ref().map(|details| &details.job);
         let counts = move |waiter: &Node| {
-            stuck.contains(waiter) && (waiter.0 != holder.0 || job(*waiter) != job(holder))
+            stuck.contains(waiter) && (waiter.lock != holder.lock || job(*waiter) != job(holder))
         };
         self.waits_of(holder).into_iter().filter(counts)
     }
 
-    fn link(&self, depth: usize, waiter: Option<Node>, holder: Node, is_repeated: bool) -> WaitLink {
-        let Lock { recipe, name, .. } = &self.locks[holder.0];
+    fn link(&self, depth: usize, waiter: Option<Node>, holder: Node) -> WaitLink {
+        let LockQueue { recipe, name, .. } = &self.locks[holder.lock];
         WaitLink {
             depth,
             recipe: *recipe,
             name: name.clone(),
             waiter: waiter.map(|waiter| self.contender(waiter).clone()),
-            waiters: self.nodes(holder.0, false).count(),
+            waiters: self.nodes(holder.lock, ContenderState::Waiting).count(),
             holder: self.contender(holder).clone(),
-            is_repeated,
+            is_repeated: false,
         }
     }
 
@@ -217,26 +265,39 @@ impl<'a> Graph<'a> {
         let mut links = Vec::new();
         let mut reached = BTreeSet::new();
         let mut last_holders = HashMap::new();
-        // Each step has a depth, a waiter, a lock, and a holder once the lock has been entered.
-        let mut steps = vec![(0, self.nodes(0, false).next(), 0, None)];
-        while let Some((depth, waiter, lock, holder)) = steps.pop() {
-            if let Some(holder) = holder {
-                links.push(self.link(depth, waiter, holder, false));
-                last_holders.insert(lock, holder);
-                let mut waits = self.waits_of(holder);
-                waits.dedup_by_key(|(lock, _)| *lock);
-                steps.extend(waits.into_iter().rev().map(|wait| (depth + 1, Some(wait), wait.0, None)));
-            } else if reached.insert(lock) {
-                steps.extend(self.nodes(lock, true).rev().map(|holder| (depth, waiter, lock, Some(holder))));
-            } else {
-                links.extend(last_holders.get(&lock).map(|holder| self.link(depth, waiter, *holder, true)));
+
+        let first_waiter = self.nodes(FIRST_LOCK, ContenderState::Waiting).next();
+        let mut steps = vec![Step::Lock { depth: 0, waiter: first_waiter, lock: FIRST_LOCK }];
+        while let Some(step) = steps.pop() {
+            match step {
+                Step::Lock { depth, waiter, lock } => {
+                    let is_new = reached.insert(lock);
+                    if is_new {
+                        let holders = self.nodes(lock, ContenderState::Holding);
+                        steps.extend(holders.rev().map(|holder| Step::Holder { depth, waiter, holder }));
+                    } else if let Some(holder) = last_holders.get(&lock) {
+                        links.push(WaitLink { is_repeated: true, ..self.link(depth, waiter, *holder) });
+                    }
+                }
+                Step::Holder { depth, waiter, holder } => {
+                    links.push(self.link(depth, waiter, holder));
+                    last_holders.insert(holder.lock, holder);
+
+                    let mut waits = self.waits_of(holder);
+                    waits.dedup_by_key(|wait| wait.lock);
+                    for wait in waits.into_iter().rev() {
+                        steps.push(Step::Lock { depth: depth + 1, waiter: Some(wait), lock: wait.lock });
+                    }
+                }
             }
         }
         (links, reached)
     }
 
     fn stuck_holders(&self, locks: &BTreeSet<usize>) -> BTreeSet<Node> {
-        let mut stuck: BTreeSet<_> = locks.iter().flat_map(|lock| self.nodes(*lock, true)).collect();
+        let holders = locks.iter().flat_map(|lock| self.nodes(*lock, ContenderState::Holding));
+        let mut stuck: BTreeSet<_> = holders.collect();
+
         loop {
             let waiters = self.stuck_waiters(&stuck);
             let count = stuck.len();
@@ -248,16 +309,17 @@ impl<'a> Graph<'a> {
     }
 
     fn stuck_waiters(&self, holders: &BTreeSet<Node>) -> HashSet<Node> {
+        let locks: BTreeSet<_> = holders.iter().map(|holder| holder.lock).collect();
+        let contender = |node: &Node| {
+            let ContenderInfo { entry, mode, .. } = *self.contender(*node);
+            Contender { attempt: entry.attempt(), position: node.position as u64, mode }
+        };
+
         let mut stuck = HashSet::new();
-        for lock in holders.iter().map(|(lock, _)| *lock).collect::<BTreeSet<_>>() {
-            let contender = |node: &Node| {
-                let ContenderInfo { entry, mode, .. } = *self.contender(*node);
-                Contender { attempt: entry.attempt(), position: node.1 as u64, mode }
-            };
-            let staying: Contenders = holders.range((lock, 0)..(lock + 1, 0)).map(contender).collect();
-            stuck.extend(
-                self.nodes(lock, false).skip_while(|waiter| staying.admits(self.contender(*waiter).mode)),
-            );
+        for lock in locks {
+            let staying: Contenders = holders.range(Node::all_of(lock)).map(contender).collect();
+            let waiters = self.nodes(lock, ContenderState::Waiting);
+            stuck.extend(waiters.skip_while(|waiter| staying.admits(self.contender(*waiter).mode)));
         }
         stuck
     }
@@ -265,30 +327,58 @@ impl<'a> Graph<'a> {
     /// Returns a shortest cycle of stuck entries through the earliest possible holder, or an empty
     /// list.
     fn cycle(&self) -> Vec<WaitLink> {
-        let holders = self.stuck_holders(&(0..self.locks.len()).collect());
+        let all_locks = (0..self.locks.len()).collect();
+        let holders = self.stuck_holders(&all_locks);
         let waiters = self.stuck_waiters(&holders);
         for start in &holders {
-            // The waiter and the former holder through which each holder was reached.
-            let mut reached = HashMap::new();
-            let mut pending = VecDeque::from([*start]);
-            while let Some(former) = pending.pop_front().filter(|_| !reached.contains_key(start)) {
-                for waiter in self.stuck_waits_of(former, &waiters) {
-                    for holder in holders.range((waiter.0, 0)..(waiter.0 + 1, 0)) {
-                        reached.entry(*holder).or_insert_with(|| {
-                            pending.push_back(*holder);
-                            (waiter, former)
-                        });
-                    }
-                }
-            }
-            if reached.contains_key(start) {
-                let earlier = |holder: &Node| Some(reached[holder].1).filter(|former| former != start);
-                let mut cycle: Vec<_> = std::iter::successors(Some(*start), earlier).collect();
-                cycle[1..].reverse();
-                let link = |(depth, holder)| self.link(depth, Some(reached[&holder].0), holder, false);
-                return cycle.into_iter().enumerate().map(link).collect();
+            let arrivals = self.search_from(*start, &holders, &waiters);
+            if arrivals.contains_key(start) {
+                return self.trace_cycle(*start, &arrivals);
             }
         }
         Vec::new()
+    }
+
+    /// Searches the stuck `holders` and `waiters` breadth first, until it is back at `start` or has
+    /// seen all that it can reach.
+    fn search_from(
+        &self,
+        start: Node,
+        holders: &BTreeSet<Node>,
+        waiters: &HashSet<Node>,
+    ) -> HashMap<Node, Arrival> {
+        let mut arrivals = HashMap::new();
+        let mut pending = VecDeque::from([start]);
+
+        while let Some(former) = pending.pop_front() {
+            for waiter in self.stuck_waits_of(former, waiters) {
+                for holder in holders.range(Node::all_of(waiter.lock)) {
+                    if let Entry::Vacant(slot) = arrivals.entry(*holder) {
+                        slot.insert(Arrival { former, waiter });
+                        pending.push_back(*holder);
+                    }
+                }
+            }
+
+            if arrivals.contains_key(&start) {
+                break;
+            }
+        }
+        arrivals
+    }
+
+    /// Returns the links of the cycle by which a search has come back to `start`.
+    fn trace_cycle(&self, start: Node, arrivals: &HashMap<Node, Arrival>) -> Vec<WaitLink> {
+        let mut cycle = Vec::new();
+        let mut holder = arrivals[&start].former;
+        while holder != start {
+            cycle.push(holder);
+            holder = arrivals[&holder].former;
+        }
+        cycle.push(start);
+        cycle.reverse();
+
+        let link = |(depth, holder)| self.link(depth, Some(arrivals[&holder].waiter), holder);
+        cycle.into_iter().enumerate().map(link).collect()
     }
 }

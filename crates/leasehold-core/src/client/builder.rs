@@ -309,7 +309,7 @@ impl CoordinatorBuilder {
     /// Connects like [`connect`](Self::connect), but tries until `limit`, which includes the lookup
     /// of the host names.
     ///
-    /// The connect timeout then applies to each attempt. After a timeout, the next attempt gets
+    /// The connect timeout then applies to each try. After a timeout, the next try gets
     /// twice the time, up to a minute.
     ///
     /// # Errors
@@ -408,10 +408,9 @@ impl CoordinatorBuilder {
         }
         self.request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
 
-        let delivery = self.runtime.as_ref().map_or(Delivery::Queued, Delivery::for_custom_runtime);
-        let handle = match &self.runtime {
-            Some(handle) => handle.clone(),
-            None => driver_runtime()?,
+        let (delivery, handle) = match &self.runtime {
+            Some(handle) => (Delivery::for_custom_runtime(handle), handle.clone()),
+            None => (Delivery::Queued, driver_runtime()?),
         };
         let mut driver = Driver::on_runtime(handle);
         if let Some(poll_hook) = self.poll_hook.clone() {
@@ -449,10 +448,15 @@ impl CoordinatorBuilder {
             include_children: self.include_children,
         };
         let timer = driver.timer(&options.clock)?;
-        let recovery = (self.recovery.directory.as_deref().filter(|_| !self.is_read_only))
-            .map(|directory| Recovery::open(directory, self.recovery.needs_job_record, &options))
-            .transpose()
-            .map_err(|error| Error::from_backend("connect", Arc::new(error)).with_backend(backend))?;
+        let recovery = match &self.recovery.directory {
+            Some(directory) if !self.is_read_only => {
+                let recovery = Recovery::open(directory, self.recovery.needs_job_record, &options)
+                    .map_err(|error| Error::from_backend("connect", Arc::new(error)).with_backend(backend))?;
+                Some(recovery)
+            }
+            _ => None,
+        };
+
         let engine = Arc::new(Engine {
             backend_name: backend,
             options,

@@ -20,9 +20,17 @@ use crate::contract::key_path::KeyPath;
 use crate::error::Error;
 use crate::util::sync::Mutex;
 
-/// The flights of a coordinator, each with its number of seats.
+/// The flights of a coordinator.
 #[derive(Default)]
-pub(crate) struct Flights(Mutex<BTreeMap<KeyPath, (usize, watch::Sender<Flight>)>>);
+pub(crate) struct Flights {
+    table: Mutex<BTreeMap<KeyPath, Row>>,
+}
+
+#[derive(Default)]
+struct Row {
+    seats: usize,
+    flight: watch::Sender<Flight>,
+}
 
 /// The shared state of the callers that have missed the same name.
 #[derive(Default)]
@@ -81,8 +89,8 @@ pub(crate) struct Seat<'a> {
 
 impl Flights {
     pub(crate) fn join(&self, path: KeyPath) -> Seat<'_> {
-        let mut table = self.0.lock();
-        let (seats, flight) = table.entry(path.clone()).or_default();
+        let mut table = self.table.lock();
+        let Row { seats, flight } = table.entry(path.clone()).or_default();
         *seats += 1;
         Seat { flights: self, path, flight: flight.clone(), changes: flight.subscribe() }
     }
@@ -90,11 +98,12 @@ impl Flights {
 
 impl Drop for Seat<'_> {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut row) = self.flights.0.lock().entry(self.path.clone()) {
-            row.get_mut().0 -= 1;
-            if row.get().0 == 0 {
-                row.remove();
-            }
+        let mut table = self.flights.table.lock();
+        let Entry::Occupied(mut row) = table.entry(self.path.clone()) else { return };
+
+        row.get_mut().seats -= 1;
+        if row.get().seats == 0 {
+            row.remove();
         }
     }
 }
@@ -114,8 +123,9 @@ mod tests {
         assert!(!first.flight.same_channel(&stranger.flight));
         drop((first, stranger));
         assert!(second.flight.same_channel(&join("a").flight));
-        assert_eq!(flights.0.lock().len(), 1);
+        assert_eq!(flights.table.lock().len(), 1);
+
         drop(second);
-        assert!(flights.0.lock().is_empty());
+        assert!(flights.table.lock().is_empty());
     }
 }

@@ -42,7 +42,9 @@ impl ForeignPath {
         if !self.layout.has_gate_lock(recipe.kind()) {
             return Ok(None);
         }
-        self.key_with_layout(ForeignQueueLayout::new(self.layout, recipe.kind()).for_gate_lock()).map(Some)
+
+        let layout = ForeignQueueLayout::new(self.layout, recipe.kind()).for_gate_lock();
+        self.key_with_layout(layout).map(Some)
     }
 
     fn key_with_layout(&self, layout: ForeignQueueLayout) -> Result<KeyHandle, Error> {

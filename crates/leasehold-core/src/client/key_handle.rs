@@ -22,7 +22,7 @@ pub(crate) struct KeyHandle {
     coordinator: Coordinator,
     name: Arc<str>,
     path: Result<KeyPath, NameError>,
-    /// Set in a handle for the requests of a [`UpdateTurn`].
+    /// Set in a handle for the requests of an [`UpdateTurn`].
     activity: Option<Activity>,
 }
 
@@ -81,7 +81,7 @@ impl KeyHandle {
         }
 
         let may_outlive_guard = !options.limits.min.is_zero() || options.stop_policy.is_some();
-        let _keep_alive = may_outlive_guard.then(|| self.coordinator.keep_alive());
+        let _keep_alive = if may_outlive_guard { Some(self.coordinator.keep_alive()) } else { None };
         Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
     }
 

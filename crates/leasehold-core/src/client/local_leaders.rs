@@ -23,16 +23,16 @@ use crate::engine::held::Held;
 
 /// The slots of the elections in use.
 #[derive(Default)]
-pub(crate) struct LocalLeaders(PathCache<Slot>);
+pub(crate) struct LocalLeaders(PathCache<ElectionSlot>);
 
 #[derive(Default)]
-struct Slot {
+struct ElectionSlot {
     holds: watch::Sender<Vec<Held>>,
 }
 
 /// A leadership's place in [`LocalLeaders`], until dropped.
 pub(crate) struct Registration {
-    slot: Arc<Slot>,
+    slot: Arc<ElectionSlot>,
     held: Held,
 }
 
@@ -62,12 +62,12 @@ impl LocalLeaders {
         }
     }
 
-    fn slot(&self, path: &KeyPath) -> Arc<Slot> {
-        self.0.get_or_insert_with(path, Slot::default)
+    fn slot(&self, path: &KeyPath) -> Arc<ElectionSlot> {
+        self.0.get_or_insert_with(path, ElectionSlot::default)
     }
 }
 
-impl Slot {
+impl ElectionSlot {
     fn held(&self) -> Option<Held> {
         let holds = self.holds.borrow().clone();
         holds.into_iter().filter(Held::is_held).max_by_key(Held::fencing_token)

@@ -55,17 +55,16 @@ impl RequestError {
     }
 
     pub(super) fn is_transient(&self) -> bool {
-        matches!(self, Self::TimedOut) || matches!(self, Self::Backend(error) if error.is_transient())
+        match self {
+            Self::Backend(error) => error.is_transient(),
+            Self::TimedOut => true,
+            Self::Closed | Self::DriverGone => false,
+        }
     }
 
     /// Replaces `Indeterminate` with `TimedOut`, because a read has no uncertain effect.
     pub(crate) fn for_read_only(self) -> Self {
-        match self {
-            RequestError::Backend(error) if error.kind() == BackendErrorKind::Indeterminate => {
-                RequestError::TimedOut
-            }
-            other => other,
-        }
+        if self.is_indeterminate() { Self::TimedOut } else { self }
     }
 }
 
@@ -204,12 +203,13 @@ impl KeyHandle {
     pub(crate) async fn sleep(&self, time: Duration) {
         let driver = &self.coordinator().engine().driver;
         let active = self.keep_turn();
-        // If the driver is gone, the next request reports the error.
-        let _ = AbortOnDropHandle::new(driver.spawn(async move {
+        let sleeping = driver.spawn(async move {
             let _active = active;
             sleep(time).await;
-        }))
-        .await;
+        });
+
+        // If the driver is gone, the next request reports the error.
+        let _ = AbortOnDropHandle::new(sleeping).await;
     }
 
     pub(super) fn spawn<T: Send + 'static>(
@@ -276,7 +276,9 @@ pub(super) async fn poll_condition<S: Condition>(
                 Ok(Some(output)) => return Ok(output),
                 Ok(None) => backoff = transient_backoff(&engine.random_source),
                 Err(error) => {
-                    check_retryable(&live, error, Idempotency::ReadOnly)?;
+                    if let Failure::Final(error) = handle_error(&live, error, Idempotency::ReadOnly) {
+                        return Err(error);
+                    }
                     sleep(backoff.next_delay()).await;
                 }
             }
@@ -349,13 +351,12 @@ where
         };
         match answer {
             Ok(answer) => return Ok(answer),
-            Err(error) => {
-                let error = check_retryable(&live, error, idempotency)?;
+            Err(error) => match handle_error(&live, error, idempotency) {
+                Failure::Final(error) => return Err(error),
                 // A request with a lost reply may have been applied, even if every retry fails.
-                if !last.is_indeterminate() {
-                    last = error;
-                }
-            }
+                Failure::Retryable(_) if last.is_indeterminate() => {}
+                Failure::Retryable(error) => last = error,
+            },
         }
 
         let delay = backoff.next_delay();
@@ -367,26 +368,31 @@ where
     }
 }
 
-/// Returns `Err` if the request must not be retried. Otherwise returns the error to report if no
-/// time is left.
-fn check_retryable(
-    live: &LiveSession,
-    error: BackendError,
-    idempotency: Idempotency,
-) -> Result<RequestError, RequestError> {
+/// The meaning of a failed try.
+enum Failure {
+    /// The request may be retried. Contains the error to report if no time is left.
+    Retryable(RequestError),
+    /// The request must not be retried.
+    Final(RequestError),
+}
+
+/// Classifies the error of a try, and marks a lost session as ended.
+fn handle_error(live: &LiveSession, error: BackendError, idempotency: Idempotency) -> Failure {
     match error.kind() {
         // The request was not applied, and may succeed on the next session.
         BackendErrorKind::SessionLost => {
             live.mark_ended();
-            Ok(RequestError::TimedOut)
+            Failure::Retryable(RequestError::TimedOut)
         }
-        BackendErrorKind::Unavailable => Ok(RequestError::Backend(Arc::new(error))),
+        BackendErrorKind::Unavailable => Failure::Retryable(RequestError::Backend(Arc::new(error))),
         BackendErrorKind::Indeterminate if idempotency == Idempotency::Idempotent => {
-            Ok(RequestError::Backend(Arc::new(error)))
+            Failure::Retryable(RequestError::Backend(Arc::new(error)))
         }
         // A lost reply to a read is just a timeout.
-        BackendErrorKind::Indeterminate if idempotency == Idempotency::ReadOnly => Ok(RequestError::TimedOut),
-        _ => Err(RequestError::Backend(Arc::new(error))),
+        BackendErrorKind::Indeterminate if idempotency == Idempotency::ReadOnly => {
+            Failure::Retryable(RequestError::TimedOut)
+        }
+        _ => Failure::Final(RequestError::Backend(Arc::new(error))),
     }
 }
 

@@ -5,8 +5,8 @@
 //!
 //! # Implementation
 //!
-//! 1. The callers for a path form a [`UpdateLine`], which is a fair lock. A task on the driver holds the
-//!    lock for each caller, because the caller's own future may never be polled again.
+//! 1. The callers for a path form an [`UpdateLine`], which is a fair lock. A task on the driver
+//!    holds the lock for each caller, because the caller's own future may never be polled again.
 //! 2. The caller's requests count as its [`Activity`]. The turn ends when the caller is gone and
 //!    its last request has ended.
 //! 3. A caller that is inactive for [`MAX_IDLE_TIME`], or gets no reply, *dissolves* the line. All
@@ -40,6 +40,26 @@ struct UpdateLine {
     dissolved: CancellationToken,
 }
 
+impl UpdateLine {
+    /// Waits until the caller with the activity `counts` is gone. Dissolves the line instead if the
+    /// caller stays inactive.
+    async fn wait_for_end_of_turn(&self, counts: &mut watch::Receiver<usize>) {
+        loop {
+            let is_idle = *counts.borrow_and_update() == 0;
+            tokio::select! {
+                biased;
+                changed = counts.changed() => if changed.is_err() {
+                    return;
+                },
+                () = sleep(MAX_IDLE_TIME), if is_idle => {
+                    self.dissolved.cancel();
+                    return;
+                }
+            }
+        }
+    }
+}
+
 /// The number of a caller's running requests and pauses.
 #[derive(Clone)]
 pub(crate) struct Activity(watch::Sender<usize>);
@@ -56,7 +76,8 @@ impl Activity {
 
 impl Drop for Active {
     fn drop(&mut self) {
-        self.0.0.send_modify(|count| *count -= 1);
+        let Self(Activity(count)) = self;
+        count.send_modify(|count| *count -= 1);
     }
 }
 
@@ -110,16 +131,8 @@ impl UpdateTurns {
                 },
             };
             drop(go);
-            loop {
-                let is_idle = *counts.borrow_and_update() == 0;
-                tokio::select! {
-                    biased;
-                    changed = counts.changed() => if changed.is_err() {
-                        return;
-                    },
-                    () = sleep(MAX_IDLE_TIME), if is_idle => return line.dissolved.cancel(),
-                }
-            }
+
+            line.wait_for_end_of_turn(&mut counts).await;
         });
         if must_wait {
             // Dropping the sender is the signal.

@@ -51,11 +51,8 @@ where
 
 /// Reports that the work under `held` has returned the error `description`.
 pub(crate) fn report_error(engine: &Engine, held: &Held, description: String) {
-    report_failure(
-        engine,
-        held,
-        WorkFailure::new(held.name(), description, engine.options.clock.wall_time()),
-    );
+    let failure = WorkFailure::new(held.name(), description, engine.options.clock.wall_time());
+    report_failure(engine, held, failure);
 }
 
 /// Reports that the work under `held` has panicked.

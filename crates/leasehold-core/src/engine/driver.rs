@@ -71,7 +71,10 @@ impl Driver {
 
     /// Returns the runtime for the tasks that must not wait for this driver.
     pub(crate) fn timer(&self, clock: &Clock) -> Result<Self, Error> {
-        if clock.has_system_deadlines() { timer_runtime().map(Self::on_runtime) } else { Ok(self.clone()) }
+        if !clock.has_system_deadlines() {
+            return Ok(self.clone());
+        }
+        timer_runtime().map(Self::on_runtime)
     }
 
     /// Starts a task.

@@ -4,6 +4,7 @@
 //! tools. Unknown fields are preserved, because an entry's writers may run different versions of
 //! leasehold.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -41,6 +42,11 @@ pub(crate) struct EntryValue {
 const KNOWN_FIELDS: [&str; 10] =
     ["host", "pid", "since", "purpose", "value", "asked", "broken", "job", "recovery", "claims"];
 
+fn is_known_field(pair: &str) -> bool {
+    let (name, _value) = pair.split_once('=').unwrap_or((pair, ""));
+    KNOWN_FIELDS.contains(&name)
+}
+
 impl EntryValue {
     pub(crate) fn new(holder: Arc<HolderInfo>, since: SystemTime, payload: Bytes) -> Self {
         Self {
@@ -57,12 +63,16 @@ impl EntryValue {
     }
 
     pub(crate) fn encode(&self) -> Bytes {
-        let millis = self.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let mut text = String::with_capacity(160 + self.payload.len());
+        /// The usual size of all fields except for the payload.
+        const USUAL_BYTES: usize = 160;
+
         fn add(text: &mut String, name: &str, value: &[u8]) {
             text.push_str(name);
             text.extend(percent_encode(value, NON_ALPHANUMERIC));
         }
+
+        let millis = self.since.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let mut text = String::with_capacity(USUAL_BYTES + self.payload.len());
         add(&mut text, "host=", self.holder.host.as_bytes());
         // Writing to a `String` cannot fail.
         let _ = write!(text, "&pid={}&since={millis}", self.holder.pid);
@@ -70,16 +80,19 @@ impl EntryValue {
         if !self.payload.is_empty() {
             add(&mut text, "&value=", &self.payload);
         }
-        for (name, value) in [
-            ("&asked=", self.release_requested_by.as_deref()),
-            ("&broken=", self.force_released_by.as_deref()),
-            ("&job=", Some(&*self.job).filter(|job| !job.is_empty())),
-            ("&recovery=", self.recovery_id.as_deref()),
-        ] {
-            if let Some(value) = value {
-                add(&mut text, name, value.as_bytes());
-            }
+        if let Some(requester) = &self.release_requested_by {
+            add(&mut text, "&asked=", requester.as_bytes());
         }
+        if let Some(requester) = &self.force_released_by {
+            add(&mut text, "&broken=", requester.as_bytes());
+        }
+        if !self.job.is_empty() {
+            add(&mut text, "&job=", self.job.as_bytes());
+        }
+        if let Some(recovery_id) = &self.recovery_id {
+            add(&mut text, "&recovery=", recovery_id.as_bytes());
+        }
+
         if let Some(claims) = &self.claims {
             text.push_str("&claims=");
             text.push_str(claims);
@@ -95,31 +108,32 @@ impl EntryValue {
     pub(crate) fn decode(value: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(value).ok()?;
         let raw = |name: &str| text.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
-        let decoded = |raw: &str| Some(percent_decode_str(raw).decode_utf8().ok()?.into_owned());
-        let optional = |name: &str| match raw(name) {
-            Some(raw) => decoded(raw).map(Some),
-            None => Some(None),
-        };
-        let is_known =
-            |pair: &&str| KNOWN_FIELDS.contains(&pair.split_once('=').map_or(*pair, |(name, _)| name));
-        let others: Vec<_> = text.split('&').filter(|pair| !is_known(pair)).collect();
+        let decoded = |raw: &str| percent_decode_str(raw).decode_utf8().map(Cow::into_owned);
+        let optional = |name: &str| raw(name).map(decoded).transpose();
+
         let holder = HolderInfo {
-            host: decoded(raw("host")?)?,
+            host: decoded(raw("host")?).ok()?,
             pid: raw("pid")?.parse().ok()?,
-            purpose: decoded(raw("purpose")?)?,
+            purpose: decoded(raw("purpose")?).ok()?,
         };
+        let millis = raw("since")?.parse().ok()?;
+        let since = UNIX_EPOCH.checked_add(Duration::from_millis(millis))?;
+        let payload = match raw("value") {
+            Some(raw) => percent_decode_str(raw).collect::<Vec<u8>>().into(),
+            None => Bytes::new(),
+        };
+        let unknown_fields: Vec<_> = text.split('&').filter(|pair| !is_known_field(pair)).collect();
+
         Some(Self {
             holder: Arc::new(holder),
-            since: UNIX_EPOCH.checked_add(Duration::from_millis(raw("since")?.parse().ok()?))?,
-            payload: raw("value")
-                .map(|raw| percent_decode_str(raw).collect::<Vec<u8>>().into())
-                .unwrap_or_default(),
-            release_requested_by: optional("asked")?,
-            force_released_by: optional("broken")?,
-            job: optional("job")?.unwrap_or_default().into(),
-            recovery_id: optional("recovery")?.map(Arc::from),
+            since,
+            payload,
+            release_requested_by: optional("asked").ok()?,
+            force_released_by: optional("broken").ok()?,
+            job: optional("job").ok()?.unwrap_or_default().into(),
+            recovery_id: optional("recovery").ok()?.map(Arc::from),
             claims: raw("claims").map(Arc::from),
-            unknown_fields: others.join("&"),
+            unknown_fields: unknown_fields.join("&"),
         })
     }
 }

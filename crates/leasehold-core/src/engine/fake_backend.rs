@@ -47,7 +47,9 @@ pub(crate) enum UpdateFault {
 }
 
 #[derive(Clone)]
-pub(crate) struct FakeBackend(Arc<Inner>);
+pub(crate) struct FakeBackend {
+    inner: Arc<Inner>,
+}
 
 struct Inner {
     state: Mutex<FakeState>,
@@ -66,7 +68,7 @@ struct FakeState {
 
 impl FakeBackend {
     pub(crate) fn new() -> Self {
-        Self(Arc::new(Inner { state: Mutex::default(), changed: watch::Sender::new(()) }))
+        Self { inner: Arc::new(Inner { state: Mutex::default(), changed: watch::Sender::new(()) }) }
     }
 
     pub(crate) async fn coordinator(&self) -> Coordinator {
@@ -76,22 +78,22 @@ impl FakeBackend {
 
     /// Queues faults for the next updates.
     pub(crate) fn script(&self, script: impl IntoIterator<Item = UpdateFault>) {
-        self.0.state.lock().script.extend(script);
+        self.inner.state.lock().script.extend(script);
     }
 
     pub(crate) fn first_entry(&self) -> Option<Entry> {
-        self.0.state.lock().entries.first().cloned()
+        self.inner.state.lock().entries.first().cloned()
     }
 
     /// Issues the same orders again, like a service that was restored from a backup.
     pub(crate) fn reset_orders(&self) {
-        self.0.state.lock().order = 0;
+        self.inner.state.lock().order = 0;
     }
 
     /// Changes the first entry, as another client would.
     pub(crate) fn write(&self, write: impl FnOnce(&mut Entry)) {
-        self.0.state.lock().write(None, write);
-        self.0.changed.send_replace(());
+        self.inner.state.lock().write(None, write);
+        self.inner.changed.send_replace(());
     }
 }
 
@@ -238,23 +240,24 @@ impl Session for FakeSession {
 #[async_trait]
 impl Queue for FakeBackend {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        let mut state = self.0.state.lock();
+        let mut state = self.inner.state.lock();
         state.order += 1;
         state.revision += 1;
         let order = state.order;
         let NewEntry { attempt, mode, value, .. } = entry;
         state.entries.push(Entry { attempt, order, mode, value, version: order });
-        self.0.changed.send_replace(());
+
+        self.inner.changed.send_replace(());
         Ok(EnqueueOutcome::Placed { order, contenders: Some(state.contenders()) })
     }
 
     async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        visit(&self.0.state.lock().contenders());
+        visit(&self.inner.state.lock().contenders());
         Ok(())
     }
 
     async fn wait(&self, _scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
-        let mut changes = self.0.changed.subscribe();
+        let mut changes = self.inner.changed.subscribe();
         loop {
             changes.borrow_and_update();
             let same = match target {
@@ -263,7 +266,7 @@ impl Queue for FakeBackend {
                         entry.mode == mode && version.is_none_or(|version| version == entry.version)
                     })
                 }
-                WatchTarget::Queue { revision } => self.0.state.lock().revision == revision,
+                WatchTarget::Queue { revision } => self.inner.state.lock().revision == revision,
             };
             if !same {
                 return Ok(WaitOutcome::ReadAgain);
@@ -278,46 +281,48 @@ impl Queue for FakeBackend {
         attempt: AttemptId,
         _enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        let mut state = self.0.state.lock();
+        let mut state = self.inner.state.lock();
         state.revision += 1;
         let before = state.entries.len();
         state.entries.retain(|entry| entry.attempt != attempt);
         let removed = state.entries.len() < before;
-        self.0.changed.send_replace(());
+
+        self.inner.changed.send_replace(());
         Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         let attempt = Some(change.attempt);
-        let next = self.0.state.lock().script.pop_front();
+        let next = self.inner.state.lock().script.pop_front();
         let lost = || Err(BackendError::new(BackendErrorKind::Indeterminate, "the reply was lost"));
         let published = match next {
-            None => self.0.state.lock().update_entry(change),
+            None => self.inner.state.lock().update_entry(change),
             Some(UpdateFault::Fail(kind)) => return Err(BackendError::new(kind, "as the script says")),
-            Some(UpdateFault::LoseReply) => self.0.state.lock().update_entry(change).and_then(|_| lost()),
+            Some(UpdateFault::LoseReply) => self.inner.state.lock().update_entry(change).and_then(|_| lost()),
             Some(UpdateFault::LoseReplyThen(write)) => {
-                let mut state = self.0.state.lock();
+                let mut state = self.inner.state.lock();
                 let published = state.update_entry(change);
                 state.write(attempt, write);
                 published.and_then(|_| lost())
             }
             Some(UpdateFault::ForeignWriteFirst(write)) => {
-                let mut state = self.0.state.lock();
+                let mut state = self.inner.state.lock();
                 state.write(attempt, write);
                 state.update_entry(change)
             }
             Some(UpdateFault::Stall) => std::future::pending().await,
         };
-        self.0.changed.send_replace(());
+
+        self.inner.changed.send_replace(());
         published
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        Ok(self.0.state.lock().entries.iter().find(|entry| entry.attempt == attempt).cloned())
+        Ok(self.inner.state.lock().entries.iter().find(|entry| entry.attempt == attempt).cloned())
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        Ok(self.0.state.lock().entries.clone())
+        Ok(self.inner.state.lock().entries.clone())
     }
 
     async fn reload(&self) {}

@@ -171,8 +171,12 @@ where
             if let Poll::Ready(loss) = ended {
                 return Poll::Ready(Err(Error::lost("hold", loss)));
             }
-            // The hold may have ended while the work ran.
-            work.as_mut().poll(cx).map(|output| held.check_ignoring_stop().map(|()| output))
+
+            work.as_mut().poll(cx).map(|output| {
+                // The hold may have ended while the work ran.
+                held.check_ignoring_stop()?;
+                Ok(output)
+            })
         })
         .await
     }

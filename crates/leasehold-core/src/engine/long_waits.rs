@@ -19,9 +19,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::contract::contenders::AttemptId;
+use crate::contract::holder_info::HolderInfo;
 use crate::contract::path_cache::PathCache;
 use crate::engine::Engine;
-use crate::engine::entry_value::ValueFormat;
+use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::engine::queue_entry::QueueEntry;
 use crate::observability::{LongWait, Reporter};
 use crate::util::job::job_ids;
@@ -33,7 +34,9 @@ const MAX_GAP: Duration = Duration::from_secs(3_600);
 
 /// The long waiters of a coordinator, by path.
 #[derive(Default)]
-pub(crate) struct LongWaits(PathCache<Mutex<Waiters>>);
+pub(crate) struct LongWaits {
+    by_path: PathCache<Mutex<Waiters>>,
+}
 
 struct Waiters {
     /// The waiters with the times of their calls, oldest first.
@@ -43,13 +46,23 @@ struct Waiters {
     report_at: Instant,
 }
 
-/// A waiter's place among the [`Waiters`], until dropped.
-struct Place {
+/// A waiter's membership in the [`Waiters`], until dropped.
+struct LongWaiter {
     waiters: Arc<Mutex<Waiters>>,
     key: (Instant, AttemptId),
 }
 
-impl Place {
+impl LongWaiter {
+    fn register(engine: &Engine, own: &QueueEntry, since: Instant) -> Self {
+        let first = || Mutex::new(Waiters { by_age: BTreeSet::new(), since, report_at: since });
+        let waiters = engine.long_waits.by_path.get_or_insert_with(&own.path, first);
+
+        let key = (since, own.attempt);
+        waiters.lock().by_age.insert(key);
+        Self { waiters, key }
+    }
+
+    /// Returns `true` if a report is due, which this waiter must then make.
     fn claim_report(&self) -> bool {
         let mut waiters = self.waiters.lock();
         let is_due = Instant::now() >= waiters.report_at;
@@ -60,7 +73,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for LongWaiter {
     fn drop(&mut self) {
         self.waiters.lock().by_age.remove(&self.key);
     }
@@ -85,14 +98,17 @@ pub(crate) async fn keep_reporting(
     let mut registered = None;
     loop {
         sleep_until(next_report(since)).await;
-        let (place, _gauge) = &**registered.get_or_insert_with(|| {
-            let first = || Mutex::new(Waiters { by_age: BTreeSet::new(), since, report_at: since });
-            let waiters = engine.long_waits.0.get_or_insert_with(&own.path, first);
-            waiters.lock().by_age.insert((since, own.attempt));
-            Box::new((Place { waiters, key: (since, own.attempt) }, reporter().track_long_waiter()))
+
+        let (waiter, _gauge) = &**registered.get_or_insert_with(|| {
+            let waiter = LongWaiter::register(engine, own, since);
+            Box::new((waiter, reporter().track_long_waiter()))
         });
-        if cfg!(feature = "tracing") && place.claim_report() {
-            engine.driver.spawn(report(engine, own, place, reporter()));
+
+        if cfg!(feature = "tracing") {
+            let must_report = waiter.claim_report();
+            if must_report {
+                engine.driver.spawn(report(engine, own, waiter, reporter()));
+            }
         }
     }
 }
@@ -100,30 +116,33 @@ pub(crate) async fn keep_reporting(
 fn report(
     engine: &Engine,
     own: &QueueEntry,
-    place: &Place,
+    waiter: &LongWaiter,
     reporter: Reporter,
 ) -> impl Future<Output = ()> + use<> {
     let queue = own.queue.clone();
     let format = ValueFormat::of(&own.path);
-    let us = engine.holder.clone();
-    let waiters = place.waiters.clone();
+    let own_holder = engine.holder.clone();
+    let waiters = waiter.waiters.clone();
     let attempt = own.attempt;
     let limit = engine.request_timeout;
-    let since = waiters.lock().by_age.first().unwrap_or(&place.key).0;
+    let (since, _) = *waiters.lock().by_age.first().unwrap_or(&waiter.key);
+
     async move {
         // Under every rule, the first entry holds.
-        let entries = timeout(limit, async move { queue.entries().await }).await;
-        let first = entries.ok().and_then(Result::ok).and_then(|entries| entries.into_iter().next());
+        let first = match timeout(limit, async move { queue.entries().await }).await {
+            Ok(Ok(entries)) => entries.into_iter().next(),
+            Ok(Err(_)) | Err(_) => None,
+        };
+
         let count = waiters.lock().by_age.len();
-        if count > 0 && first.as_ref().is_none_or(|first| first.attempt != attempt) {
+        let is_granted = first.as_ref().is_some_and(|first| first.attempt == attempt);
+        if count > 0 && !is_granted {
             let value = first.as_ref().and_then(|first| format.decode(&first.value));
             reporter.waiting_long(LongWait {
                 waited: since.elapsed(),
                 waiters: count,
                 holder_attempt: first.map(|first| first.attempt),
-                is_own_process: value.as_ref().is_some_and(|value| {
-                    (&value.holder.host, value.holder.pid) == (&us.host, us.pid) && value.job == job_ids()
-                }),
+                is_own_process: value.as_ref().is_some_and(|value| is_of_this_process(value, &own_holder)),
                 holder: value.map(|value| value.holder),
             });
         }
@@ -131,4 +150,8 @@ fn report(
         sleep(LINGER).await;
         drop(waiters);
     }
+}
+
+fn is_of_this_process(value: &EntryValue, own_holder: &HolderInfo) -> bool {
+    value.holder.host == own_holder.host && value.holder.pid == own_holder.pid && value.job == job_ids()
 }

@@ -130,7 +130,7 @@ impl LiveSession {
 #[derive(Clone, Default)]
 pub(crate) struct CurrentSession {
     pub(crate) live: Option<Arc<LiveSession>>,
-    /// The error, if the last attempt to open a session failed.
+    /// The error, if the last try to open a session failed.
     pub(crate) error: Option<Arc<BackendError>>,
 }
 
@@ -168,7 +168,9 @@ impl Engine {
                     _ => {}
                 }
             }
-            if sessions.changed().await.is_err() {
+
+            let changed = sessions.changed().await;
+            if changed.is_err() {
                 // The session manager always drains before a normal exit.
                 let is_closed = self.draining.is_cancelled();
                 return Err(if is_closed { NoSession::Closed } else { NoSession::DriverGone });
@@ -190,7 +192,7 @@ impl Engine {
         }
     }
 
-    /// Returns the error if the last attempt to open a session failed.
+    /// Returns the error if the last try to open a session failed.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
         self.current_session.borrow().error.clone()
     }

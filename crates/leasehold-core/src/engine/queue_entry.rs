@@ -130,16 +130,16 @@ impl QueueEntry {
         let visit = &mut |contenders: &Contenders| decision = self.decide(rule, contenders);
         self.queue.view(self.scope(), visit).await?;
 
-        match decision {
+        if decision == Decision::Granted && self.may_be_recreated() {
             // Orders are never reused, so a matching order proves that the read above saw the
             // original entry.
-            Decision::Granted if self.may_be_recreated() => {
-                let entry = self.queue.entry(self.attempt).await?;
-                let is_mine = entry.is_some_and(|entry| entry.order == self.order);
-                Ok(if is_mine { decision } else { Decision::NotQueued })
+            let entry = self.queue.entry(self.attempt).await?;
+            let is_original = entry.is_some_and(|entry| entry.order == self.order);
+            if !is_original {
+                return Ok(Decision::NotQueued);
             }
-            decision => Ok(decision),
         }
+        Ok(decision)
     }
 
     /// Applies the rule to the state that the backend confirms.
@@ -183,17 +183,8 @@ impl QueueEntry {
         async move {
             for delay in [GRANT_CHECK_DELAY, ttl] {
                 sleep(delay).await;
-                let contenders: Contenders = loop {
-                    let contender = |&Entry { attempt, order, mode, .. }: &Entry| Contender {
-                        attempt,
-                        position: order,
-                        mode,
-                    };
-                    if let Ok(entries) = queue.entries().await {
-                        break entries.iter().map(contender).collect();
-                    }
-                    sleep(backoff.next_delay()).await;
-                };
+
+                let contenders = list_with_retry(&*queue, &mut backoff).await;
                 if matches!(rule.decide(&contenders, attempt), Decision::Granted | Decision::NotQueued) {
                     drop(contenders);
                     return std::future::pending().await;
@@ -345,6 +336,19 @@ impl QueueEntry {
             failed.notify_one();
             sleep(backoff.next_delay()).await;
         }
+    }
+}
+
+/// Reads the queue from the service, and retries after every error.
+async fn list_with_retry(queue: &dyn Queue, backoff: &mut Backoff) -> Contenders {
+    let contender =
+        |entry: &Entry| Contender { attempt: entry.attempt, position: entry.order, mode: entry.mode };
+
+    loop {
+        if let Ok(entries) = queue.entries().await {
+            return entries.iter().map(contender).collect();
+        }
+        sleep(backoff.next_delay()).await;
     }
 }
 

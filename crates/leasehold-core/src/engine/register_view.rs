@@ -50,12 +50,24 @@ impl RegisterView {
     }
 
     fn start_read(&self, live: &LiveSession, path: &KeyPath, ticket: u64) -> PendingRead {
-        let lane = if *self.last_served.borrow() == 0 { Lane::New } else { Lane::Upkeep };
+        let is_first_read = *self.last_served.borrow() == 0;
+        let lane = if is_first_read { Lane::New } else { Lane::Upkeep };
+
         let session = live.admitted.clone();
         let window = live.window.clone();
         let path = path.clone();
         let task = live.driver.spawn(async move { window.run(lane, session.read(&path)).await });
         PendingRead { ticket, task: AbortOnDropHandle::new(task) }
+    }
+
+    /// Publishes the result of a read that serves all tickets up to `ticket`.
+    fn publish(&self, read: Option<VersionedValue>, ticket: u64) {
+        self.content.send_if_modified(|content| {
+            let has_changed = *content != read;
+            *content = read;
+            has_changed
+        });
+        self.last_served.send_replace(ticket);
     }
 
     async fn follow(&self, live: &LiveSession, path: &KeyPath) -> Result<Infallible, BackendError> {
@@ -64,15 +76,16 @@ impl RegisterView {
         loop {
             let ticket = *tickets.borrow_and_update();
             if ticket > *self.last_served.borrow() {
-                let PendingRead { ticket, task } =
-                    pending.get_or_insert_with(|| self.start_read(live, path, ticket));
-                let ticket = *ticket;
-                let read = task.await;
+                let read = pending.get_or_insert_with(|| self.start_read(live, path, ticket));
+                let served = read.ticket;
+                let joined = (&mut read.task).await;
                 *pending = None;
-                let read = read
-                    .map_err(|_| BackendError::new(BackendErrorKind::Unavailable, "the read has ended"))??;
-                self.content.send_if_modified(|content| std::mem::replace(content, read) != *content);
-                self.last_served.send_replace(ticket);
+
+                let Ok(reply) = joined else {
+                    return Err(BackendError::new(BackendErrorKind::Unavailable, "the read has ended"));
+                };
+                self.publish(reply?, served);
+
                 // The caller may be done, and then needs no watch.
                 yield_now().await;
                 continue;
@@ -81,7 +94,10 @@ impl RegisterView {
             tokio::select! {
                 biased;
                 _ = tickets.changed() => {}
-                changed = live.admitted.register_changed(path, seen) => drop(changed.map(|()| self.take_ticket())?),
+                changed = live.admitted.register_changed(path, seen) => {
+                    changed?;
+                    self.take_ticket();
+                }
             }
         }
     }
@@ -104,6 +120,10 @@ pub(crate) struct KeptView(Arc<sync::Mutex<Option<Arc<RegisterView>>>>);
 impl KeptView {
     fn is(&self, view: &Arc<RegisterView>) -> bool {
         self.0.lock().as_ref().is_some_and(|kept| Arc::ptr_eq(kept, view))
+    }
+
+    fn set(&self, view: Arc<RegisterView>) {
+        *self.0.lock() = Some(view);
     }
 }
 
@@ -131,7 +151,7 @@ impl<'a> RegisterReader<'a> {
             Freshness::Continued { view, seen } if view.is(&self.view) && self.can_continue(seen) => {}
             Freshness::Continued { view, .. } => {
                 self.wait_for_new_read().await?;
-                *view.0.lock() = Some(self.view.clone());
+                view.set(self.view.clone());
             }
         }
         Ok(self.content.borrow_and_update().clone())

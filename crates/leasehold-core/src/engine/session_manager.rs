@@ -33,7 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::contract::backend::SessionOptions;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::AttemptIds;
-use crate::contract::loss::LossReason;
+use crate::contract::loss::{Loss, LossReason};
 use crate::contract::path_cache::PathCache;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
@@ -125,7 +125,9 @@ impl SessionManager {
             match self.monitor_session(&live).await {
                 StopReason::SessionLost(reason) => {
                     end.publish(reason);
-                    expired = (reason == LossReason::DeadlinePassed).then(|| live.clone());
+                    if reason == LossReason::DeadlinePassed {
+                        expired = Some(live.clone());
+                    }
                     self.discard(live);
                 }
                 StopReason::Command(command) => return self.shut_down(command, Some(live)).await,
@@ -190,7 +192,11 @@ impl SessionManager {
 
     /// Copies the session's warnings to the status until the session ends, and reports new ones.
     fn follow_warnings(&self, session: &dyn Session) {
-        let mut warnings = session.warnings().unwrap_or_else(|| watch::channel(Vec::new()).1);
+        let mut warnings = match session.warnings() {
+            Some(warnings) => warnings,
+            // A closed channel without warnings.
+            None => watch::Sender::new(Vec::new()).subscribe(),
+        };
         let engine = self.engine.clone();
         let ended = session.liveness().cancellation_token();
         let publish = move |mut current: Vec<Finding>| {
@@ -224,20 +230,24 @@ impl SessionManager {
                 Ok(()) = states.changed() => {
                     let seen = *states.borrow_and_update();
                     observer.on_liveness_changed(seen);
-                    match (seen, liveness.impending_loss()) {
-                        (Liveness::Live { .. }, _) => self.engine.set_state(SessionState::Live),
-                        (Liveness::Suspect { .. }, Some(loss)) => self.engine.update_status(|status| {
-                            if status.can_enter(SessionState::Suspect) {
-                                status.state = SessionState::Suspect;
-                                status.last_error = Some(loss.to_string());
-                            }
-                        }),
-                        // A further change is pending.
-                        _ => {}
-                    }
+                    self.publish_liveness(seen, liveness.impending_loss());
                 }
                 command = self.commands.next() => return StopReason::Command(command),
             }
+        }
+    }
+
+    fn publish_liveness(&self, seen: Liveness, impending_loss: Option<Loss>) {
+        match (seen, impending_loss) {
+            (Liveness::Live { .. }, _) => self.engine.set_state(SessionState::Live),
+            (Liveness::Suspect { .. }, Some(loss)) => self.engine.update_status(|status| {
+                if status.can_enter(SessionState::Suspect) {
+                    status.state = SessionState::Suspect;
+                    status.last_error = Some(loss.to_string());
+                }
+            }),
+            // A further change is pending.
+            _ => {}
         }
     }
 
@@ -256,7 +266,10 @@ impl SessionManager {
 
         // Without a command, no guard exists. Only withdrawals can be pending, and they end with
         // the session at the latest.
-        let grace = command.as_ref().map_or(engine.request_timeout, |command| command.grace);
+        let grace = match &command {
+            Some(command) => command.grace,
+            None => engine.request_timeout,
+        };
         let is_in_time = timeout(grace, self.drain(live.as_deref())).await.is_ok();
         // If the driver was blocked, the timer may have ended the holds under running work.
         let drained = is_in_time && !engine.abandon.is_cancelled();
@@ -315,15 +328,15 @@ impl Drop for SessionManager {
     }
 }
 
-/// Opens a session. With a `limit`, repeats the attempt after transient errors.
+/// Opens a session. With a `limit`, retries after transient errors.
 async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSession>, BackendError> {
-    let attempt = |timeout| try_open(engine, timeout);
+    let try_once = |timeout| try_open(engine, timeout);
     let timeout = engine.options.connect_timeout;
     let Some(limit) = limit else {
         let names = AwaitedNames::new();
-        return names.observe(attempt(timeout)).await.map_err(|error| names.explain(error));
+        return names.observe(try_once(timeout)).await.map_err(|error| names.explain(error));
     };
-    retry_connect(&engine.backend.endpoint(), limit, timeout, engine.random_source.clone(), attempt).await
+    retry_connect(&engine.backend.endpoint(), limit, timeout, engine.random_source.clone(), try_once).await
 }
 
 async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<LiveSession>, BackendError> {
@@ -332,9 +345,10 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
             .with_source(error)
     })?;
     let options = SessionOptions { connect_timeout, ..engine.options.clone() };
-    let opened = match engine.is_read_only {
-        true => engine.backend.open_read_only(options).await,
-        false => engine.backend.open_session(options).await,
+    let opened = if engine.is_read_only {
+        engine.backend.open_read_only(options).await
+    } else {
+        engine.backend.open_session(options).await
     };
     let session = opened.map_err(|error| match error.kind() {
         // The process was paused, or the service was slow, for more than a TTL. A retry may work.

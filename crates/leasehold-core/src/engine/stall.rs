@@ -70,10 +70,14 @@ impl Stall {
     /// Records a failure that the caller retries in any case.
     pub(crate) fn record(&mut self, error: &Error) {
         let is_transient = error.is_retryable() || error.kind() == ErrorKind::Indeterminate;
-        if self.since.get_or_insert_with(Instant::now).elapsed() < QUIET_TIME && is_transient {
+        let since = self.since.get_or_insert_with(Instant::now);
+        if since.elapsed() < QUIET_TIME && is_transient {
             return;
         }
-        let is_new = !std::mem::replace(&mut self.is_reported, true);
+
+        let is_new = !self.is_reported;
+        self.is_reported = true;
+
         self.engine.update_status(|status| {
             status.stalled_loops += usize::from(is_new);
             status.last_error = Some(error.to_string());
@@ -86,7 +90,8 @@ impl Stall {
     /// Records a success. The pauses stay long, because the loop's next request may fail again.
     pub(crate) fn end(&mut self) {
         self.since = None;
-        if std::mem::take(&mut self.is_reported) {
+        if self.is_reported {
+            self.is_reported = false;
             self.engine.update_status(|status| status.stalled_loops -= 1);
         }
     }

@@ -52,7 +52,7 @@ async fn follow_in_turn(entry: &QueueEntry, rule: &dyn GrantRule) -> Result<(), 
         let mut blocked_at = None;
         let visit = &mut |contenders: &Contenders| {
             let must_wait = entry.decide(rule, contenders) == Decision::WaitInLine;
-            blocked_at = must_wait.then(|| contenders.revision());
+            blocked_at = if must_wait { Some(contenders.revision()) } else { None };
         };
         entry.queue.view(QueueScope::Observed, visit).await?;
 

@@ -52,11 +52,11 @@ pub(crate) struct Window {
     initial_size: usize,
     max_size: usize,
     state: Mutex<State>,
-    waiters: [Waiters; LANES],
+    waiters: [LaneWaiters; LANES],
 }
 
 #[derive(Default)]
-struct Waiters {
+struct LaneWaiters {
     first: tokio::sync::Mutex<()>,
     slot_freed: Notify,
 }
@@ -128,7 +128,8 @@ impl Window {
         let waiters = &self.waiters[lane as usize];
         let _first = waiters.first.lock().await;
         loop {
-            let deadline = since.max(self.state.lock().progress_at[lane as usize]) + self.request_timeout;
+            let progress_at = self.state.lock().progress_at[lane as usize];
+            let deadline = since.max(progress_at) + self.request_timeout;
             if Instant::now() >= deadline {
                 let message =
                     format!("the service has answered no earlier request within {:?}", self.request_timeout);
@@ -192,6 +193,34 @@ impl Slot<'_> {
         };
         reply
     }
+
+    /// Adapts the window's size to the outcome and latency of this request; see clauses 3 and 4.
+    fn resize_window(&self, state: &mut State, was_busy: bool, now: Instant) {
+        let window = self.window;
+        let size = state.size;
+        let latency = now - self.since;
+
+        match self.outcome {
+            Outcome::Failed => {
+                let has_timed_out = latency >= window.request_timeout / 2;
+                let began_after_halving = state.halved_at.is_none_or(|halved_at| halved_at <= self.since);
+                if has_timed_out && began_after_halving {
+                    state.size = (size / 2).max(MIN_SIZE).min(window.initial_size);
+                    state.halved_at = Some(now);
+                }
+            }
+            Outcome::Answered if latency > window.fast * 2 && size > window.initial_size => state.size -= 1,
+            Outcome::Answered if self.is_sample => {
+                let is_fast = if size < window.initial_size {
+                    latency < window.request_timeout / 4
+                } else {
+                    was_busy && latency < window.fast
+                };
+                state.size = window.max_size.min(size + usize::from(is_fast));
+            }
+            Outcome::Answered | Outcome::Refused | Outcome::Abandoned => {}
+        }
+    }
 }
 
 impl Drop for Slot<'_> {
@@ -199,31 +228,14 @@ impl Drop for Slot<'_> {
         let window = self.window;
         let lane = self.lane as usize;
         let now = Instant::now();
-        let latency = now - self.since;
+
         let mut state = window.state.lock();
         let was_busy = state.is_busy();
         if was_busy {
             state.busy_at = now;
         }
-        let size = state.size;
-        let is_small = state.size < window.initial_size;
-        let has_timed_out = self.outcome == Outcome::Failed && latency >= window.request_timeout / 2;
-        match self.outcome {
-            Outcome::Failed if has_timed_out && state.halved_at <= Some(self.since) => {
-                state.size = (size / 2).max(MIN_SIZE).min(window.initial_size);
-                state.halved_at = Some(now);
-            }
-            Outcome::Answered if latency > window.fast * 2 && size > window.initial_size => state.size -= 1,
-            Outcome::Answered if self.is_sample => {
-                let is_fast = if is_small {
-                    latency < window.request_timeout / 4
-                } else {
-                    was_busy && latency < window.fast
-                };
-                state.size = window.max_size.min(size + usize::from(is_fast));
-            }
-            _ => {}
-        }
+        self.resize_window(&mut state, was_busy, now);
+
         if matches!(self.outcome, Outcome::Answered | Outcome::Refused) {
             state.progress_at[lane] = now;
         }

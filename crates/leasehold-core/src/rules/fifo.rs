@@ -39,9 +39,9 @@ impl GrantRule for FifoRule {
         }
         match queue.ahead_of(me).next() {
             None => Decision::Granted,
-            Some(next) => Decision::WaitFor(WatchTarget::Entry {
-                attempt: next.attempt,
-                mode: next.mode,
+            Some(predecessor) => Decision::WaitFor(WatchTarget::Entry {
+                attempt: predecessor.attempt,
+                mode: predecessor.mode,
                 version: None,
             }),
         }

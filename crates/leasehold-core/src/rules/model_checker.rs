@@ -84,7 +84,8 @@ impl Model {
         while let Some(state) = open.pop() {
             self.check(&state);
             for next in self.successors(&state, &attempts) {
-                if seen.insert(next.clone()) {
+                let is_new = seen.insert(next.clone());
+                if is_new {
                     open.push(next);
                 }
             }

@@ -100,9 +100,16 @@ impl<'a> KnownEntries<'a> {
 
     /// Returns `false` if there is no entry. Goes backwards, like the rotation over held entries.
     pub(super) fn forget_next_in_rotation(&mut self) -> bool {
-        let earlier = self.last_in_rotation.and_then(|last| self.entries.range(..last).next_back());
-        self.last_in_rotation = earlier.or(self.entries.last_key_value()).map(|(attempt, _)| *attempt);
-        self.last_in_rotation.is_some_and(|attempt| self.entries.remove(&attempt).is_some())
+        let earlier = match self.last_in_rotation {
+            Some(last) => self.entries.range(..last).next_back(),
+            None => None,
+        };
+        let next = earlier.or(self.entries.last_key_value());
+        self.last_in_rotation = next.map(|(attempt, _)| *attempt);
+
+        let Some(attempt) = self.last_in_rotation else { return false };
+        self.entries.remove(&attempt);
+        true
     }
 
     /// Waits until an entry changes, and forgets all entries that have changed.
@@ -139,7 +146,8 @@ impl<'a> KnownEntries<'a> {
         }
 
         let known = listing.entries.iter().filter_map(|listed| self.entries.get(&listed.attempt));
-        Ok(Listing { revision: listing.revision, entries: known.map(|known| known.entry.clone()).collect() })
+        let entries = known.map(|known| known.entry.clone()).collect();
+        Ok(Listing { revision: listing.revision, entries })
     }
 
     /// Returns the first listed entry that its read has not found.
@@ -151,17 +159,20 @@ impl<'a> KnownEntries<'a> {
     async fn wait_for_removal(&mut self, removed: Contender) -> Result<(), BackendError> {
         let queue = self.queue;
         let target = WatchTarget::Entry { attempt: removed.attempt, mode: removed.mode, version: None };
-        if let Ok(notified) = timeout(NOTIFICATION_TIME, queue.wait(QueueScope::Observed, target)).await {
+        let wait_at_most = |limit| timeout(limit, queue.wait(QueueScope::Observed, target));
+        if let Ok(notified) = wait_at_most(NOTIFICATION_TIME).await {
             return notified.map(drop);
         }
 
         self.reload().await;
-        if self.scope == WatchScope::First
-            && let Ok(notified) = timeout(self.reload_timeout, queue.wait(QueueScope::Observed, target)).await
-        {
-            notified?;
+        if self.scope == WatchScope::All {
+            return Ok(());
         }
-        Ok(())
+
+        match wait_at_most(self.reload_timeout).await {
+            Ok(notified) => notified.map(drop),
+            Err(_elapsed) => Ok(()),
+        }
     }
 
     /// Makes the known entries equal to a new listing, except for entries removed since.
@@ -192,9 +203,11 @@ impl<'a> KnownEntries<'a> {
         let mut before = mem::take(&mut self.entries);
         let mut unknown = Vec::new();
         for &Contender { attempt, mode, .. } in listed {
-            match before.remove(&attempt).filter(|known| known.entry.mode == mode) {
-                Some(known) => drop(self.entries.insert(attempt, known)),
-                None => unknown.push(attempt),
+            match before.remove(&attempt) {
+                Some(known) if known.entry.mode == mode => {
+                    self.entries.insert(attempt, known);
+                }
+                _ => unknown.push(attempt),
             }
         }
         unknown
@@ -232,7 +245,8 @@ async fn read_entries(
     mut attempts: Vec<AttemptId>,
     queue_len: usize,
 ) -> Result<Vec<Entry>, BackendError> {
-    if attempts.len() <= MAX_SINGLE_READS.max(queue_len / 4) {
+    let small_share = queue_len / 4;
+    if attempts.len() <= MAX_SINGLE_READS.max(small_share) {
         let read = try_join_all(attempts.into_iter().map(|attempt| queue.entry(attempt))).await?;
         return Ok(read.into_iter().flatten().collect());
     }

@@ -13,7 +13,6 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::mem;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,10 +156,11 @@ impl QueueWatcher {
 
             // Behind a first entry, a change of the listing is irrelevant for `First`.
             let needs_listing = self.scope == WatchScope::All || entries.is_empty();
+            let watched_revision = if needs_listing { Some(revision) } else { None };
             self.publish(ticket, entries);
 
             following.probation.begin();
-            trigger = self.wait_for_trigger(&mut following, needs_listing.then_some(revision)).await?;
+            trigger = self.wait_for_trigger(&mut following, watched_revision).await?;
         }
     }
 
@@ -187,7 +187,8 @@ impl QueueWatcher {
                 }
                 () = sleep_until(following.rotate_at) => {
                     following.rotate_at = Instant::now() + following.rotation_period;
-                    if following.known.forget_next_in_rotation() {
+                    let has_forgotten = following.known.forget_next_in_rotation();
+                    if has_forgotten {
                         return Ok(Trigger::Rotation);
                     }
                 }
@@ -199,7 +200,9 @@ impl QueueWatcher {
 
     fn publish(&self, ticket: u64, entries: Vec<Entry>) {
         self.sender.send_if_modified(|state| {
-            let has_new_ticket = mem::replace(&mut state.ticket, ticket) != ticket;
+            let has_new_ticket = state.ticket != ticket;
+            state.ticket = ticket;
+
             let has_new_entries = *state.entries != *entries;
             if has_new_entries {
                 state.entries = entries.into();

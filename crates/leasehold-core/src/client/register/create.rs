@@ -9,7 +9,8 @@
 //!    absent. Applications see no change, so this request may be repeated or arrive late.
 //!    Concurrent writers share a placeholder.
 //! 2. The second step replaces the placeholder by compare-and-set. Its base is above 0, so
-//!    [`crate::client::register::write`] applies the write at most once, and never after a deletion.
+//!    [`crate::client::register::write`] applies the write at most once, and never after a
+//!    deletion.
 //! 3. A refused second step does not prove that a value existed, because the placeholder may have
 //!    been deleted. So the writer starts again, until a success or the read of a value.
 //! 4. Both steps of a guarded write require the hold. If the second step fails permanently, the
@@ -94,7 +95,10 @@ impl KeyHandle {
     ) -> Result<Option<u64>, Error> {
         let engine = self.coordinator().engine().clone();
         let register = self.path(operation)?;
-        let if_held = held.map(|held| self.held_condition(operation, held)).transpose()?;
+        let if_held = match held {
+            Some(held) => Some(self.held_condition(operation, held)?),
+            None => None,
+        };
         let guard = held.zip(if_held.clone());
         let requests = async move {
             let register = &register;
@@ -124,9 +128,9 @@ impl KeyHandle {
     ) -> Result<WriteOutcome, Error> {
         let outcome = self.write_value(operation, Precondition::Version(version), value, held).await;
         // During an outage, a deletion would only delay the error.
-        if outcome
-            .as_ref()
-            .is_err_and(|error| !is_indeterminate(error) && error.kind() != ErrorKind::Unavailable)
+        if let Err(error) = &outcome
+            && !is_indeterminate(error)
+            && error.kind() != ErrorKind::Unavailable
         {
             let _ = self.delete_register(operation, &self.path(operation)?, version).await;
         }

@@ -33,6 +33,13 @@ enum Deletion {
     Gone(Error),
 }
 
+/// The outcome of repeating a deletion after a lost reply.
+enum Repetition {
+    Deleted,
+    /// Contains the register, as read on the same session after the refusal.
+    Refused(Option<VersionedValue>),
+}
+
 impl KeyHandle {
     /// Deletes the register if `check` accepts its content. Returns `false` if there is no value.
     ///
@@ -99,21 +106,26 @@ impl KeyHandle {
         let requests = async move {
             let register = &register;
             let repeated = request_idempotent(&engine, |live| async move {
-                Ok(match live.session.delete(register, version).await? {
-                    DeleteOutcome::Deleted => (DeleteOutcome::Deleted, None),
-                    refused => (refused, live.session.read(register).await?),
-                })
+                match live.session.delete(register, version).await? {
+                    DeleteOutcome::Deleted => Ok(Repetition::Deleted),
+                    DeleteOutcome::VersionDiffers => {
+                        let stored = live.session.read(register).await?;
+                        Ok(Repetition::Refused(stored))
+                    }
+                }
             });
             repeated.await
         };
-        match self.run_to_completion(operation, requests).await {
-            Ok((DeleteOutcome::Deleted, _)) => Ok(Deletion::Applied),
-            Ok((DeleteOutcome::VersionDiffers, stored)) => match RegisterRecord::decode(stored.as_ref()) {
-                Some(record) if record.is_successor_of(version) => Ok(Deletion::Refused),
-                Some(record) if record.value.is_none() => Ok(Deletion::Gone(unanswered)),
-                _ => Err(unanswered),
-            },
-            Err(_) => Err(unanswered),
+        let stored = match self.run_to_completion(operation, requests).await {
+            Ok(Repetition::Deleted) => return Ok(Deletion::Applied),
+            Ok(Repetition::Refused(stored)) => stored,
+            Err(_) => return Err(unanswered),
+        };
+
+        match RegisterRecord::decode(stored.as_ref()) {
+            Some(record) if record.is_successor_of(version) => Ok(Deletion::Refused),
+            Some(record) if record.value.is_none() => Ok(Deletion::Gone(unanswered)),
+            _ => Err(unanswered),
         }
     }
 }

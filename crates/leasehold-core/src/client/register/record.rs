@@ -91,13 +91,15 @@ impl RegisterRecord {
             let version = register.map_or(0, |placeholder| placeholder.version);
             return Some(Self { version, value: None, write_ids: Vec::new() });
         };
-        let line = value.iter().position(|byte| *byte == b'\n')?;
-        let mut words = std::str::from_utf8(&value[..line]).ok()?.split(' ');
+
+        let header_end = value.iter().position(|byte| *byte == b'\n')?;
+        let header = std::str::from_utf8(&value[..header_end]).ok()?;
+        let mut words = header.split(' ');
         if words.next()? != FORMAT {
             return None;
         }
         let write_ids = words.map(WriteId::parse).collect::<Option<_>>()?;
-        Some(Self { version: *version, value: Some(value.slice(line + 1..)), write_ids })
+        Some(Self { version: *version, value: Some(value.slice(header_end + 1..)), write_ids })
     }
 
     /// Returns the value and its version, if the register has a value.
@@ -164,7 +166,10 @@ impl WriteId {
         };
         let write_id = Self { base_version: base, nonce: u64::from_str_radix(nonce, 16).ok()? };
         // Accept only the canonical form; otherwise `+0:1` would parse too.
-        (write_id.to_string() == word).then_some(write_id)
+        if write_id.to_string() != word {
+            return None;
+        }
+        Some(write_id)
     }
 }
 

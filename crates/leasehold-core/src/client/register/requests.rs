@@ -46,8 +46,8 @@ impl KeyHandle {
     /// Writes a register, if the write's conditions are met.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`], and `Indeterminate` after a lost reply. With `DriverGone`,
-    /// the outcome is also unknown. With any other error, the write was not applied.
+    /// As [`KeyHandle::read_with_retry`], and `Indeterminate` after a lost reply. With
+    /// `DriverGone`, the outcome is also unknown. With any other error, the write was not applied.
     pub(crate) async fn write_register(
         &self,
         operation: &'static str,
@@ -137,7 +137,9 @@ impl KeyHandle {
             let start = start.clone();
             async move { live.session.queues(kind, &start).await }
         });
-        Ok(listed.await?.into_iter().filter(|path| path.name().starts_with(prefix)).collect())
+
+        let paths = listed.await?;
+        Ok(paths.into_iter().filter(|path| path.name().starts_with(prefix)).collect())
     }
 
     /// Lists the registers of a kind with the name prefix `prefix`, in the order of their paths.
@@ -157,8 +159,10 @@ impl KeyHandle {
         let mut after = String::new();
         loop {
             let page = self.list_registers_after(operation, kind, &start, &after, PAGE_SIZE).await?;
-            let last = page.last().filter(|_| page.len() >= PAGE_SIZE);
-            let next = last.map(|last| last.last_segment().to_owned());
+            let next = match page.last() {
+                Some(last) if page.len() >= PAGE_SIZE => Some(last.last_segment().to_owned()),
+                _ => None,
+            };
 
             found.extend(page.into_iter().filter(|path| path.name().starts_with(prefix)));
             let Some(next) = next else { return Ok(found) };

@@ -76,9 +76,9 @@ impl KeyHandle {
     {
         let condition = RegisterCondition::new(register.clone(), check, freshness, Checks::UntilAccepted);
         match self.wait_for(operation, condition).await? {
-            Some(check) => Ok(check),
-            // Only a single check gives `None`.
-            None => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
+            Verdict::Accepted(output) => Ok(output),
+            // Only a single check is rejected.
+            Verdict::Rejected => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
         }
     }
 
@@ -117,8 +117,10 @@ impl KeyHandle {
                 },
             };
             match outcome {
+                Ok(Verdict::Accepted(output)) => Ok(Some(output)),
+                Ok(Verdict::Rejected) => Ok(None),
                 Err(error) if error.is_transient() && condition.was_read => Ok(None),
-                outcome => outcome,
+                Err(error) => Err(error),
             }
         };
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
@@ -131,7 +133,8 @@ async fn check_once<S: Condition>(engine: &Engine, condition: &mut S) -> Result<
     let condition = &Mutex::new(condition);
     loop {
         let check = |live: Arc<LiveSession>| async move { condition.lock().await.check_or_wait(&live).await };
-        if let Some(output) = request(engine, Idempotency::ReadOnly, engine.request_timeout, check).await? {
+        let checked = request(engine, Idempotency::ReadOnly, engine.request_timeout, check).await?;
+        if let Some(output) = checked {
             return Ok(output);
         }
     }
@@ -155,6 +158,14 @@ enum Checks {
     UntilAccepted,
 }
 
+/// The result of a [`RegisterCondition`].
+enum Verdict<T> {
+    /// The check has accepted a value.
+    Accepted(T),
+    /// A [single check](Checks::Single) has not accepted the current value.
+    Rejected,
+}
+
 impl<C> RegisterCondition<C> {
     fn new(register: KeyPath, check: C, freshness: Freshness, checks: Checks) -> Self {
         Self { register, check, freshness, checks, was_read: false }
@@ -163,7 +174,7 @@ impl<C> RegisterCondition<C> {
 
 #[async_trait]
 impl<C: RegisterCheck> Condition for RegisterCondition<C> {
-    type Output = Option<C::Output>;
+    type Output = Verdict<C::Output>;
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let mut reader = RegisterReader::new(live, &self.register);
@@ -171,13 +182,15 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
         self.was_read = true;
         loop {
             if let Some(output) = self.check.check(stored.as_ref()) {
-                return Ok(Some(Some(output)));
+                return Ok(Some(Verdict::Accepted(output)));
             }
-            if self.check.create(&*live.session, &self.register, stored.as_ref()).await? {
+
+            let must_read_again = self.check.create(&*live.session, &self.register, stored.as_ref()).await?;
+            if must_read_again {
                 return Ok(None);
             }
             if self.checks == Checks::Single {
-                return Ok(Some(None));
+                return Ok(Some(Verdict::Rejected));
             }
             stored = reader.changed().await?;
         }

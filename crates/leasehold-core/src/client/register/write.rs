@@ -96,6 +96,21 @@ pub(crate) enum UpdateOutcome<T> {
     TimedOut,
 }
 
+/// The outcome of a single try of an update.
+enum TryOutcome<T> {
+    /// The update needs no further try.
+    Done(UpdateOutcome<T>),
+    /// A concurrent writer was faster.
+    Conflict,
+}
+
+/// Returns `true` if `held` has ended in a way that leaves no entry at the service.
+fn is_entry_gone(held: &Held) -> bool {
+    use LossReason::{EntryRemoved, ForceReleased, SessionEnded};
+
+    matches!(held.state().end_reason(), Some(SessionEnded | EntryRemoved | ForceReleased))
+}
+
 /// Returns `true` if the failed write may have been applied, or may still be applied.
 pub(super) fn is_indeterminate(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::DriverGone)
@@ -130,8 +145,8 @@ impl KeyHandle {
     /// from a lost reply.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_register`] and [`KeyHandle::held_condition`]. With [`ErrorKind::Lost`],
-    /// the hold has ended or was downgraded, and nothing was written.
+    /// As [`KeyHandle::write_register`] and [`KeyHandle::held_condition`]. With
+    /// [`ErrorKind::Lost`], the hold has ended or was downgraded, and nothing was written.
     pub(crate) async fn write_record(
         &self,
         operation: &'static str,
@@ -159,7 +174,10 @@ impl KeyHandle {
         held: Option<&Held>,
     ) -> Result<WriteOutcome, Error> {
         let register = self.path(operation)?;
-        let if_held = held.map(|held| self.held_condition(operation, held)).transpose()?;
+        let if_held = match held {
+            Some(held) => Some(self.held_condition(operation, held)?),
+            None => None,
+        };
         let if_version = match precondition {
             Precondition::Any => None,
             Precondition::Version(version) => Some(version),
@@ -213,10 +231,9 @@ impl KeyHandle {
             let detail = "the service reported a lost hold for a write that required none";
             return self.error(ErrorKind::Lost, operation, detail);
         };
-        self.add_context(Error::lost(
-            operation,
-            held.state().explain(held.state().refusal_reason(entry.mode)),
-        ))
+
+        let reason = held.state().refusal_reason(entry.mode);
+        self.add_context(Error::lost(operation, held.state().explain(reason)))
     }
 
     /// Determines the outcome of a write after a lost reply.
@@ -233,34 +250,29 @@ impl KeyHandle {
         let mut backoff = transient_backoff(&self.coordinator().engine().random_source);
         loop {
             // Without the entry, the service refuses the write, so the next read is final.
-            let entry_is_gone = held.and_then(|held| held.state().end_reason()).is_some_and(|reason| {
-                use LossReason::{EntryRemoved, ForceReleased, SessionEnded};
-                matches!(reason, SessionEnded | EntryRemoved | ForceReleased)
-            });
+            let entry_is_gone = held.is_some_and(is_entry_gone);
             let response = match write_id.base_version {
                 Some(_) => self.repeat_write(operation, register, write.clone()).await,
                 None => self.read_register(operation, register).await.map(|value| (None, value)),
             };
             match response {
                 Ok((Some(written @ RegisterWriteOutcome::Written { .. }), _)) => return Ok(written),
-                Ok((refused, value)) => {
+                Ok((refusal, value)) => {
                     // A value in a foreign format says nothing about earlier writes.
-                    let status = RegisterRecord::decode(value.as_ref())
-                        .map_or(WriteStatus::Unknown, |record| record.write_status(write_id));
-                    match (status, refused) {
-                        (WriteStatus::Applied { version }, _) => {
+                    let Some(record) = RegisterRecord::decode(value.as_ref()) else { return Err(unanswered) };
+
+                    let is_not_held = matches!(refusal, Some(RegisterWriteOutcome::NotHeld));
+                    match record.write_status(write_id) {
+                        WriteStatus::Applied { version } => {
                             return Ok(RegisterWriteOutcome::Written { version });
                         }
-                        (
-                            WriteStatus::NotApplied | WriteStatus::Pending,
-                            Some(RegisterWriteOutcome::NotHeld),
-                        ) => {
+                        WriteStatus::NotApplied | WriteStatus::Pending if is_not_held => {
                             return Ok(RegisterWriteOutcome::NotHeld);
                         }
-                        (WriteStatus::NotApplied, _) => return Ok(RegisterWriteOutcome::VersionDiffers),
-                        (WriteStatus::Unknown, _) => return Err(unanswered),
-                        (WriteStatus::Pending, _) if entry_is_gone => return Err(unanswered),
-                        (WriteStatus::Pending, _) => {}
+                        WriteStatus::NotApplied => return Ok(RegisterWriteOutcome::VersionDiffers),
+                        WriteStatus::Unknown => return Err(unanswered),
+                        WriteStatus::Pending if entry_is_gone => return Err(unanswered),
+                        WriteStatus::Pending => {}
                     }
                 }
                 Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) => {}
@@ -295,8 +307,8 @@ impl KeyHandle {
         let (mut turn, mut in_turn) = self.take_turn(&path, deadline).await;
         loop {
             match in_turn.try_update(operation, held, &mut compute).await {
-                Ok(Some(outcome)) => return Ok(outcome),
-                Ok(None) => {}
+                Ok(TryOutcome::Done(outcome)) => return Ok(outcome),
+                Ok(TryOutcome::Conflict) => {}
                 Err(error) => {
                     if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) {
                         turn.dissolve_line();
@@ -315,13 +327,13 @@ impl KeyHandle {
         }
     }
 
-    /// Reads, computes and writes once. Returns `None` after a conflict.
+    /// Reads, computes and writes once.
     async fn try_update<T>(
         &self,
         operation: &'static str,
         held: Option<&Held>,
         compute: &mut impl FnMut(&RegisterRecord) -> Result<Update<T>, Error>,
-    ) -> Result<Option<UpdateOutcome<T>>, Error> {
+    ) -> Result<TryOutcome<T>, Error> {
         let mut seen = self.read_record(operation).await?;
         let mut may_be_stale = !self.coordinator().capabilities().fresh_reads;
         loop {
@@ -329,14 +341,14 @@ impl KeyHandle {
                 Update::Keep(output) if may_be_stale => {
                     let confirmed = self.read_record_confirmed(operation).await?;
                     if confirmed.version == seen.version {
-                        return Ok(Some(UpdateOutcome::Kept(output)));
+                        return Ok(TryOutcome::Done(UpdateOutcome::Kept(output)));
                     }
                     seen = confirmed;
                     may_be_stale = false;
                     continue;
                 }
                 Update::Keep(output) | Update::KeepUnconfirmed(output) => {
-                    return Ok(Some(UpdateOutcome::Kept(output)));
+                    return Ok(TryOutcome::Done(UpdateOutcome::Kept(output)));
                 }
                 Update::Write(value, output) => (value, output),
                 Update::Reserve => {
@@ -345,12 +357,10 @@ impl KeyHandle {
                     continue;
                 }
             };
-            return Ok(
-                match self.write_record(operation, Precondition::Unchanged(&seen), &value, held).await? {
-                    WriteOutcome::Written { version } => Some(UpdateOutcome::Written(version, output)),
-                    WriteOutcome::VersionDiffers => None,
-                },
-            );
+
+            let outcome = self.write_record(operation, Precondition::Unchanged(&seen), &value, held).await?;
+            let WriteOutcome::Written { version } = outcome else { return Ok(TryOutcome::Conflict) };
+            return Ok(TryOutcome::Done(UpdateOutcome::Written(version, output)));
         }
     }
 

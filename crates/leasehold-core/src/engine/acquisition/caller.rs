@@ -94,6 +94,9 @@ impl<'a> Caller<'a> {
     pub(super) fn new(acquisition: &'a Acquisition, reply: oneshot::Sender<AcquireResult>) -> Self {
         let options = acquisition.options();
         let now = Instant::now();
+        let stall =
+            if options.is_persistent { Some(Box::new(Stall::new(&acquisition.engine))) } else { None };
+
         Self {
             acquisition,
             since: options.waiting_since.unwrap_or(now),
@@ -103,7 +106,7 @@ impl<'a> Caller<'a> {
             place: None,
             attempt: None,
             last_error: None,
-            stall: options.is_persistent.then(|| Box::new(Stall::new(&acquisition.engine))),
+            stall,
             pause: None,
             reporter: acquisition.reporter().for_step(options.is_step),
             waiter: None,
@@ -213,7 +216,10 @@ impl<'a> Caller<'a> {
     pub(super) fn begin_waiting(&mut self) {
         self.phase = Phase::Waiting;
         self.deadline.resume();
-        self.waiter.get_or_insert_with(|| self.reporter.track_waiter());
+
+        if self.waiter.is_none() {
+            self.waiter = Some(self.reporter.track_waiter());
+        }
         if let Some(stall) = &mut self.stall {
             stall.end();
         }
@@ -323,8 +329,11 @@ impl<'a> Caller<'a> {
     /// Returns the error for a timeout that no contender has caused.
     fn timeout_error(&self, last_error: Option<BackendError>) -> Error {
         let acquisition = self.acquisition;
-        let last_error = last_error.map(|error| Arc::new(error.into_unavailable()));
-        if let Some(cause) = last_error.or_else(|| acquisition.engine.connection_error()) {
+        let cause = match last_error {
+            Some(error) => Some(Arc::new(error.into_unavailable())),
+            None => acquisition.engine.connection_error(),
+        };
+        if let Some(cause) = cause {
             return acquisition.backend_error(cause);
         }
 
@@ -353,7 +362,11 @@ impl<'a> Caller<'a> {
         let Some(reply) = self.reply.take() else { return };
 
         // Report first, so the acquisition precedes any report of its release.
-        let token = result.as_ref().map(|grant| grant.as_ref().map(|grant| grant.held().fencing_token()));
+        let token = match &result {
+            Ok(Some(grant)) => Ok(Some(grant.held().fencing_token())),
+            Ok(None) => Ok(None),
+            Err(error) => Err(error),
+        };
         self.reporter.acquisition_ended(self.attempt, self.since.elapsed(), outcome, token);
 
         // If the caller is gone, the grant is dropped here, which releases the lock.

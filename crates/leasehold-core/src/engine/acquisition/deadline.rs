@@ -65,9 +65,10 @@ impl CallerDeadline {
 
     /// Waits until a running deadline has passed. Never completes in the remaining states.
     pub(super) fn wait_passed(self) -> impl Future<Output = ()> {
-        sleep_until_deadline(match self {
+        let running = match self {
             Self::Running(time) => Some(time),
             Self::Never | Self::Suspended(_) => None,
-        })
+        };
+        sleep_until_deadline(running)
     }
 }

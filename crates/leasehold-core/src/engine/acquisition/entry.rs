@@ -158,7 +158,8 @@ pub(super) async fn withdraw(entry: &QueueEntry, caller: &mut Caller<'_>) {
 
     // The entry of a busy try must not make the next try busy.
     let engine = &caller.acquisition.engine;
-    let _withdrawal = caller.is_try().then(|| engine.withdrawals.begin(entry.path.as_str()));
+    let _withdrawal =
+        if caller.is_try() { Some(engine.withdrawals.begin(entry.path.as_str())) } else { None };
 
     let mut withdrawn = pin!(entry.withdraw(engine, None));
     tokio::select! {

@@ -195,7 +195,7 @@ impl<'a> Waiter<'a> {
         }
 
         let needs_check = self.evidence.needs_check(self.acquisition, self.entry);
-        let check_with = needs_check.then_some(self.acquisition.options().rule);
+        let check_with = if needs_check { Some(self.acquisition.options().rule) } else { None };
         Granted { value: self.value, check_with }
     }
 }

@@ -48,13 +48,20 @@ impl Held {
             return Err(self.no_condition_error("the turns of a cohort share an entry; use a mutex"));
         }
         if matches!(entry.mode, Mode::Permits { .. }) {
-            return Err(
-                self.no_condition_error("the entry of a permit changes while it is held; use a mutex")
-            );
+            let detail = "the entry of a permit changes while it is held; use a mutex";
+            return Err(self.no_condition_error(detail));
         }
-        let condition = state.session.upgrade().and_then(|live| live.session.hold_condition(&entry));
+
+        let condition = match state.session.upgrade() {
+            Some(live) => live.session.hold_condition(&entry),
+            None => None,
+        };
+
         // Checked last, because the backend forgets the entry of an ended hold.
-        state.end_reason().map_or(Ok(condition), |reason| Err(state.error(OPERATION, reason)))
+        if let Some(reason) = state.end_reason() {
+            return Err(state.error(OPERATION, reason));
+        }
+        Ok(condition)
     }
 
     fn no_condition_error(&self, detail: &'static str) -> Error {

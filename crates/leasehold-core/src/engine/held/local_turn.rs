@@ -93,15 +93,20 @@ impl HoldState {
     /// Registers a guarded write before it is sent. Returns `None` after `end_writes` on a turn.
     pub(crate) fn begin_write(&self) -> Option<PendingWrite<'_>> {
         let Some(parent) = &self.parent else { return Some(PendingWrite(None)) };
-        let counted = parent.pending_writes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |writes| {
-            (writes & CLOSED == 0).then_some(writes + 1)
-        });
-        counted.ok().map(|_| PendingWrite(Some(&parent.pending_writes)))
+
+        let add_unless_closed = |writes| if writes & CLOSED == 0 { Some(writes + 1) } else { None };
+        match parent.pending_writes.fetch_update(Ordering::AcqRel, Ordering::Acquire, add_unless_closed) {
+            Ok(_) => Some(PendingWrite(Some(&parent.pending_writes))),
+            Err(_) => None,
+        }
     }
 
     /// Forbids further guarded writes in this turn. Returns `true` if none is pending.
     pub(crate) fn end_writes(&self) -> bool {
         let Some(parent) = &self.parent else { return true };
-        parent.pending_writes.fetch_or(CLOSED, Ordering::AcqRel) & !CLOSED == 0
+
+        let before = parent.pending_writes.fetch_or(CLOSED, Ordering::AcqRel);
+        let pending = before & !CLOSED;
+        pending == 0
     }
 }

@@ -58,7 +58,7 @@ impl Held {
     /// Returns the attempt of the hold's entry. For the simulation, in which tokens can repeat.
     #[doc(hidden)]
     pub fn attempt(&self) -> AttemptId {
-        self.state.entry().1
+        self.state.attempt
     }
 
     /// Returns the coordinator's lock file, for a [`JobRecord`](crate::backend::JobRecord).
@@ -106,8 +106,10 @@ impl Held {
     /// warning](Held::expiring). Returns `None` while the renewals work, and the actual loss after
     /// the end of the hold.
     pub fn impending_loss(&self) -> Option<Loss> {
-        let ended = self.state.end_reason().map(|reason| self.state.explain(reason));
-        ended.or_else(|| self.state.liveness.impending_loss())
+        match self.state.end_reason() {
+            Some(reason) => Some(self.state.explain(reason)),
+            None => self.state.liveness.impending_loss(),
+        }
     }
 
     /// Waits until renewals have failed for so long that the hold will end within `margin`. Also
@@ -261,7 +263,10 @@ impl Hold for Held {
     }
 
     fn check_ignoring_stop(&self) -> Result<(), Error> {
-        self.state.end_reason().map_or(Ok(()), |reason| Err(self.state.error("hold", reason)))
+        match self.state.end_reason() {
+            Some(reason) => Err(self.state.error("hold", reason)),
+            None => Ok(()),
+        }
     }
 
     fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {

@@ -190,8 +190,10 @@ impl HoldState {
 
     /// Adds the observed facts to `reason`.
     pub(crate) fn explain(&self, reason: LossReason) -> Loss {
-        let forced = self.entry_hold().forced.get().filter(|loss| **loss == reason);
-        forced.cloned().unwrap_or_else(|| self.liveness.explain(reason))
+        match self.entry_hold().forced.get() {
+            Some(forced) if *forced == reason => forced.clone(),
+            _ => self.liveness.explain(reason),
+        }
     }
 
     pub(crate) fn is_release_requested(&self) -> bool {
@@ -239,7 +241,11 @@ impl HoldState {
     /// may know of a loss before the holder does.
     pub(crate) fn refusal_reason(&self, mode: Mode) -> LossReason {
         let is_given_up = !self.modes.lock().requested.requests_same_as(mode);
-        self.end_reason().unwrap_or(if is_given_up { LossReason::Released } else { LossReason::EntryRemoved })
+        match self.end_reason() {
+            Some(reason) => reason,
+            None if is_given_up => LossReason::Released,
+            None => LossReason::EntryRemoved,
+        }
     }
 
     pub(crate) fn belongs_to(&self, engine: &Arc<Engine>) -> bool {
@@ -248,14 +254,14 @@ impl HoldState {
 
     /// Ends the hold unless it has already ended. Returns the first reason.
     pub(crate) fn end(&self, reason: LossReason) -> LossReason {
-        let mut held = None;
+        let mut held_for = None;
         let reason = *self.reason.get_or_init(|| {
-            held = Some(self.since.elapsed());
+            held_for = Some(self.since.elapsed());
             reason
         });
         // Report outside `get_or_init`, because a report in place may call back into this hold.
-        if let Some(held) = held {
-            self.reporter.hold_ended(self.attempt, self.token, held, self.explain(reason));
+        if let Some(held_for) = held_for {
+            self.reporter.hold_ended(self.attempt, self.token, held_for, self.explain(reason));
         }
         // Cancel the token first, so tasks woken by `ended` see it cancelled.
         fence(Ordering::SeqCst);
@@ -268,12 +274,7 @@ impl HoldState {
 
     /// See [`Held::cancellation_token`](super::Held::cancellation_token).
     pub(crate) fn stop_token(&self) -> &CancellationToken {
-        let stop = self.stop.get_or_init(|| match (self.reason.get(), &self.parent, self.engine.upgrade()) {
-            (None, Some(parent), _) => parent.entry().stop_token().child_token(),
-            (None, None, Some(engine)) => engine.draining.child_token(),
-            // The hold has ended, at the latest with the engine.
-            _ => CancellationToken::new(),
-        });
+        let stop = self.stop.get_or_init(|| self.new_stop_token());
 
         fence(Ordering::SeqCst);
         if self.reason.get().is_some() {
@@ -282,17 +283,38 @@ impl HoldState {
         stop
     }
 
+    fn new_stop_token(&self) -> CancellationToken {
+        let has_ended = self.reason.get().is_some();
+        let engine = self.engine.upgrade();
+
+        if has_ended {
+            CancellationToken::new()
+        } else if let Some(parent) = &self.parent {
+            parent.entry().stop_token().child_token()
+        } else if let Some(engine) = engine {
+            engine.draining.child_token()
+        } else {
+            // The hold has ended, at the latest with the engine.
+            CancellationToken::new()
+        }
+    }
+
     /// Returns the reason if the hold has ended. Also checks the local deadline.
     pub(crate) fn end_reason(&self) -> Option<LossReason> {
         if let Some(reason) = self.reason.get() {
             return Some(*reason);
         }
-        let over = match (&self.parent, self.liveness.current()) {
-            (Some(parent), _) => parent.entry().end_reason(),
-            (None, Liveness::Lost(reason)) => Some(reason),
-            (None, _) => None,
+
+        let liveness = self.liveness.current();
+        let reason = if let Some(parent) = &self.parent {
+            parent.entry().end_reason()?
+        } else if let Liveness::Lost(reason) = liveness {
+            reason
+        } else {
+            return None;
         };
-        over.map(|reason| self.end(reason))
+
+        Some(self.end(reason))
     }
 
     /// Returns `true` if the hold and its deadline are still valid. Unlike
@@ -303,8 +325,9 @@ impl HoldState {
 
     /// Returns the time until the local deadline, or zero if the hold has ended.
     pub(crate) fn remaining(&self) -> Duration {
-        match (self.end_reason(), self.liveness.current()) {
-            (None, Liveness::Live { until } | Liveness::Suspect { until }) => {
+        let is_held = self.end_reason().is_none();
+        match self.liveness.current() {
+            Liveness::Live { until } | Liveness::Suspect { until } if is_held => {
                 until.saturating_since(self.liveness.clock().now())
             }
             _ => Duration::ZERO,
@@ -351,25 +374,29 @@ impl HoldState {
 
     /// Waits until the hold has ended, or its deadline is nearer than `margin`.
     pub(crate) async fn wait_expiring(&self, margin: Duration) {
+        let Some(timer) = self.start_warning_timer(margin) else { return };
+        tokio::select! {
+            biased;
+            _ = self.wait_ended() => {}
+            _ = timer => {}
+        }
+    }
+
+    /// Starts a task that ends at the early warning. Returns `None` if the engine is gone.
+    fn start_warning_timer(&self, margin: Duration) -> Option<AbortOnDropHandle<()>> {
+        let engine = self.engine.upgrade()?;
+        let liveness = self.liveness.clone();
+        let warning = self.max_hold_warning(margin);
+
         // The wait is a task of the timer, so the caller needs no tokio runtime.
-        let timer = self.engine.upgrade().map(|engine| {
-            let liveness = self.liveness.clone();
-            let warning = self.max_hold_warning(margin);
-            AbortOnDropHandle::new(engine.timer.spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = liveness.expiring(margin) => {}
-                    () = sleep_until_deadline(warning) => {}
-                }
-            }))
-        });
-        if let Some(timer) = timer {
+        let task = engine.timer.spawn(async move {
             tokio::select! {
                 biased;
-                _ = self.wait_ended() => {}
-                _ = timer => {}
+                () = liveness.expiring(margin) => {}
+                () = sleep_until_deadline(warning) => {}
             }
-        }
+        });
+        Some(AbortOnDropHandle::new(task))
     }
 
     pub(crate) fn is_in_session(&self, live: &LiveSession) -> bool {
@@ -378,16 +405,16 @@ impl HoldState {
 
     pub(crate) fn unconfirmed_release_error(&self, cause: Option<BackendError>) -> Error {
         const UNCONFIRMED: &str = "the service did not confirm the release in time";
-        self.add_context(match cause {
-            Some(cause) => {
-                let message = format!("{UNCONFIRMED}: {}", cause.message());
-                let kind = BackendErrorKind::Indeterminate;
-                let remedy = cause.remedy().unwrap_or_default();
-                let error = BackendError::new(kind, message).with_remedy(kind, remedy);
-                Error::from_backend("release", Arc::new(error.with_source(cause)))
-            }
-            None => Error::new(ErrorKind::Indeterminate, "release", UNCONFIRMED),
-        })
+
+        let Some(cause) = cause else {
+            return self.add_context(Error::new(ErrorKind::Indeterminate, "release", UNCONFIRMED));
+        };
+
+        let message = format!("{UNCONFIRMED}: {}", cause.message());
+        let kind = BackendErrorKind::Indeterminate;
+        let remedy = cause.remedy().unwrap_or_default();
+        let error = BackendError::new(kind, message).with_remedy(kind, remedy).with_source(cause);
+        self.add_context(Error::from_backend("release", Arc::new(error)))
     }
 
     pub(crate) fn error(&self, operation: &'static str, reason: LossReason) -> Error {

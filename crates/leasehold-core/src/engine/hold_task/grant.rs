@@ -62,7 +62,10 @@ impl Grant {
     pub(crate) async fn release(self) -> Result<(), Error> {
         let state = self.held.state();
         // `end` keeps the first reason, so a loss between the two calls is still reported.
-        let reason = state.end_reason().unwrap_or_else(|| state.end(LossReason::Released));
+        let reason = match state.end_reason() {
+            Some(reason) => reason,
+            None => state.end(LossReason::Released),
+        };
         if reason != LossReason::Released {
             return Err(state.error("release", reason));
         }

@@ -127,10 +127,13 @@ impl GrantedEntry {
                     continue;
                 }
             };
-            let in_new_mode = stored.as_ref().filter(|stored| stored.mode == mode);
-            let is_applied = in_new_mode.is_some_and(|stored| stored.value == encoded);
-            if in_new_mode.is_some() {
+
+            let mut is_applied = false;
+            if let Some(stored) = &stored
+                && stored.mode == mode
+            {
                 self.own.mode = mode;
+                is_applied = stored.value == encoded;
             }
 
             self.adopt(stored).map_err(ChangeError::HoldEnded)?;

@@ -132,10 +132,10 @@ impl HoldTask {
         granted: Granted,
         stop_policy: Option<&StopPolicy>,
     ) -> (Grant, Self) {
-        let state = Arc::new(match stop_policy {
-            Some(policy) => state.stopped_by(&policy.request),
-            None => state,
-        });
+        let state = match stop_policy {
+            Some(policy) => Arc::new(state.stopped_by(&policy.request)),
+            None => Arc::new(state),
+        };
         let (grant, commands) = Grant::new(state.clone());
 
         let since = Instant::now();
@@ -243,7 +243,10 @@ impl HoldTask {
 
         // The caller may be gone.
         let _ = reply.send(outcome);
-        loss.map_or(Ok(()), Err)
+        match loss {
+            Some(reason) => Err(reason),
+            None => Ok(()),
+        }
     }
 
     fn report_long_hold(&mut self) {
@@ -271,7 +274,9 @@ impl HoldTask {
     /// Withdraws the entry after a release or drop, once the minimum hold time has passed.
     async fn release(&mut self, reply: Option<ReleaseReply>) {
         let min_hold = if self.state.is_delivered() { self.state.limits().min } else { Duration::ZERO };
-        match self.keep_entry_until(deadline_after(self.since, min_hold)).await {
+        let min_hold_end = deadline_after(self.since, min_hold);
+
+        match self.keep_entry_until(min_hold_end).await {
             Ok(()) => self.entry.own.withdraw(&self.engine, reply).await,
             Err(LossReason::ForceReleased) => {
                 // Report to the caller that the minimum hold was cut short.
@@ -298,7 +303,8 @@ impl HoldTask {
 
     /// Ends the hold, which notifies the holder, and then withdraws the entry.
     async fn lose(&mut self, mut reason: LossReason) {
-        if self.state.end(reason) == LossReason::Released {
+        let first_reason = self.state.end(reason);
+        if first_reason == LossReason::Released {
             // The release won the race.
             let reply = self.wait_for_release().await;
             return self.withdraw_after(reason, reply).await;

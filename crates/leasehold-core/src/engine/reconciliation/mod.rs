@@ -123,7 +123,8 @@ impl Reconciler {
                 },
                 () = liveness.wait_reconnected() => schedule.record_reconnection(),
                 () = sleep_until(schedule.due()), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
-                    if schedule.start_round() == RoundKind::AfterReconnection {
+                    let kind = schedule.start_round();
+                    if kind == RoundKind::AfterReconnection {
                         self.beliefs.reconnections.send_replace(());
                     }
                     rounds.push(self.run_round());
@@ -134,15 +135,10 @@ impl Reconciler {
 
     async fn run_round(&self) -> Result<(), BackendError> {
         let beliefs = self.beliefs.snapshot();
-        let listed = match beliefs.has_enqueued {
-            true => self.session.own_entries().await,
-            false => Ok(Vec::new()),
-        };
+        let listed = if beliefs.has_enqueued { self.session.own_entries().await } else { Ok(Vec::new()) };
         let listed = match listed {
             Ok(listed) => Some(listed),
-            Err(error) if error.is_transient() || error.kind() == BackendErrorKind::SessionLost => {
-                return Err(error);
-            }
+            Err(error) if needs_reaction(&error) => return Err(error),
             // The service refuses the listing, so the round reads each awaited entry.
             Err(_) => None,
         };
@@ -155,7 +151,12 @@ impl Reconciler {
             registers.into_iter().map(|(path, waits)| self.reload_register(path, waits)).collect();
         let plans = self.plan(&beliefs, listed.as_deref());
         let queues: Vec<_> = plans.into_iter().map(|(path, plan)| self.compare_queue(path, plan)).collect();
-        let waits = async { run_all(registers).await.and(run_all(queues).await) };
+        let waits = async {
+            let reloaded = run_all(registers).await;
+            let compared = run_all(queues).await;
+            reloaded.and(compared)
+        };
+
         // An attempt that was owned before the listing has probably been withdrawn since.
         let unowned = listed.iter().flatten().filter(|entry| !beliefs.owned.contains_key(&entry.attempt));
         let removals: Vec<_> = unowned.map(|entry| self.remove_if_orphan(entry)).collect();
@@ -196,12 +197,14 @@ impl Reconciler {
                 }
                 Awaited::Register => continue,
             };
-            match existing.as_ref().filter(|_| beliefs.owned.contains_key(&seen.attempt)) {
-                Some(existing) if existing.contains(&seen.attempt) => {
+
+            let is_owned = beliefs.owned.contains_key(&seen.attempt);
+            match &existing {
+                Some(existing) if is_owned && existing.contains(&seen.attempt) => {
                     on_listed.entry(seen.attempt).or_default().push((wait, seen));
                 }
-                Some(_) => plans.entry(&*wait.path).or_default().outdated.push(wait),
-                None => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
+                Some(_) if is_owned => plans.entry(&*wait.path).or_default().outdated.push(wait),
+                _ => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
             }
         }
         // If the queue is reloaded anyway, the callers read the entries of other sessions.
@@ -229,8 +232,13 @@ impl Reconciler {
     /// Goes from newer to older attempts, so new holds cannot keep an old hold from its turn.
     fn next_in_rotation<T>(&self, held: &BTreeMap<AttemptId, T>) -> Option<AttemptId> {
         let mut last = self.last_read_hold.lock();
-        let older = last.and_then(|last| held.range(..last).next_back());
-        *last = older.or(held.last_key_value()).map(|(attempt, _)| *attempt);
+        let older = match *last {
+            Some(last) => held.range(..last).next_back(),
+            None => None,
+        };
+        let next = older.or(held.last_key_value());
+
+        *last = next.map(|(attempt, _)| *attempt);
         *last
     }
 
@@ -242,7 +250,9 @@ impl Reconciler {
     async fn compare_queue(&self, path: &KeyPath, plan: QueuePlan<'_>) -> Result<(), BackendError> {
         let queue = self.session.queue(path);
         let QueuePlan { mut outdated, to_compare } = plan;
-        let found = read_entries(&*queue, to_compare.iter().map(|(_, seen)| seen.attempt).collect()).await;
+
+        let attempts = to_compare.iter().map(|(_, seen)| seen.attempt).collect();
+        let found = read_entries(&*queue, attempts).await;
         if let Ok(found) = &found {
             let differs =
                 |seen: &SeenEntry| !found.get(&seen.attempt).is_some_and(|entry| seen.matches(entry));
@@ -257,7 +267,10 @@ impl Reconciler {
     async fn reload_and_wake(&self, reload: impl Future<Output = ()>, waits: Vec<&Wait>) {
         // After a timeout, the reload continues, and the backend wakes the waits that it affects.
         let _ = timeout(self.request_timeout, reload).await;
-        waits.into_iter().for_each(|wait| self.beliefs.wake(wait));
+
+        for wait in waits {
+            self.beliefs.wake(wait);
+        }
     }
 }
 
@@ -282,12 +295,16 @@ async fn run_all(steps: Vec<impl Future<Output = Result<(), BackendError>>>) -> 
     let mut steps = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_PATHS);
     let mut outcome = Ok(());
     while let Some(step) = steps.next().await {
-        if step
-            .as_ref()
-            .is_err_and(|error| error.is_transient() || error.kind() == BackendErrorKind::SessionLost)
+        if let Err(error) = step
+            && needs_reaction(&error)
         {
-            outcome = step;
+            outcome = Err(error);
         }
     }
     outcome
+}
+
+/// Returns `true` if the error calls for an early round, or ends the session.
+fn needs_reaction(error: &BackendError) -> bool {
+    error.is_transient() || error.kind() == BackendErrorKind::SessionLost
 }

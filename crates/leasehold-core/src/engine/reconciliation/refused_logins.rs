@@ -16,8 +16,13 @@ const MIN_GAP: Duration = Duration::from_secs(5);
 
 pub(super) struct RefusedLogins {
     ttl: Duration,
-    /// The first and the last refusal of the current series. A long gap ends a series.
-    series: Mutex<Option<(Instant, Instant)>>,
+    series: Mutex<Option<Series>>,
+}
+
+/// The times of the first and the last refusal of a series. A long gap ends a series.
+struct Series {
+    first: Instant,
+    last: Instant,
 }
 
 impl RefusedLogins {
@@ -27,16 +32,20 @@ impl RefusedLogins {
 
     /// Makes a refused login `Unavailable` during the first TTL of its series.
     pub(super) fn tolerate<T>(&self, result: Result<T, BackendError>) -> Result<T, BackendError> {
-        result.map_err(|error| {
-            if !matches!(error.kind(), BackendErrorKind::Unauthenticated | BackendErrorKind::Untrusted) {
-                return error;
-            }
-            let now = Instant::now();
-            let mut series = self.series.lock();
-            let ongoing = series.filter(|(_, last)| now - *last < self.ttl.max(MIN_GAP));
-            let (first, _) = *series.insert((ongoing.map_or(now, |(first, _)| first), now));
-            if now - first < self.ttl { error.into_unavailable() } else { error }
-        })
+        let Err(error) = result else { return result };
+        if !matches!(error.kind(), BackendErrorKind::Unauthenticated | BackendErrorKind::Untrusted) {
+            return Err(error);
+        }
+
+        let now = Instant::now();
+        let mut series = self.series.lock();
+        let first = match &*series {
+            Some(ongoing) if now - ongoing.last < self.ttl.max(MIN_GAP) => ongoing.first,
+            _ => now,
+        };
+        *series = Some(Series { first, last: now });
+
+        if now - first < self.ttl { Err(error.into_unavailable()) } else { Err(error) }
     }
 }
 

@@ -38,7 +38,10 @@ impl RoundSchedule {
 
         // The pause limits the rate of rounds while connections keep breaking.
         let min_pause = self.period / 16;
-        let earliest = self.last_start.map_or_else(Instant::now, |start| start + min_pause);
+        let earliest = match self.last_start {
+            Some(start) => start + min_pause,
+            None => Instant::now(),
+        };
         self.due = self.due.min(earliest);
     }
 

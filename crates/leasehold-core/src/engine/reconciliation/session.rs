@@ -58,7 +58,9 @@ impl ReconciledSession {
         window: Arc<Window>,
         request_timeout: Duration,
     ) -> Self {
-        let reload_delay = MAX_RELOAD_DELAY.min(period(inner.ttl()).min(request_timeout) / 2);
+        let time_for_read = period(inner.ttl()).min(request_timeout);
+        let reload_delay = MAX_RELOAD_DELAY.min(time_for_read / 2);
+
         Self {
             logins: Arc::new(RefusedLogins::new(inner.ttl())),
             inner,
@@ -78,11 +80,8 @@ impl ReconciledSession {
         &self,
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        self.logins.tolerate(if self.is_admitted {
-            request.await
-        } else {
-            self.window.run(Lane::New, request).await
-        })
+        let reply = if self.is_admitted { request.await } else { self.window.run(Lane::New, request).await };
+        self.logins.tolerate(reply)
     }
 }
 
@@ -179,7 +178,8 @@ impl Session for ReconciledSession {
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let notified = self.inner.register_changed(register, seen);
         let path = Arc::new(register.clone());
-        self.logins.tolerate(notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await)
+        let changed = notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await;
+        self.logins.tolerate(changed)
     }
 
     async fn reload_register(&self, register: &KeyPath) {
@@ -214,8 +214,13 @@ impl ReconciledQueue {
     fn awaited(&self, target: WatchTarget) -> Awaited {
         let WatchTarget::Entry { attempt, mode, version } = target else { return Awaited::Queue };
         let last_read = self.last_read.lock();
-        let seen = last_read.as_ref().filter(|read| read.attempt == attempt && Some(read.version) == version);
-        Awaited::Entry(SeenEntry { attempt, mode, version, value: seen.map(|read| read.value.clone()) })
+        let value = match &*last_read {
+            Some(read) if read.attempt == attempt && Some(read.version) == version => {
+                Some(read.value.clone())
+            }
+            _ => None,
+        };
+        Awaited::Entry(SeenEntry { attempt, mode, version, value })
     }
 
     async fn reload_if_slow(
@@ -243,17 +248,20 @@ impl Queue for ReconciledQueue {
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let slot = self.window.admit(Lane::Upkeep).await?.maybe_cached();
-        self.logins.tolerate(slot.run(self.reload_if_slow(self.inner.view(scope, visit))).await)
+        let viewed = slot.run(self.reload_if_slow(self.inner.view(scope, visit))).await;
+        self.logins.tolerate(viewed)
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         let notified = self.inner.wait(scope, target);
-        if let (QueueScope::Observed, WatchTarget::Entry { version: Some(_), .. }) = (scope, target) {
+        let is_for_value = matches!(target, WatchTarget::Entry { version: Some(_), .. });
+        if is_for_value && matches!(scope, QueueScope::Observed) {
             return self.logins.tolerate(notified.await);
         }
-        self.logins.tolerate(
-            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await,
-        )
+
+        let woken =
+            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await;
+        self.logins.tolerate(woken)
     }
 
     async fn withdraw(

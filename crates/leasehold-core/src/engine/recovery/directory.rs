@@ -45,6 +45,15 @@ const JOB_ENDED: &str = "ended\n";
 /// line.
 const SLACK: Duration = Duration::from_secs(60);
 
+/// The number of hexadecimal digits in an id.
+const ID_DIGITS: usize = 32;
+
+/// The number of bytes that a scan reads from a file.
+const MAX_FILE_BYTES: u64 = 512;
+
+/// The permission bits that let the group or any user write.
+const WRITABLE_BY_OTHERS: u32 = 0o022;
+
 /// A watchdog's handle for recording that no process of a supervised job is left.
 ///
 /// For the `leasehold` command. Its job can outlive it, so its own death proves nothing.
@@ -67,6 +76,26 @@ impl JobRecord {
     /// The error of the system.
     pub fn record_end(mut self) -> io::Result<()> {
         self.0.write_all(JOB_ENDED.as_bytes())
+    }
+}
+
+/// The content of a lock file with a valid line.
+struct LockFileContent {
+    /// `true` if a free lock proves the death of the file's coordinator.
+    is_proof: bool,
+    ttl: Duration,
+}
+
+impl LockFileContent {
+    /// Returns `None` unless `text` has a complete line that starts with `identity`.
+    fn parse(text: &str, identity: &str) -> Option<Self> {
+        let rest = text.strip_prefix(identity)?.strip_prefix(' ')?;
+        let (line, record) = rest.split_once('\n')?;
+        let (proof, ttl) = line.split_once(' ')?;
+        let ttl_seconds: u32 = ttl.parse().ok()?;
+
+        let is_proof = proof == PROCESS || (proof == JOB && record == JOB_ENDED);
+        Some(Self { is_proof, ttl: Duration::from_secs(ttl_seconds.into()) })
     }
 }
 
@@ -96,11 +125,12 @@ impl Directory {
         let descriptor = rustix::fs::open(&path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         let descriptor = File::from(descriptor.map_err(|error| failed(error.into()))?);
         let metadata = descriptor.metadata().map_err(failed)?;
-        if metadata.uid() != geteuid().as_raw() && metadata.mode() & 0o022 == 0 {
+        let can_others_write = metadata.mode() & WRITABLE_BY_OTHERS != 0;
+        if metadata.uid() != geteuid().as_raw() && !can_others_write {
             let cause = format!("the directory belongs to another user (uid {})", metadata.uid());
             return Err(refused(cause, "give each user its own directory"));
         }
-        if metadata.mode() & 0o022 != 0 {
+        if can_others_write {
             let cause = "other users can write the directory, and could so free a held lock".to_owned();
             return Err(refused(cause, "name a new subdirectory, which is created for this user alone"));
         }
@@ -111,7 +141,8 @@ impl Directory {
         let boot = boot_id().ok_or_else(|| refused("the system has no boot id".to_owned(), "mount /proc"))?;
         let mut directory = Self { path, descriptor, boot, own_id: None, own_lock: Mutex::default() };
         let id = random_id()?;
-        match directory.create_file(&id, if needs_record { JOB } else { PROCESS }, options) {
+        let proof = if needs_record { JOB } else { PROCESS };
+        match directory.create_file(&id, proof, options) {
             Ok(file) => {
                 directory.own_id = Some(id.into());
                 directory.own_lock = Mutex::new(Some(ManuallyDrop::new(file)));
@@ -144,7 +175,9 @@ impl Directory {
     }
 
     pub(super) fn remove_own_file(&self) -> io::Result<()> {
-        let Some((id, lock)) = self.own_id.as_ref().zip(self.own_lock.lock().take()) else { return Ok(()) };
+        let Some(lock) = self.own_lock.lock().take() else { return Ok(()) };
+        let Some(id) = &self.own_id else { return Ok(()) };
+
         let removed = unlinkat(&self.descriptor, format!("{id}.lock"), AtFlags::empty());
         drop(ManuallyDrop::into_inner(lock));
         Ok(removed?)
@@ -154,38 +187,62 @@ impl Directory {
     pub(super) fn scan(&self) -> BTreeSet<Arc<str>> {
         let files = Dir::read_from(&self.descriptor).into_iter().flatten().map_while(Result::ok);
         let names: Vec<_> = files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
-        names.iter().filter_map(|name| self.examine(name)).map(Arc::from).collect()
+
+        let mut dead = BTreeSet::new();
+        for name in &names {
+            if let Some(id) = self.examine(name) {
+                dead.insert(id.into());
+            }
+        }
+        dead
     }
 
     /// Returns the id of the file `name`, if the file proves a death.
     fn examine<'a>(&self, name: &'a str) -> Option<&'a str> {
         let (id, state @ ("lock" | "dead")) = name.split_once('.')? else { return None };
-        if id.len() != 32 || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
         let file = self.open_file(name, OFlags::RDONLY).ok()?;
-        let metadata = file.metadata().ok().filter(|it| it.is_file() && it.uid() == geteuid().as_raw())?;
-        let age = metadata.modified().ok()?.elapsed().unwrap_or_else(|future| future.duration());
-        let mut text = String::new();
-        let _ = (&file).take(512).read_to_string(&mut text);
-        let line = text.strip_prefix(&self.identity(id, &file).ok()?).and_then(|rest| {
-            let (line, record) = rest.strip_prefix(' ')?.split_once('\n')?;
-            let (proof, ttl) = line.split_once(' ')?;
-            Some((proof == PROCESS || (proof, record) == (JOB, JOB_ENDED), ttl.parse::<u32>().ok()?))
-        });
-        // A probe could make the creator of a new file fail to lock it.
-        if (line.is_none() && age < SLACK) || file_lock::probe(&file)? {
+        let metadata = file.metadata().ok()?;
+        if !metadata.is_file() || metadata.uid() != geteuid().as_raw() {
             return None;
         }
-        let (is_proof, ttl) = line.unwrap_or_default();
-        if age > SLACK + 2 * Duration::from_secs(ttl.into()) && (state == "dead" || line.is_none()) {
+        let age = metadata.modified().ok()?.elapsed().unwrap_or_else(|future| future.duration());
+        let mut text = String::new();
+        let _ = (&file).take(MAX_FILE_BYTES).read_to_string(&mut text);
+        let identity = self.identity(id, &file).ok()?;
+        let content = LockFileContent::parse(&text, &identity);
+
+        // A probe could make the creator of a new file fail to lock it.
+        if content.is_none() && age < SLACK {
+            return None;
+        }
+        let is_locked = file_lock::probe(&file)?;
+        if is_locked {
+            return None;
+        }
+
+        let is_obsolete = match &content {
+            Some(content) => state == "dead" && age > SLACK + 2 * content.ttl,
+            None => age > SLACK,
+        };
+        if is_obsolete {
             let _ = unlinkat(&self.descriptor, name, AtFlags::empty());
             return None;
         }
-        if state == "lock" && file.set_modified(SystemTime::now()).is_ok() {
-            let _ = renameat(&self.descriptor, name, &self.descriptor, format!("{id}.dead"));
+
+        if state == "lock" {
+            let _ = self.mark_dead(&file, name, id);
         }
-        is_proof.then_some(id)
+        if content?.is_proof { Some(id) } else { None }
+    }
+
+    /// Sets the time of the file `name`, and then renames the file.
+    fn mark_dead(&self, file: &File, name: &str, id: &str) -> io::Result<()> {
+        file.set_modified(SystemTime::now())?;
+        renameat(&self.descriptor, name, &self.descriptor, format!("{id}.dead"))?;
+        Ok(())
     }
 
     /// Returns the start of the line that belongs into `file`.
@@ -204,14 +261,15 @@ fn boot_id() -> Option<String> {
     let text = if cfg!(any(target_os = "linux", target_os = "android")) {
         std::fs::read("/proc/sys/kernel/random/boot_id").ok()?
     } else {
-        let (program, name) = match cfg!(target_vendor = "apple") {
-            true => ("/usr/sbin/sysctl", "kern.bootsessionuuid"),
-            false => ("/sbin/sysctl", "kern.boottime"),
+        let (program, name) = if cfg!(target_vendor = "apple") {
+            ("/usr/sbin/sysctl", "kern.bootsessionuuid")
+        } else {
+            ("/sbin/sysctl", "kern.boottime")
         };
         std::process::Command::new(program).args(["-n", name]).output().ok()?.stdout
     };
     let word: String = text.into_iter().filter(u8::is_ascii_alphanumeric).map(char::from).collect();
-    (!word.is_empty()).then_some(word)
+    if word.is_empty() { None } else { Some(word) }
 }
 
 #[cfg(test)]

@@ -42,6 +42,7 @@ use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::engine::queue_entry::{QueueEntry, transient_backoff};
 use crate::error::Error;
 use crate::observability::Reporter;
+use crate::util::environment::Backoff;
 use crate::util::off_thread::off_thread;
 use crate::util::sync::Mutex;
 
@@ -62,6 +63,14 @@ struct Deaths {
     ids: BTreeSet<Arc<str>>,
     /// The queues with a running or finished removal.
     handled: Mutex<HashSet<KeyPath>>,
+}
+
+impl Deaths {
+    /// Returns `true` if a scan that has found `ids` must replace these deaths. The expiry of a
+    /// single id is no reason for further removals.
+    fn is_outdated_by(&self, ids: &BTreeSet<Arc<str>>) -> bool {
+        !ids.is_subset(&self.ids) || ids.is_empty() != self.ids.is_empty()
+    }
 }
 
 pub(crate) struct Recovery {
@@ -92,8 +101,12 @@ impl Recovery {
     }
 
     pub(crate) fn warning(&self) -> Option<Finding> {
+        if self.own_id().is_some() {
+            return None;
+        }
+
         let what = "the recovery directory is full, so a crash of this process costs a TTL";
-        self.own_id().is_none().then(|| Finding::new(Severity::Warning, what, "free some space, and restart"))
+        Some(Finding::new(Severity::Warning, what, "free some space, and restart"))
     }
 
     /// Deletes the lock file. For a coordinator without entries, which will create none.
@@ -111,16 +124,15 @@ impl Recovery {
                 self.scan_wanted.notified().await;
             }
             let directory = self.directory.clone();
-            // The expiry of a single id is no reason for further removals.
-            let is_news = |ids: &BTreeSet<_>, known: &BTreeSet<_>| {
-                !ids.is_subset(known) || ids.is_empty() != known.is_empty()
-            };
-            if let Ok(ids) = off_thread(move || Ok(directory.scan())).await
-                && is_news(&ids, &self.deaths.borrow().ids)
-            {
-                self.deaths.send_replace(Arc::new(Deaths { ids, ..Deaths::default() }));
+            if let Ok(ids) = off_thread(move || Ok(directory.scan())).await {
+                let is_news = self.deaths.borrow().is_outdated_by(&ids);
+                if is_news {
+                    self.deaths.send_replace(Arc::new(Deaths { ids, ..Deaths::default() }));
+                }
             }
-            sleep((started.elapsed() / 4).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL)).await;
+
+            let interval = (started.elapsed() / 4).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
+            sleep(interval).await;
         }
     }
 
@@ -150,37 +162,24 @@ impl Recovery {
         self.scan_wanted.notify_one();
         let deaths = self.deaths.borrow().clone();
         let path = own.path.clone();
-        let is_due = !deaths.ids.is_empty()
-            && ValueFormat::of(&path) == ValueFormat::Native
-            && deaths.handled.lock().insert(path.clone());
-        if !is_due {
+        if deaths.ids.is_empty() || ValueFormat::of(&path) != ValueFormat::Native {
             return None;
         }
+
+        let is_first = deaths.handled.lock().insert(path.clone());
+        if !is_first {
+            return None;
+        }
+
         let queue = own.queue.clone();
         let liveness = own.live.liveness().clone();
         let draining = engine.draining.clone();
-        let mut backoff = transient_backoff(&engine.random_source);
+        let backoff = transient_backoff(&engine.random_source);
         let reporter = reporter();
         Some(engine.driver.spawn(async move {
-            let removal = async {
-                loop {
-                    match remove_entries(&*queue, &deaths.ids, &reporter).await {
-                        Ok(is_removed) => return is_removed,
-                        Err(error)
-                            if error.is_transient() || error.kind() == BackendErrorKind::SessionLost =>
-                        {
-                            sleep(backoff.next_delay()).await;
-                        }
-                        Err(error) => {
-                            reporter.cleanup_failed(&Error::from_backend("recovery", Arc::new(error)));
-                            return false;
-                        }
-                    }
-                }
-            };
             tokio::select! {
                 biased;
-                is_removed = removal => is_removed,
+                is_removed = remove_with_retry(&*queue, &deaths.ids, &reporter, backoff) => is_removed,
                 () = draining.cancelled() => false,
                 // The next session's attempts must try again.
                 _ = liveness.wait_loss_noticed() => {
@@ -192,6 +191,27 @@ impl Recovery {
     }
 }
 
+/// Calls [`remove_entries`] until it succeeds. Reports a permanent error, and returns `false`.
+async fn remove_with_retry(
+    queue: &dyn Queue,
+    ids: &BTreeSet<Arc<str>>,
+    reporter: &Reporter,
+    mut backoff: Backoff,
+) -> bool {
+    loop {
+        match remove_entries(queue, ids, reporter).await {
+            Ok(is_removed) => return is_removed,
+            Err(error) if error.is_transient() || error.kind() == BackendErrorKind::SessionLost => {
+                sleep(backoff.next_delay()).await;
+            }
+            Err(error) => {
+                reporter.cleanup_failed(&Error::from_backend("recovery", Arc::new(error)));
+                return false;
+            }
+        }
+    }
+}
+
 /// Returns `true` if the queue had entries with one of the `ids`.
 async fn remove_entries(
     queue: &dyn Queue,
@@ -200,13 +220,19 @@ async fn remove_entries(
 ) -> Result<bool, BackendError> {
     let dead = |entry: Entry| {
         let value = EntryValue::decode(&entry.value)?;
-        ids.contains(value.recovery_id.as_ref()?).then_some((entry.attempt, value.holder))
+        let id = value.recovery_id.as_ref()?;
+        if ids.contains(id) { Some((entry.attempt, value.holder)) } else { None }
     };
-    let removals = queue.entries().await?.into_iter().filter_map(dead).map(|(attempt, holder)| async move {
-        if queue.withdraw(attempt, EnqueueStatus::Confirmed).await? == WithdrawOutcome::Removed {
+
+    let entries = queue.entries().await?;
+    let removals = entries.into_iter().filter_map(dead).map(|(attempt, holder)| async move {
+        let outcome = queue.withdraw(attempt, EnqueueStatus::Confirmed).await?;
+        if outcome == WithdrawOutcome::Removed {
             reporter.dead_entry_removed(attempt, holder);
         }
         Ok::<_, BackendError>(())
     });
-    Ok(!try_join_all(removals).await?.is_empty())
+
+    let removed = try_join_all(removals).await?;
+    Ok(!removed.is_empty())
 }
