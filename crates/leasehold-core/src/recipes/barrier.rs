@@ -86,7 +86,7 @@ impl Barrier {
     /// # Cancel safety
     /// Once polled, the write may be applied even if the future is dropped.
     pub async fn set(&self) -> Result<(), Error> {
-        self.write_state("set", true).await
+        self.write_state("set", SET).await
     }
 
     /// Lifts the barrier, so all waiters continue. Does nothing if already lifted.
@@ -97,7 +97,7 @@ impl Barrier {
     /// # Cancel safety
     /// Same as [`Barrier::set`].
     pub async fn lift(&self) -> Result<(), Error> {
-        self.write_state("lift", false).await
+        self.write_state("lift", LIFTED).await
     }
 
     /// Returns `true` if the barrier is set.
@@ -165,17 +165,23 @@ impl Barrier {
         let path = self.key.path(operation)?;
         let mut last_set = None::<VersionedValue>;
         let check = move |stored: Option<&VersionedValue>| {
-            let record = RegisterRecord::decode(stored);
-            let Some((is_set, record)) = record.as_ref().and_then(parse_state).zip(record) else {
-                return Some(WaitEnd::Corrupt);
+            let Some(record) = RegisterRecord::decode(stored) else { return Some(WaitEnd::Corrupt) };
+            let Some(is_set) = parse_state(&record) else { return Some(WaitEnd::Corrupt) };
+
+            let previous = std::mem::replace(&mut last_set, stored.cloned());
+            let Some(previous) = previous else {
+                return if is_set { None } else { Some(WaitEnd::Lifted) };
             };
-            match std::mem::replace(&mut last_set, stored.cloned()) {
-                None => (!is_set).then_some(WaitEnd::Lifted),
-                Some(last) if stored.is_some_and(|now| now.value == last.value) => None,
-                Some(last) if record.writes_since(last.version) > usize::from(is_set) => {
-                    Some(WaitEnd::Lifted)
-                }
-                Some(_) => Some(WaitEnd::Vanished),
+            if stored.is_some_and(|now| now.value == previous.value) {
+                return None;
+            }
+
+            // The writes alternate, so a barrier that is set again has had two.
+            let writes_for_proof = if is_set { 2 } else { 1 };
+            if record.writes_since(previous.version) >= writes_for_proof {
+                Some(WaitEnd::Lifted)
+            } else {
+                Some(WaitEnd::Vanished)
             }
         };
         match self.key.wait_for_register_within(operation, &path, timeout, check).await? {
@@ -189,11 +195,12 @@ impl Barrier {
         }
     }
 
-    async fn write_state(&self, operation: &'static str, set: bool) -> Result<(), Error> {
+    async fn write_state(&self, operation: &'static str, state: &'static [u8]) -> Result<(), Error> {
+        let should_be_set = state == SET;
         self.key
             .update(operation, None, |record| match parse_state(record) {
-                Some(is_set) if is_set == set => Ok(Update::Keep(())),
-                Some(_) => Ok(Update::Write(Bytes::from_static(if set { SET } else { LIFTED }), ())),
+                Some(is_set) if is_set == should_be_set => Ok(Update::Keep(())),
+                Some(_) => Ok(Update::Write(Bytes::from_static(state), ())),
                 None => Err(self.key.corrupt_register(operation)),
             })
             .await

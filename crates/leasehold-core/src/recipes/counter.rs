@@ -86,11 +86,15 @@ impl Counter {
         self.key
             .update(OPERATION, None, |record| {
                 let number = self.number(OPERATION, record)?;
-                let sum = number.checked_add(amount).ok_or_else(|| {
+                let Some(sum) = number.checked_add(amount) else {
                     let detail = format!("{number} + {amount} overflows a 64-bit number");
-                    self.key.error(ErrorKind::InvalidArgument, OPERATION, &detail)
-                })?;
-                Ok(if sum == number { Update::Keep(sum) } else { Update::Write(sum.to_string().into(), sum) })
+                    return Err(self.key.error(ErrorKind::InvalidArgument, OPERATION, &detail));
+                };
+
+                if sum == number {
+                    return Ok(Update::Keep(sum));
+                }
+                Ok(Update::Write(sum.to_string().into(), sum))
             })
             .await
     }

@@ -45,8 +45,12 @@ impl Turn {
 
     pub(super) async fn release(mut self) -> Result<(), Error> {
         let reason = self.end();
-        let left = self.shared.take().and_then(|shared| shared.on_turn_ended(&self.held));
-        match (reason, left) {
+        let entry_to_release = match self.shared.take() {
+            Some(shared) => shared.on_turn_ended(&self.held),
+            None => None,
+        };
+
+        match (reason, entry_to_release) {
             (LossReason::Released, Some(entry)) => entry.release().await,
             (LossReason::Released, None) => Ok(()),
             (reason, _) => Err(self.held.state().error("release", reason)),
@@ -56,7 +60,10 @@ impl Turn {
     /// Ends the hold, which must happen before the next turn. An unnoticed loss stays a loss.
     fn end(&self) -> LossReason {
         let state = self.held.state();
-        state.end_reason().unwrap_or_else(|| state.end(LossReason::Released))
+        match state.end_reason() {
+            Some(reason) => reason,
+            None => state.end(LossReason::Released),
+        }
     }
 }
 

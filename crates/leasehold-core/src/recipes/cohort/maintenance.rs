@@ -38,8 +38,8 @@ impl CohortMaintenance {
         // `true` once the waiters were notified of the shutdown.
         let mut shutdown_handled = false;
         while let Some(shared) = self.shared.upgrade() {
-            let task = shared.state.lock().next_maintenance_action();
-            match task {
+            let action = shared.state.lock().next_maintenance_action();
+            match action {
                 MaintenanceAction::Acquire { only_if_free } => acquire(&shared, only_if_free).await,
                 MaintenanceAction::Release(entry, turn) => {
                     if let Some(turn) = turn {
@@ -50,7 +50,7 @@ impl CohortMaintenance {
                     // continues in the background.
                     let _ = entry.release().await;
                 }
-                MaintenanceAction::Hold { entry, rest } => {
+                MaintenanceAction::Hold { entry, idle } => {
                     let engine = shared.mutex.key().coordinator().engine().clone();
                     let wake_maintenance = shared.wake_maintenance.clone();
                     // Dropping the last handle and guard must release the entry during the wait.
@@ -63,7 +63,7 @@ impl CohortMaintenance {
                             shutdown_handled = true;
                             self.shut_down();
                         }
-                        seen = queue_watch::watch_contention(&engine, &entry, rest) => {
+                        seen = queue_watch::watch_contention(&engine, &entry, idle) => {
                             if let (Some(seen), Some(shared)) = (seen, self.shared.upgrade()) {
                                 shared.state.lock().record_contention(&entry, &seen);
                             }
@@ -82,7 +82,8 @@ impl CohortMaintenance {
     /// Fails all waiters, because the coordinator is draining.
     fn shut_down(&self) {
         let Some(shared) = self.shared.upgrade() else { return };
-        let waiters = shared.state.lock().take_waiters(false);
+        let waiters = shared.state.lock().take_waiters();
+
         let key = shared.mutex.key();
         CohortShared::notify_waiters(waiters, || {
             Err(key.error(ErrorKind::Closed, "lock", "the coordinator is shut down"))
@@ -111,11 +112,12 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
     shared.others_ahead.store(false, Ordering::Relaxed);
     let request = shared.mutex.acquire_options(operation, timeout);
     let request = AcquireOptions { waiting_flag: Some(shared.others_ahead.clone()), ..request };
-    let mut acquired = pin!(shared.mutex.key().acquire_internal(request));
+
+    let mut acquiring = pin!(shared.mutex.key().acquire_internal(request));
     let acquired: Result<Option<HeldGuard>, Error> = loop {
         tokio::select! {
             biased;
-            acquired = &mut acquired => break acquired,
+            acquired = &mut acquiring => break acquired,
             () = shared.wake_maintenance.notified() => {
                 if !shared.state.lock().is_wanted(only_if_free) {
                     // The dropped acquisition cleans up. Later waiters get a new acquisition.
@@ -133,8 +135,9 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
             return;
         }
         // Only `try_lock` callers give up on a busy lock.
-        Ok(None) => (shared.state.lock().take_waiters(true), Ok(())),
-        Err(error) => (shared.state.lock().take_waiters(only_if_free), Err(error)),
+        Ok(None) => (shared.state.lock().take_tries(), Ok(())),
+        Err(error) if only_if_free => (shared.state.lock().take_tries(), Err(error)),
+        Err(error) => (shared.state.lock().take_waiters(), Err(error)),
     };
     CohortShared::notify_waiters(dismissed, || answer.clone().map(|()| None));
 }

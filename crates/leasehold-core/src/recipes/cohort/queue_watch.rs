@@ -27,7 +27,7 @@ pub(super) async fn watch_contention(
     entry: &Held,
     idle: Option<Idle>,
 ) -> Option<Contention> {
-    let Some(Idle { until: end, query_service: ask, turns }) = idle else {
+    let Some(Idle { until, query_service, turns }) = idle else {
         return std::future::pending().await;
     };
     let live = match engine.live_session().await {
@@ -40,12 +40,12 @@ pub(super) async fn watch_contention(
     tokio::select! {
         () = wait_for_contender(engine, &*queue, attempt) => Some(Contention::Contended),
         // A failed check counts as contention.
-        alone = confirm_uncontended(&*queue, attempt), if ask => match alone {
+        alone = confirm_uncontended(&*queue, attempt), if query_service => match alone {
             Ok(true) => Some(Contention::Uncontended { turns }),
             Ok(false) | Err(_) => Some(Contention::Contended),
         },
         _ = entry.asked_to_release() => None,
-        () = sleep_until_deadline(end) => None,
+        () = sleep_until_deadline(until) => None,
     }
 }
 
@@ -70,11 +70,13 @@ async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) 
 /// Returns `true` if the service confirms there is no other contender.
 async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, BackendError> {
     let Some(entry) = queue.entry(own).await? else { return Ok(false) };
-    let same =
+
+    let unchanged =
         UpdateEntry { attempt: own, mode: entry.mode, value: entry.value, if_version: Some(entry.version) };
-    match queue.update_entry(same).await? {
+    match queue.update_entry(unchanged).await? {
         UpdateEntryOutcome::Done { .. } => {
-            Ok(matches!(read_company(queue, own).await?, Company::Alone { .. }))
+            let company = read_company(queue, own).await?;
+            Ok(matches!(company, Company::Alone { .. }))
         }
         // Another client has changed the entry, for example to request a release.
         UpdateEntryOutcome::VersionDiffers => Ok(false),

@@ -117,16 +117,16 @@ impl CohortShared {
             return Ok(None);
         }
         let key = self.mutex.key();
-        Err(match key.coordinator().engine().connection_error() {
-            Some(error) => key.add_context(Error::from_backend(operation, error)),
-            None => key.error(ErrorKind::Unavailable, operation, "the service did not answer in time"),
-        })
+        match key.coordinator().engine().connection_error() {
+            Some(error) => Err(key.add_context(Error::from_backend(operation, error))),
+            None => Err(key.error(ErrorKind::Unavailable, operation, "the service did not answer in time")),
+        }
     }
 
     /// Passes the entry on after a turn. Returns the entry if the caller must release or drop it.
     pub(super) fn on_turn_ended(self: &Arc<Self>, turn: &Held) -> Option<HeldGuard> {
-        let settled = turn.state().end_writes();
-        let next = self.state.lock().on_turn_ended(turn, settled);
+        let writes_resolved = turn.state().end_writes();
+        let next = self.state.lock().on_turn_ended(turn, writes_resolved);
         self.run_action(next)
     }
 
@@ -151,7 +151,9 @@ impl CohortShared {
                         // The waiter was just dropped. Loop, since many may be dropped at once.
                         Err(Ok(Some(turn))) => {
                             let held = turn.into_unused_hold();
-                            next = self.state.lock().on_turn_ended(&held, true);
+                            // An unused turn has sent no writes.
+                            let writes_resolved = true;
+                            next = self.state.lock().on_turn_ended(&held, writes_resolved);
                         }
                         _ => return None,
                     }
@@ -172,7 +174,8 @@ impl CohortShared {
 /// Waits until the timer expires. Never resolves without a timer.
 async fn wait_for_timer(timer: &mut Option<AbortOnDropHandle<()>>) {
     if let Some(running) = timer {
-        if running.await.is_ok() {
+        let has_expired = running.await.is_ok();
+        if has_expired {
             return;
         }
         // The driver has stopped. The waiter learns this through its channel.

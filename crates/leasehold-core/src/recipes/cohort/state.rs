@@ -104,7 +104,7 @@ pub(super) enum MaintenanceAction {
     /// Acquire an entry for the waiters.
     Acquire { only_if_free: bool },
     /// Wait for the end of this hold.
-    Hold { entry: Held, rest: Option<Idle> },
+    Hold { entry: Held, idle: Option<Idle> },
     /// Release the entry, and notify the current turn, if any, of the loss.
     Release(HeldGuard, Option<Held>),
     /// No entry and no waiter is left.
@@ -143,12 +143,19 @@ impl CohortState {
         if only_if_free && !self.waiting.is_empty() {
             return Arrival::Busy;
         }
-        let place = place.unwrap_or_else(|| {
-            self.arrivals += 1;
-            self.arrivals
-        });
+
+        let place = match place {
+            Some(place) => place,
+            None => {
+                self.arrivals += 1;
+                self.arrivals
+            }
+        };
         self.waiting.insert(place, Waiter { reply: answer(), only_if_free });
-        Arrival::Queued { place, start: !std::mem::replace(&mut self.maintenance_running, true), wake }
+
+        let start = !self.maintenance_running;
+        self.maintenance_running = true;
+        Arrival::Queued { place, start, wake }
     }
 
     pub(super) fn remove_waiter(&mut self, place: u64) -> Departure {
@@ -203,7 +210,10 @@ impl CohortState {
     }
 
     fn end_tenure(&mut self) -> HandoffAction {
-        self.tenure.take().map_or(HandoffAction::Nothing, |tenure| HandoffAction::Release(tenure.entry))
+        match self.tenure.take() {
+            Some(tenure) => HandoffAction::Release(tenure.entry),
+            None => HandoffAction::Nothing,
+        }
     }
 
     /// Records the result of checking the queue of `entry`.
@@ -234,7 +244,8 @@ impl CohortState {
         let is_over = tenure.contended
             || until.is_some_and(|until| until <= now)
             || !tenure.allows_next_turn(&self.cohort, now);
-        if !tenure.is_held() || is_idle && is_over {
+
+        if !tenure.is_held() || (is_idle && is_over) {
             let turn = tenure.turn.take();
             return match self.end_tenure() {
                 HandoffAction::Release(entry) => MaintenanceAction::Release(entry, turn),
@@ -242,29 +253,35 @@ impl CohortState {
             };
         }
         tenure.watched = is_idle;
+        if !is_idle {
+            return MaintenanceAction::Hold { entry, idle: None };
+        }
+
         // Check the idle time again: a task may have had a turn since the last check.
         let query_service = query_at.is_some_and(|query_at| query_at <= now);
-        let rest = Idle {
-            until: if query_service { until } else { query_at.or(until) },
-            query_service,
-            turns: tenure.turns,
-        };
-        MaintenanceAction::Hold { entry, rest: is_idle.then_some(rest) }
+        let until = if query_service { until } else { query_at.or(until) };
+        let idle = Idle { until, query_service, turns: tenure.turns };
+        MaintenanceAction::Hold { entry, idle: Some(idle) }
     }
 
-    /// Removes and returns all waiters, or only the `try_lock` callers.
-    pub(super) fn take_waiters(&mut self, only_tries: bool) -> Vec<Waiter> {
+    /// Removes and returns all waiters.
+    pub(super) fn take_waiters(&mut self) -> Vec<Waiter> {
+        std::mem::take(&mut self.waiting).into_values().collect()
+    }
+
+    /// Removes and returns the `try_lock` callers.
+    pub(super) fn take_tries(&mut self) -> Vec<Waiter> {
         let waiting = std::mem::take(&mut self.waiting);
-        let (dismissed, staying) =
-            waiting.into_iter().partition(|(_, waiter)| !only_tries || waiter.only_if_free);
+        let (dismissed, staying): (BTreeMap<_, _>, _) =
+            waiting.into_iter().partition(|(_, waiter)| waiter.only_if_free);
+
         self.waiting = staying;
-        let dismissed: BTreeMap<u64, Waiter> = dismissed;
         dismissed.into_values().collect()
     }
 
     /// Removes and returns all waiters after the maintenance task was dropped with its runtime.
     pub(super) fn on_maintenance_dropped(&mut self) -> Vec<Waiter> {
         self.maintenance_running = false;
-        self.take_waiters(false)
+        self.take_waiters()
     }
 }

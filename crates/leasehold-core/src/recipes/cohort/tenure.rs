@@ -59,7 +59,10 @@ impl Tenure {
     pub(super) fn allows_next_turn(&self, cohort: &CohortConfig, now: Instant) -> bool {
         let entry = self.entry.held();
         let in_time = self.deadline.is_none_or(|until| now < until);
-        (self.uncontended || in_time && self.turns - self.uncounted < cohort.max_turns)
+        let has_turns_left = self.turns - self.uncounted < cohort.max_turns;
+        let is_within_limits = self.uncontended || (in_time && has_turns_left);
+
+        is_within_limits
             // The number of a turn is a part of its token.
             && self.turns < u32::MAX
             && !entry.state().is_release_requested()
@@ -76,7 +79,8 @@ impl Tenure {
     }
 
     pub(super) fn begin_turn(&mut self, cohort: &CohortConfig) -> Held {
-        if std::mem::take(&mut self.uncontended) {
+        if self.uncontended {
+            self.uncontended = false;
             self.uncounted = self.turns;
             self.deadline = deadline_after(Instant::now(), cohort.max_time);
             // The maintenance task's timer is now too long. Wake the task at the next idle period.
@@ -107,7 +111,11 @@ impl Tenure {
     /// linger longer.
     pub(super) fn linger_deadlines(&self, cohort: &CohortConfig) -> (Option<Instant>, Option<Instant>) {
         let end = deadline_after(self.idle_since, cohort.linger);
-        let Some(until) = self.deadline.filter(|_| !self.uncontended) else { return (end, None) };
+        if self.uncontended {
+            return (end, None);
+        }
+
+        let Some(until) = self.deadline else { return (end, None) };
         if end.is_some_and(|end| end <= until) {
             return (end, None);
         }

@@ -70,7 +70,8 @@ impl Acquired {
             Some(MemberOwner::Guard(acquired)) => Some(release_all(acquired).await),
             Some(MemberOwner::Task(task)) => {
                 let (reply, report) = oneshot::channel();
-                if task.send(reply).is_ok() { report.await.ok() } else { None }
+                let is_sent = task.send(reply).is_ok();
+                if is_sent { report.await.ok() } else { None }
             }
             None => None,
         };
@@ -91,7 +92,9 @@ impl Drop for Acquired {
         // An unnoticed loss stays a loss. The members are released after this call.
         self.held.state.end(LossReason::Released);
         // A task may own the members, and drop them later.
-        self.held.state.holds(|_| true).iter().for_each(|member| member.state().mark_leaving());
+        for member in &self.held.state.holds(|_| true) {
+            member.state().mark_leaving();
+        }
     }
 }
 
@@ -116,7 +119,10 @@ impl ReleaseReport {
             return Ok(());
         }
         let mut failures = lost.into_iter().chain(unconfirmed);
-        failures.next().map_or(Ok(()), |first| Err(with_more(first, failures)))
+        match failures.next() {
+            Some(first) => Err(with_more(first, failures)),
+            None => Ok(()),
+        }
     }
 }
 
@@ -153,10 +159,14 @@ pub(crate) async fn release_members(
     let is_unconfirmed = |error: &Error| error.kind() != ErrorKind::Lost;
     while !releases.is_empty() {
         let unconfirmed = outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_err_and(is_unconfirmed));
-        let give_up = deadline.filter(|_| unconfirmed.count() <= tolerated);
+        let give_up = if unconfirmed.count() <= tolerated { deadline } else { None };
+
         tokio::select! {
             biased;
-            Some((index, outcome)) = releases.next() => outcomes[index].1 = outcome,
+            Some((index, outcome)) = releases.next() => {
+                let (_label, recorded) = &mut outcomes[index];
+                *recorded = outcome;
+            }
             () = sleep_until_deadline(give_up) => break,
         }
     }

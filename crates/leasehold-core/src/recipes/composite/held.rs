@@ -54,7 +54,10 @@ impl CompositeHeld {
         let name = name.as_ref();
         let mut found =
             self.members().into_iter().filter(|member| member.label() == label && member.name() == name);
-        found.next().filter(|_| found.next().is_none())
+
+        let member = found.next()?;
+        let is_ambiguous = found.next().is_some();
+        if is_ambiguous { None } else { Some(member) }
     }
 
     /// Returns the fencing token of a multi-lock's [member](CompositeHeld::member). Returns `None`
@@ -83,6 +86,8 @@ impl CompositeHeld {
         let mut remaining: Vec<_> =
             self.state.holds(|_| true).iter().map(|held| held.state().remaining()).collect();
         remaining.sort_unstable_by(|a, b| b.cmp(a));
+
+        // With m required members, the lock lasts as long as the m-th longest hold.
         remaining.get(self.state.required - 1).copied().unwrap_or_default()
     }
 
@@ -155,7 +160,10 @@ impl Hold for CompositeHeld {
     }
 
     fn check_ignoring_stop(&self) -> Result<(), Error> {
-        self.state.check_members().map_or(Ok(()), |end| Err(end.error))
+        match self.state.check_members() {
+            Some(end) => Err(end.error),
+            None => Ok(()),
+        }
     }
 
     fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {

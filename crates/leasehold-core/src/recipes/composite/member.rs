@@ -65,7 +65,7 @@ impl CompositeMember {
     /// Returns `None` for a quorum lock. The next holder may not need this member, so the member's
     /// hold protects nothing.
     pub fn held(&self) -> Option<Held> {
-        self.hold.clone().filter(|_| self.is_required)
+        if self.is_required { self.hold.clone() } else { None }
     }
 
     /// Returns the fencing token of a multi-lock's member. Tokens of different members are not

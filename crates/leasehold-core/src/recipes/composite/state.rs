@@ -80,7 +80,10 @@ impl CompositeState {
         timer: Driver,
     ) -> Arc<Self> {
         let needs_all = required == members.len();
-        members.iter_mut().for_each(|member| member.is_required = needs_all);
+        for member in &mut members {
+            member.is_required = needs_all;
+        }
+
         let members = Mutex::new(Members { members, end: None });
         let ended = CancellationToken::new();
         let stop = CancellationToken::new();
@@ -110,7 +113,8 @@ impl CompositeState {
     pub(crate) fn restore_member(&self, index: usize, held: Held) -> bool {
         // The swap drops the former hold outside the mutex.
         let mut hold = Some(held);
-        self.transition(None, |members| std::mem::swap(&mut members[index].hold, &mut hold)).is_none()
+        let end = self.transition(None, |members| std::mem::swap(&mut members[index].hold, &mut hold));
+        end.is_none()
     }
 
     /// Asks the work to stop, which does not end the hold.
@@ -126,7 +130,8 @@ impl CompositeState {
 
         // An earlier stop or loss must show at once. If two callers race, each starts a task.
         let mut watching = Box::pin(self.clone().stop_with_members());
-        if watching.as_mut().now_or_never().is_none() {
+        let has_stopped = watching.as_mut().now_or_never().is_some();
+        if !has_stopped {
             self.timer.spawn(watching);
         }
         self.is_watched.store(true, Ordering::Release);
@@ -198,7 +203,8 @@ impl CompositeState {
                 return locked.end.clone();
             }
             let holds = locked.members.iter().filter_map(|member| member.hold.as_ref());
-            let end = if holds.filter(|held| held.state().is_held_unchecked()).count() < self.required {
+            let held_count = holds.filter(|held| held.state().is_held_unchecked()).count();
+            let end = if held_count < self.required {
                 let members = locked.members.clone();
                 drop(locked);
                 let loss = self.loss(&members);

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::round::{Round, RoundPhase};
 use crate::client::requests::Condition;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::contenders::{AttemptId, Mode};
+use crate::contract::contenders::{AttemptId, Contenders, Mode};
 use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{Queue, QueueScope, UpdateEntry, WatchTarget};
 use crate::contract::session::{HeldEntry, RegisterWrite, RegisterWriteOutcome};
@@ -53,7 +53,7 @@ struct PartySnapshot {
 impl PartySnapshot {
     async fn read_cached(queue: &dyn Queue) -> Result<Self, BackendError> {
         let mut snapshot = Self { revision: 0, entries: Vec::new() };
-        let visit = &mut |contenders: &crate::contract::contenders::Contenders| {
+        let visit = &mut |contenders: &Contenders| {
             snapshot.revision = contenders.revision();
             snapshot.entries =
                 contenders.iter().map(|contender| (contender.attempt, contender.mode)).collect();
@@ -74,7 +74,8 @@ impl PartySnapshot {
 
     /// Returns the index after the last entry of `round`, or 0 if none is left.
     fn index_after_round(&self, round: &Round) -> usize {
-        self.entries.iter().rposition(|(party, _)| round.includes(*party)).map_or(0, |last| last + 1)
+        let last = self.entries.iter().rposition(|(party, _)| round.includes(*party));
+        last.map_or(0, |last| last + 1)
     }
 
     fn with_mode(&self, mode: Mode) -> impl Iterator<Item = AttemptId> + '_ {
@@ -121,14 +122,15 @@ impl PartyView {
             if_version: Some(version),
             if_held: Some(self.entry.clone()),
         };
-        Ok(match live.session.write(&self.register, write).await? {
+
+        match live.session.write(&self.register, write).await? {
             RegisterWriteOutcome::Written { version } => {
                 self.cached_round = Some((version, round));
-                RoundWriteOutcome::Done
+                Ok(RoundWriteOutcome::Done)
             }
-            RegisterWriteOutcome::VersionDiffers => RoundWriteOutcome::Outdated,
-            RegisterWriteOutcome::NotHeld => RoundWriteOutcome::NotHeld,
-        })
+            RegisterWriteOutcome::VersionDiffers => Ok(RoundWriteOutcome::Outdated),
+            RegisterWriteOutcome::NotHeld => Ok(RoundWriteOutcome::NotHeld),
+        }
     }
 
     /// Waits until the queue or the register changes.
@@ -154,13 +156,33 @@ impl PartyView {
 /// The wait to enter. Its output is the entered round.
 pub(super) struct Enter {
     view: PartyView,
-    /// A round, and the parties seen waiting while this round was the latest.
-    seen_waiting: (Round, BTreeSet<AttemptId>),
+    seen_waiting: SeenWaiting,
 }
 
 impl Enter {
     pub(super) fn new(view: PartyView) -> Self {
-        Self { view, seen_waiting: Default::default() }
+        Self { view, seen_waiting: SeenWaiting::default() }
+    }
+}
+
+/// The parties seen waiting while `round` was the latest.
+#[derive(Default)]
+struct SeenWaiting {
+    round: Round,
+    parties: BTreeSet<AttemptId>,
+}
+
+impl SeenWaiting {
+    /// Adds the parties that wait behind `round`, and forgets those of another round.
+    fn record(&mut self, round: &Round, waiting: impl Iterator<Item = AttemptId>) {
+        if !self.round.is_same_round(round) {
+            *self = Self { round: round.clone(), parties: BTreeSet::new() };
+        }
+        self.parties.extend(waiting);
+    }
+
+    fn is_any_missing(&self, snapshot: &PartySnapshot) -> bool {
+        self.parties.iter().any(|party| !snapshot.contains(*party))
     }
 }
 
@@ -172,10 +194,11 @@ impl Condition for Enter {
         let view = &mut self.view;
         let (version, round) = view.round(live).await?;
         if round.includes(view.entry.attempt) {
-            return Ok(Some(match round.phase {
+            let outcome = match round.phase {
                 RoundPhase::Open => Ok(round),
                 RoundPhase::Done | RoundPhase::Broken => Err(BarrierFailure::PeerLost),
-            }));
+            };
+            return Ok(Some(outcome));
         }
         let queue = live.session.queue(&view.entry.queue);
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
@@ -187,38 +210,36 @@ impl Condition for Enter {
         {
             return Ok(Some(Err(BarrierFailure::Mismatch(*limit))));
         }
-        if !self.seen_waiting.0.is_same_round(&round) {
-            self.seen_waiting = (round.clone(), BTreeSet::new());
-        }
-        let mode = entering_mode(view.parties);
+
         // Waiters are behind the entries of the latest round.
         let first_waiting = snapshot.index_after_round(&round);
-        self.seen_waiting.1.extend(
-            snapshot.entries[first_waiting..].iter().filter(|(_, has)| *has == mode).map(|(party, _)| *party),
-        );
-        if first_waiting == 0 {
-            let peer_lost =
-                |snapshot: &PartySnapshot| self.seen_waiting.1.iter().any(|party| !snapshot.contains(*party));
-            if peer_lost(&snapshot) {
-                let fresh = PartySnapshot::read_fresh(&*queue).await?;
-                if peer_lost(&fresh) {
-                    let parties = fresh.with_mode(mode).collect();
-                    let broken = Round { number: round.number + 1, phase: RoundPhase::Broken, parties };
-                    return Ok(match view.write(live, version, broken).await? {
-                        RoundWriteOutcome::Done => Some(Err(BarrierFailure::PeerLost)),
-                        RoundWriteOutcome::Outdated => None,
-                        RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
-                    });
-                }
+        let mode = entering_mode(view.parties);
+        let waiting = snapshot.entries[first_waiting..].iter().filter(|(_, has)| *has == mode);
+        self.seen_waiting.record(&round, waiting.map(|(party, _)| *party));
+
+        let is_round_gone = first_waiting == 0;
+        if is_round_gone && self.seen_waiting.is_any_missing(&snapshot) {
+            let fresh = PartySnapshot::read_fresh(&*queue).await?;
+            if self.seen_waiting.is_any_missing(&fresh) {
+                let parties = fresh.with_mode(mode).collect();
+                let broken = Round { number: round.number + 1, phase: RoundPhase::Broken, parties };
+                return match view.write(live, version, broken).await? {
+                    RoundWriteOutcome::Done => Ok(Some(Err(BarrierFailure::PeerLost))),
+                    RoundWriteOutcome::Outdated => Ok(None),
+                    RoundWriteOutcome::NotHeld => Ok(Some(Err(BarrierFailure::Lost))),
+                };
             }
+        }
+
+        if is_round_gone {
             let parties: Vec<_> = snapshot.with_mode(mode).take(view.parties as usize).collect();
             if parties.len() == view.parties as usize {
                 let open = Round { number: round.number + 1, phase: RoundPhase::Open, parties };
-                return Ok(match view.write(live, version, open).await? {
+                return match view.write(live, version, open).await? {
                     // The next step checks if the round includes this party.
-                    RoundWriteOutcome::Done | RoundWriteOutcome::Outdated => None,
-                    RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
-                });
+                    RoundWriteOutcome::Done | RoundWriteOutcome::Outdated => Ok(None),
+                    RoundWriteOutcome::NotHeld => Ok(Some(Err(BarrierFailure::Lost))),
+                };
             }
         }
         view.changed(live, &*queue, snapshot.revision, version).await?;
@@ -244,9 +265,9 @@ impl Leave {
     /// Records the parties in leaving mode. Returns `true` if a party disappeared without leaving.
     fn record_departures(&mut self, snapshot: &PartySnapshot) -> bool {
         let parties = &self.round.parties;
-        self.left.extend(
-            snapshot.with_mode(leaving_mode(self.view.parties)).filter(|party| parties.contains(party)),
-        );
+        let leaving = snapshot.with_mode(leaving_mode(self.view.parties));
+        self.left.extend(leaving.filter(|party| parties.contains(party)));
+
         parties.iter().any(|party| !snapshot.contains(*party) && !self.left.contains(party))
     }
 
@@ -270,23 +291,30 @@ impl Condition for Leave {
 
     async fn check_or_wait(&mut self, live: &LiveSession) -> Result<Option<Self::Output>, BackendError> {
         let (version, round) = self.view.round(live).await?;
-        if !round.is_same_round(&self.round) || round.phase != RoundPhase::Open {
-            let done = round.is_same_round(&self.round) && round.phase == RoundPhase::Done;
-            return Ok(Some(if done { Ok(()) } else { Err(BarrierFailure::PeerLost) }));
+        if !round.is_same_round(&self.round) {
+            return Ok(Some(Err(BarrierFailure::PeerLost)));
         }
+        match round.phase {
+            RoundPhase::Open => {}
+            RoundPhase::Done => return Ok(Some(Ok(()))),
+            RoundPhase::Broken => return Ok(Some(Err(BarrierFailure::PeerLost))),
+        }
+
         let queue = live.session.queue(&self.view.entry.queue);
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
-        if snapshot.with_mode(entering_mode(self.view.parties)).any(|party| party == self.view.entry.attempt)
-        {
+        let own = self.view.entry.attempt;
+        let lacks_own_flag = snapshot.with_mode(entering_mode(self.view.parties)).any(|party| party == own);
+        if lacks_own_flag {
             // A read is at least as new as the session's own write, so the service forgot the flag.
             let exists = self.publish_again(&*queue).await?;
-            return Ok((!exists).then_some(Err(BarrierFailure::Lost)));
+            return if exists { Ok(None) } else { Ok(Some(Err(BarrierFailure::Lost))) };
         }
         let mut peer_lost = self.record_departures(&snapshot);
         if peer_lost {
-            // The replica may lag. A fresh read is newer than the register, so a party missing
-            // there has really disappeared.
-            peer_lost = self.record_departures(&PartySnapshot::read_fresh(&*queue).await?);
+            // The queue replica may lag. A fresh read is newer than the register, so a party
+            // missing there has really disappeared.
+            let fresh = PartySnapshot::read_fresh(&*queue).await?;
+            peer_lost = self.record_departures(&fresh);
         }
         let all_left = self.left.len() == self.round.parties.len();
         if !all_left && !peer_lost {
@@ -295,10 +323,10 @@ impl Condition for Leave {
         }
         let phase = if all_left { RoundPhase::Done } else { RoundPhase::Broken };
         let outcome = if all_left { Ok(()) } else { Err(BarrierFailure::PeerLost) };
-        Ok(match self.view.write(live, version, Round { phase, ..round }).await? {
-            RoundWriteOutcome::Done => Some(outcome),
-            RoundWriteOutcome::Outdated => None,
-            RoundWriteOutcome::NotHeld => Some(Err(BarrierFailure::Lost)),
-        })
+        match self.view.write(live, version, Round { phase, ..round }).await? {
+            RoundWriteOutcome::Done => Ok(Some(outcome)),
+            RoundWriteOutcome::Outdated => Ok(None),
+            RoundWriteOutcome::NotHeld => Ok(Some(Err(BarrierFailure::Lost))),
+        }
     }
 }

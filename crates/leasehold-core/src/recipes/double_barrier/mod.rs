@@ -54,7 +54,7 @@
 //!
 //! ## Stale reads are harmless
 //!
-//! 1. The replica of a party *p* may be older than the register, but never older than *p*'s
+//! 1. The queue replica of a party *p* may be older than the register, but never older than *p*'s
 //!    enqueue.
 //! 2. A round without *p* contains only entries ahead of *p*. The reason is that the round was
 //!    chosen from a single read of the queue. An `open` round took the first n waiters, so *p* was
@@ -80,7 +80,7 @@
 //!    fail. This may include a waiter that arrived after *x* disappeared. A party entering again is
 //!    unaffected: its new entry is outside the broken round, and the round's withdrawals do not
 //!    count as losses (step 5).
-//! 3. While opening the round: before the write, every peer attempts the same write. After the
+//! 3. While opening the round: before the write, every peer tries the same write. After the
 //!    write, *x* has crashed inside.
 //! 4. Inside, or before its leaving flag is published: the peers find *x* missing (leaving, step
 //!    5).
@@ -223,17 +223,16 @@ impl DoubleBarrier {
     pub async fn enter(&self) -> Result<DoubleBarrierGuard, Error> {
         const ENTER: &str = "enter";
         if self.parties == 0 {
-            return Err(self.key.error(
-                ErrorKind::InvalidArgument,
-                ENTER,
-                "the number of parties must be at least 1",
-            ));
+            let detail = "the number of parties must be at least 1";
+            return Err(self.key.error(ErrorKind::InvalidArgument, ENTER, detail));
         }
         let register = self.rounds.path(ENTER)?;
         let options =
             AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
         let guard = self.key.acquire(options).await?;
-        let view = PartyView::new(self.key.held_condition(ENTER, guard.held())?, register, self.parties);
+
+        let entry = self.key.held_condition(ENTER, guard.held())?;
+        let view = PartyView::new(entry, register, self.parties);
         let entered = tokio::select! {
             biased;
             entered = self.key.wait_for(ENTER, Enter::new(view.clone())) => entered?,
@@ -264,7 +263,8 @@ impl DoubleBarrier {
     async fn check_unused(&self, operation: &'static str) -> Result<(), Error> {
         let path = self.key.path(operation)?;
         self.key.wait_for_withdrawals(&path).await;
-        if self.key.entries(operation, path).await?.is_empty() {
+        let entries = self.key.entries(operation, path).await?;
+        if entries.is_empty() {
             return Ok(());
         }
         let detail = "the double barrier has parties; delete it after all have left";
@@ -373,8 +373,12 @@ impl DoubleBarrierGuard {
     pub async fn leave(self) -> Result<(), Error> {
         let barrier = self.barrier.clone();
         let driver = barrier.key.coordinator().engine().driver.clone();
-        // A join error means the task was dropped with its runtime.
-        driver.spawn(self.leave_now()).await.unwrap_or_else(|_| Err(barrier.driver_gone_error(LEAVE)))
+
+        match driver.spawn(self.leave_now()).await {
+            Ok(outcome) => outcome,
+            // The task was dropped with its runtime.
+            Err(_) => Err(barrier.driver_gone_error(LEAVE)),
+        }
     }
 
     async fn leave_now(self) -> Result<(), Error> {

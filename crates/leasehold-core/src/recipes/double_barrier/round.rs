@@ -71,13 +71,17 @@ impl Round {
         let phase = [RoundPhase::Open, RoundPhase::Done, RoundPhase::Broken]
             .into_iter()
             .find(|known| known.text() == phase)?;
-        let parties = field("parties")?;
-        let parties = match parties {
+
+        let parties = match field("parties")? {
             "" => Vec::new(),
             parties => parties.split(',').map(|party| party.parse().ok()).collect::<Option<_>>()?,
         };
+
+        let number = field("round")?.parse().ok()?;
         // The next round number must not overflow.
-        let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
+        if number == u64::MAX {
+            return None;
+        }
         Some(Self { number, phase, parties })
     }
 }

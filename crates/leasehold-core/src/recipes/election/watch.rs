@@ -82,7 +82,7 @@ impl Election {
                 let Some(first) = first else { return Ok(None) };
                 match queue.entry(first.attempt).await? {
                     Some(entry) => Ok(Some(entry)),
-                    // The leader has left, and the replica may be stale. Read from the service.
+                    // The leader has left, and the queue replica may be stale. Ask the service.
                     None => Ok(queue.entries().await?.into_iter().next()),
                 }
             }

@@ -193,7 +193,8 @@ guard_methods!(Membership);
 impl Membership {
     /// Returns the id of this membership.
     pub fn id(&self) -> MemberId {
-        MemberId::from_attempt(self.inner.held().state().entry().1)
+        let (_path, attempt) = self.inner.held().state().entry();
+        MemberId::from_attempt(attempt)
     }
 
     /// Replaces the published value. The order of the members is unchanged.

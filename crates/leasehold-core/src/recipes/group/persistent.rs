@@ -164,7 +164,9 @@ impl PersistentMembership {
     /// Once polled, the operation continues even if the future is dropped.
     pub async fn release(self) -> Result<(), Error> {
         let (reply, outcome) = oneshot::channel();
-        let left = if self.leave.send(reply).is_ok() { outcome.await.ok() } else { None };
+        let is_sent = self.leave.send(reply).is_ok();
+        let left = if is_sent { outcome.await.ok() } else { None };
+
         match left {
             Some(left) => left,
             // The membership had already ended, as reported through the state.
@@ -238,23 +240,22 @@ impl RejoinTask {
         let mut change = None;
         loop {
             let publish = async {
-                match &change {
-                    Some(value) => {
-                        let mut stall = Stall::new(&engine);
-                        while let Err(error) = membership.set_value(Bytes::clone(value)).await {
-                            sleep(stall.pause_after(error)?).await;
-                        }
-                        Ok::<_, Error>(())
-                    }
-                    None => std::future::pending().await,
+                let Some(value) = &change else { return std::future::pending().await };
+
+                let mut stall = Stall::new(&engine);
+                while let Err(error) = membership.set_value(Bytes::clone(value)).await {
+                    let pause = stall.pause_after(error)?;
+                    sleep(pause).await;
                 }
+                Ok::<_, Error>(())
             };
             tokio::select! {
                 biased;
                 reply = &mut *leave_request => return MembershipEnd::Leave(reply.ok()),
                 _ = membership.lost() => return MembershipEnd::Lost,
                 () = engine.draining.cancelled() => {
-                    let closed = self.group.key.error(ErrorKind::Closed, "join_persistent", "the coordinator is shut down");
+                    let detail = "the coordinator is shut down";
+                    let closed = self.group.key.error(ErrorKind::Closed, "join_persistent", detail);
                     return MembershipEnd::Error(closed);
                 }
                 published = publish => match published {
@@ -270,7 +271,9 @@ impl RejoinTask {
 
     /// Publishes the end, then replies to the caller of `release`, if any.
     fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), Error>) {
-        self.end(self.group.key.add_context(Error::lost("join_persistent", LossReason::Released)));
+        let released = Error::lost("join_persistent", LossReason::Released);
+        self.end(self.group.key.add_context(released));
+
         if let Some(reply) = reply {
             // The caller may have dropped its future.
             let _ = reply.send(outcome);

@@ -140,17 +140,18 @@ fn difference<'a>(before: &'a [Member], after: &'a [Member]) -> VecDeque<GroupEv
     let by_id = |members: &'a [Member]| {
         members.iter().map(|member| (member.id(), member)).collect::<BTreeMap<_, _>>()
     };
-    let was = by_id(before);
-    let is = by_id(after);
-    let left = before.iter().filter(|member| !is.contains_key(&member.id())).cloned().map(GroupEvent::Left);
-    let changed = after
-        .iter()
-        .filter(|member| was.get(&member.id()).is_some_and(|was| was != member))
-        .cloned()
-        .map(GroupEvent::Changed);
-    let joined =
-        after.iter().filter(|member| !was.contains_key(&member.id())).cloned().map(GroupEvent::Joined);
-    left.chain(changed).chain(joined).collect()
+    let old = by_id(before);
+    let new = by_id(after);
+
+    let left = before.iter().filter(|member| !new.contains_key(&member.id()));
+    let changed = after.iter().filter(|member| old.get(&member.id()).is_some_and(|old| old != member));
+    let joined = after.iter().filter(|member| !old.contains_key(&member.id()));
+
+    left.cloned()
+        .map(GroupEvent::Left)
+        .chain(changed.cloned().map(GroupEvent::Changed))
+        .chain(joined.cloned().map(GroupEvent::Joined))
+        .collect()
 }
 
 #[cfg(test)]

@@ -121,7 +121,8 @@ impl CountDownLatch {
                 }
                 let round = self.round(OPERATION, record)?;
                 let Some(remaining) = round.remaining.checked_sub(1) else { return Ok(Update::Keep(0)) };
-                Ok(Update::Write(LatchRound { remaining, ..round }.encode().into(), remaining))
+                let counted_down = LatchRound { remaining, ..round };
+                Ok(Update::Write(counted_down.encode().into(), remaining))
             })
             .await
     }
@@ -203,13 +204,14 @@ impl CountDownLatch {
         const OPERATION: &str = "delete";
         let check = |stored: Option<VersionedValue>| {
             let value = RegisterRecord::decode(stored.as_ref()).and_then(|record| record.value);
-            ready(match value.as_deref().and_then(LatchRound::decode) {
-                Some(LatchRound { remaining: remaining @ 1.., .. }) => {
-                    let detail = format!("the count is {remaining}; count down to zero first");
-                    Err(self.key.error(ErrorKind::InUse, OPERATION, &detail))
-                }
-                _ => Ok(()),
-            })
+            let round = value.as_deref().and_then(LatchRound::decode);
+            if let Some(LatchRound { remaining, .. }) = round
+                && remaining > 0
+            {
+                let detail = format!("the count is {remaining}; count down to zero first");
+                return ready(Err(self.key.error(ErrorKind::InUse, OPERATION, &detail)));
+            }
+            ready(Ok(()))
         };
         self.key.delete_record(OPERATION, check).await
     }
@@ -237,10 +239,10 @@ impl CountDownLatch {
     }
 
     fn round(&self, operation: &'static str, record: &RegisterRecord) -> Result<LatchRound, Error> {
-        let round = LatchRound::from_record(record, self.count).ok_or(LatchConflict::Foreign);
-        round
-            .and_then(|round| round.check_count(self.count))
-            .map_err(|conflict| self.error(operation, conflict))
+        let Some(round) = LatchRound::from_record(record, self.count) else {
+            return Err(self.error(operation, LatchConflict::Foreign));
+        };
+        round.check_count(self.count).map_err(|conflict| self.error(operation, conflict))
     }
 
     fn error(&self, operation: &'static str, conflict: LatchConflict) -> Error {

@@ -29,7 +29,10 @@ impl LatchRound {
 
     /// Decodes the register. Without a value, returns the first round with `count`.
     pub(super) fn from_record(record: &RegisterRecord, count: u32) -> Option<Self> {
-        record.value.as_deref().map_or(Some(Self::first(record.version, count)), Self::decode)
+        match &record.value {
+            Some(value) => Self::decode(value),
+            None => Some(Self::first(record.version, count)),
+        }
     }
 
     pub(super) fn check_count(self, count: u32) -> Result<Self, LatchConflict> {
@@ -44,11 +47,15 @@ impl LatchRound {
         let mut fields = std::str::from_utf8(value).ok()?.split('&');
         let mut field = |name: &str| fields.next()?.strip_prefix(name)?.strip_prefix('=');
         let first = field("first")?.parse().ok()?;
-        // The next round number must not overflow.
-        let number = field("round")?.parse().ok().filter(|number| *number < u64::MAX)?;
+        let number = field("round")?.parse().ok()?;
         let count = field("count")?.parse().ok()?;
         let remaining = field("left")?.parse().ok()?;
-        (remaining <= count && count > 0).then_some(Self { first, number, count, remaining })
+
+        // The next round number must not overflow.
+        if number == u64::MAX || count == 0 || remaining > count {
+            return None;
+        }
+        Some(Self { first, number, count, remaining })
     }
 }
 

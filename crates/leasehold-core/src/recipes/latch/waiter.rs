@@ -55,17 +55,19 @@ impl RegisterCheck for LatchWaiter {
         let round =
             RegisterRecord::decode(stored).and_then(|record| LatchRound::from_record(&record, self.count));
         let Some(round) = round else { return Some(LatchWaitOutcome::Conflict(LatchConflict::Foreign)) };
-        let is_over = |number| stored.is_none() || round.number > number;
+        let has_latch = without_placeholder(stored).is_some();
+
         if let Some(joined) = self.joined {
-            if without_placeholder(stored).is_none()
-                || round.first != joined.first
-                || round.number < joined.number
-            {
+            let is_same_latch = has_latch && round.first == joined.first;
+            if !is_same_latch || round.number < joined.number {
                 return Some(LatchWaitOutcome::Unknown);
             }
-            return (round.remaining == 0 || round.number > joined.number)
-                .then_some(LatchWaitOutcome::Opened);
+
+            let has_opened = round.remaining == 0 || round.number > joined.number;
+            return if has_opened { Some(LatchWaitOutcome::Opened) } else { None };
         }
+
+        let is_over = |number| stored.is_none() || round.number > number;
         match round.check_count(self.count) {
             Ok(round) if round.remaining == 0 => Some(LatchWaitOutcome::Opened),
             Ok(round) if self.reserved == Some(round.first) && round.number > round.first => {
@@ -73,7 +75,9 @@ impl RegisterCheck for LatchWaiter {
             }
             _ if self.reserved.is_some_and(is_over) => Some(LatchWaitOutcome::Unknown),
             Ok(round) => {
-                self.joined = without_placeholder(stored).map(|_| round);
+                if has_latch {
+                    self.joined = Some(round);
+                }
                 None
             }
             Err(conflict) => Some(LatchWaitOutcome::Conflict(conflict)),
@@ -86,8 +90,11 @@ impl RegisterCheck for LatchWaiter {
         register: &KeyPath,
         stored: Option<&VersionedValue>,
     ) -> Result<bool, BackendError> {
+        if self.joined.is_some() {
+            return Ok(false);
+        }
+
         let base = match stored {
-            _ if self.joined.is_some() => return Ok(false),
             Some(placeholder) => placeholder.version,
             None => match reserve_register(session, register, None).await? {
                 Reservation::Placeholder(version) => version,
@@ -99,7 +106,8 @@ impl RegisterCheck for LatchWaiter {
         let value = encode_first(write_id, round.encode().as_bytes());
         self.reserved = Some(base);
         let write = RegisterWrite { value, if_version: Some(base), if_held: None };
-        if let RegisterWriteOutcome::Written { .. } = session.write(register, write).await? {
+        let outcome = session.write(register, write).await?;
+        if let RegisterWriteOutcome::Written { .. } = outcome {
             self.joined = Some(round);
         }
         Ok(true)

@@ -17,7 +17,7 @@
 //!    later members are acquired again, since waiting while holding a later member would violate
 //!    the order. Earlier members stay held.
 //! 6. **Cancellation.** Dropping the future drops the guards and the current acquisition. Each
-//!    cleans up on its driver. The same applies during the rollback of a failed attempt.
+//!    cleans up on its driver. The same applies during the rollback of a failed try.
 //! 7. **The request to stop.** The hold's token is cancelled as soon as the token of any member is
 //!    cancelled. See [`CompositeState`].
 
@@ -269,7 +269,8 @@ impl MultiLock {
         }
         let mut labels = HashMap::with_capacity(order.len());
         for member in &order {
-            if let Some(other) = labels.insert(member.identity(), member.label) {
+            let other_label = labels.insert(member.identity(), member.label);
+            if let Some(other) = other_label {
                 return twice(member, &format!("the lock is named twice, also as member {other:?}"));
             }
         }
@@ -293,7 +294,8 @@ fn deliver(order: &[OrderedMember<'_>], acquired: Vec<AcquiredMember>) -> Compos
         members.push(CompositeMember::new(label.clone(), member.mutex, Some(guard.held().clone())));
     }
 
-    let timer = acquired[0].1.coordinator().engine().timer.clone();
+    let (_, first) = &acquired[0];
+    let timer = first.coordinator().engine().timer.clone();
     let state = CompositeState::new(None, members.len(), members, timer);
     CompositeGuard::new(state, MemberOwner::Guard(acquired))
 }
@@ -305,14 +307,14 @@ fn first_lost(acquired: &[AcquiredMember]) -> Option<(usize, LossReason)> {
         .find_map(|(index, (_, guard))| Some((index, guard.held().state().end_reason()?)))
 }
 
-/// Releases the members acquired by a failed attempt.
+/// Releases the members acquired by a failed try.
 ///
-/// Waits for the releases, so the next attempt does not find these entries. A call with a timeout
+/// Waits for the releases, so the next try does not find these entries. A call with a timeout
 /// does not wait, because its time may be used up.
 async fn roll_back(acquired: Vec<AcquiredMember>, timeout: AcquireTimeout) {
     match timeout {
         AcquireTimeout::After(_) => drop(acquired),
-        // Ignore errors: the attempt has already failed, and an unconfirmed release continues in
+        // Ignore errors: the try has already failed, and an unconfirmed release continues in
         // the background.
         AcquireTimeout::Immediate | AcquireTimeout::Never => drop(release_all(acquired).await),
     }

@@ -69,7 +69,12 @@ impl Once {
             let mut page = page.await.unwrap_or_default();
             page.truncate(SAMPLE_SIZE);
             join_all(page.iter().map(|path| self.remove_if_expired(operation, path, &times))).await;
-            after = page.get(SAMPLE_SIZE - 1).map_or("", KeyPath::last_segment).to_owned();
+
+            // A page that is not full is the last, so the next page is the first again.
+            after = match page.get(SAMPLE_SIZE - 1) {
+                Some(last) => last.last_segment().to_owned(),
+                None => String::new(),
+            };
             self.key.sleep(ROOM_INTERVAL).await;
         }
     }
@@ -79,8 +84,8 @@ impl Once {
         let list = |after, count| self.key.list_registers_after(operation, KeyKind::Once, "", after, count);
         let mut sample = list(own.last_segment(), SAMPLE_SIZE).await?;
         if sample.len() < SAMPLE_SIZE {
-            let first = list("", SAMPLE_SIZE - sample.len()).await?;
-            sample.extend(first.into_iter().filter(|path| *path < own));
+            let from_start = list("", SAMPLE_SIZE - sample.len()).await?;
+            sample.extend(from_start.into_iter().filter(|path| *path < own));
         }
         sample.truncate(SAMPLE_SIZE);
         Ok(sample)
@@ -115,8 +120,8 @@ impl Once {
     ) -> Result<(), Error> {
         let Some(stored) = self.key.read_register(operation, path).await? else { return Ok(()) };
         let (host, now) = self.local_time();
-        let is_expired = |record: Record| record.is_expired(times.trusted(host, now, &record.host));
-        if Record::decode(&stored.value).is_some_and(is_expired) {
+        let Some(record) = Record::decode(&stored.value) else { return Ok(()) };
+        if record.is_expired(times.trusted(host, now, &record.host)) {
             self.key.delete_register(operation, path, stored.version).await?;
         }
         Ok(())

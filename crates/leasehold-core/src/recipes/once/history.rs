@@ -84,7 +84,8 @@ impl Once {
         self.record_path(HISTORY)?;
         let mut states = BTreeMap::new();
         for kind in [KeyKind::OnceRun, KeyKind::Once] {
-            let reads = stream::iter(self.listed_occurrences(kind).await?).map(move |job| async move {
+            let jobs = self.listed_occurrences(kind).await?;
+            let reads = stream::iter(jobs).map(move |job| async move {
                 let state = match kind {
                     KeyKind::OnceRun => job.running_state().await?,
                     _ => job.recorded_state().await?,
@@ -122,10 +123,16 @@ impl Once {
         self.runs.wait_for_withdrawals(&self.runs.path(OPERATION)?).await;
         let stored = self.key.read_register_confirmed(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
-        let record = record.filter(|record| !self.is_expired(record));
+        let valid_record = record.filter(|record| !self.is_expired(record));
+
         // Beside a valid record, further holders are about to find the record, and do not run.
         let runner = self.runner(OPERATION).await?;
-        if runner.is_some_and(|runner| record.is_none_or(|record| record.attempt == runner.entry.attempt())) {
+        let is_running = match (runner, valid_record) {
+            (Some(runner), Some(record)) => record.attempt == runner.entry.attempt(),
+            (Some(_), None) => true,
+            (None, _) => false,
+        };
+        if is_running {
             let detail =
                 format!("{} is running; wait for its end, or ask the runner to release", self.subject());
             return Err(self.key.error(ErrorKind::InUse, OPERATION, &detail));
@@ -141,17 +148,23 @@ impl Once {
         let deletion = async move {
             let path = &path;
             request_idempotent(&engine, |live| async move {
-                if live.session.delete(path, version).await? == DeleteOutcome::VersionDiffers
-                    && let Some(now) = live.session.read(path).await?
-                    && attempt_of(&now.value) == attempt
-                {
-                    live.session.delete(path, now.version).await?;
+                let outcome = live.session.delete(path, version).await?;
+                if outcome != DeleteOutcome::VersionDiffers {
+                    return Ok(());
+                }
+
+                // The same record may have got a new expiry.
+                let Some(current) = live.session.read(path).await? else { return Ok(()) };
+                if attempt_of(&current.value) == attempt {
+                    live.session.delete(path, current.version).await?;
                 }
                 Ok(())
             })
             .await
         };
-        self.key.run_to_completion(OPERATION, deletion).await.map(|()| true)
+
+        self.key.run_to_completion(OPERATION, deletion).await?;
+        Ok(true)
     }
 
     /// Returns a handle for each occurrence that may have a run lock or a record.
@@ -179,16 +192,22 @@ impl Once {
         let pending = self.key.read_with_retry(operation, move |live| {
             std::future::ready(Ok(live.session.queue(&path).pending_expiry(Mode::Exclusive)))
         });
-        let Some(time) = pending.await?.filter(|time| *time <= MAX_WAIT) else { return Ok(false) };
+        let Some(time) = pending.await? else { return Ok(false) };
+        if time > MAX_WAIT {
+            return Ok(false);
+        }
+
         self.key.sleep(time).await;
         Ok(true)
     }
 
     async fn runner(&self, operation: &'static str) -> Result<Option<ContenderInfo>, Error> {
         let mut contenders = self.runs.contenders(Recipe::Once).await;
-        if contenders.as_ref().is_ok_and(|all| !all.is_empty()) && self.outwait_dead_runner(operation).await?
-        {
-            contenders = self.runs.contenders(Recipe::Once).await;
+        if contenders.as_ref().is_ok_and(|all| !all.is_empty()) {
+            let has_waited = self.outwait_dead_runner(operation).await?;
+            if has_waited {
+                contenders = self.runs.contenders(Recipe::Once).await;
+            }
         }
         let contenders = contenders.map_err(|error| self.key.add_context(error.with_operation(operation)))?;
         Ok(contenders.into_iter().next())
@@ -200,8 +219,9 @@ impl Once {
 
     async fn recorded_state(&self) -> Result<Option<OccurrenceState>, Error> {
         match self.read_completion(HISTORY).await {
+            Ok(completion) => Ok(completion.map(OccurrenceState::Completed)),
             Err(error) if error.kind() == ErrorKind::Corrupt => Ok(Some(OccurrenceState::Damaged)),
-            read => Ok(read?.map(OccurrenceState::Completed)),
+            Err(error) => Err(error),
         }
     }
 }

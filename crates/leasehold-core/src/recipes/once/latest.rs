@@ -37,9 +37,13 @@ impl Once {
         }
         let value = format!("{} {occurrence}", own.attempt).into();
         let write = RegisterWrite { value, if_version: Some(version), if_held: None };
-        if self.key.write_register(operation, &path, write).await? == RegisterWriteOutcome::VersionDiffers
-            && self.read_pointer(operation).await?.target.is_some_and(|(attempt, _)| attempt != own.attempt)
-        {
+        let outcome = self.key.write_register(operation, &path, write).await?;
+        if outcome != RegisterWriteOutcome::VersionDiffers {
+            return Ok(());
+        }
+
+        let current = self.read_pointer(operation).await?.target.map(|(attempt, _)| attempt);
+        if current.is_some_and(|attempt| attempt != own.attempt) {
             self.begin_retention(operation, own.attempt, own.completed_at).await?;
         }
         Ok(())
@@ -59,13 +63,22 @@ impl Once {
         let name = join_names(self.name(), "");
         let path = KeyPath::new(namespace, KeyKind::Once, name.trim_end_matches('/'))
             .map_err(|error| self.key.error(ErrorKind::InvalidName, operation, &error.to_string()))?;
-        let stored = self.key.read_register(operation, &path).await?;
-        let target = stored.as_ref().and_then(|stored| {
-            let (attempt, occurrence) = std::str::from_utf8(&stored.value).ok()?.split_once(' ')?;
-            Some((attempt.parse().ok()?, self.occurrence(occurrence)))
-        });
-        let target = target.filter(|(_, latest)| latest.record_path(operation).is_ok());
-        Ok(Pointer { path, version: stored.map_or(0, |stored| stored.version), target })
+
+        let Some(stored) = self.key.read_register(operation, &path).await? else {
+            return Ok(Pointer { path, version: 0, target: None });
+        };
+        let target = self.decode_target(operation, &stored.value);
+        Ok(Pointer { path, version: stored.version, target })
+    }
+
+    /// Decodes the value of a pointer. Returns `None` for a damaged value.
+    fn decode_target(&self, operation: &'static str, value: &[u8]) -> Option<(AttemptId, Once)> {
+        let (attempt, occurrence) = std::str::from_utf8(value).ok()?.split_once(' ')?;
+        let attempt = attempt.parse().ok()?;
+        let latest = self.occurrence(occurrence);
+
+        let has_valid_name = latest.record_path(operation).is_ok();
+        if has_valid_name { Some((attempt, latest)) } else { None }
     }
 
     /// Gives the record of `attempt` the default retention from `now`, unless it has an expiry.
@@ -77,10 +90,14 @@ impl Once {
     ) -> Result<(), Error> {
         let path = self.record_path(operation)?;
         let Some(stored) = self.key.read_register(operation, &path).await? else { return Ok(()) };
-        let is_open = |record: &Record| record.attempt == attempt && record.expires_at.is_none();
-        let Some(mut record) = Record::decode(&stored.value).filter(is_open) else { return Ok(()) };
-        record.expires_at =
-            now.max(record.completed_at).checked_add(Self::DEFAULT_RETENTION).and_then(stored_time);
+
+        let Some(mut record) = Record::decode(&stored.value) else { return Ok(()) };
+        if record.attempt != attempt || record.expires_at.is_some() {
+            return Ok(());
+        }
+
+        let start = now.max(record.completed_at);
+        record.expires_at = start.checked_add(Self::DEFAULT_RETENTION).and_then(stored_time);
         let write = RegisterWrite { value: record.encode(), if_version: Some(stored.version), if_held: None };
         self.key.write_register(operation, &path, write).await.map(drop)
     }

@@ -358,15 +358,19 @@ impl Once {
 
     async fn read_completion(&self, operation: &'static str) -> Result<Option<Completion>, Error> {
         let (_version, record) = self.read_record(operation).await?;
-        Ok(record.filter(|record| !self.is_expired(record)).map(Completion::from))
+        match record {
+            Some(record) if !self.is_expired(&record) => Ok(Some(record.into())),
+            _ => Ok(None),
+        }
     }
 
     /// Returns the register's version, and the record even if expired.
     async fn read_record(&self, operation: &'static str) -> Result<(u64, Option<Record>), Error> {
-        match self.key.read_register(operation, &self.record_path(operation)?).await? {
-            Some(stored) => Ok((stored.version, Some(self.decode(operation, &stored.value)?))),
-            None => Ok((0, None)),
-        }
+        let path = self.record_path(operation)?;
+        let Some(stored) = self.key.read_register(operation, &path).await? else { return Ok((0, None)) };
+
+        let record = self.decode(operation, &stored.value)?;
+        Ok((stored.version, Some(record)))
     }
 
     fn is_expired(&self, record: &Record) -> bool {
@@ -383,10 +387,12 @@ impl Once {
         let mut first_read = None;
         let check = move |stored: Option<&VersionedValue>| {
             // A record written during the wait counts, however short its retention.
-            let is_old = first_read.get_or_insert_with(|| stored.cloned()).as_ref() == stored;
+            let first = first_read.get_or_insert_with(|| stored.cloned());
+            let is_old = first.as_ref() == stored;
+
             let value = &stored?.value;
             let is_expired = Record::decode(value).is_some_and(|record| record.is_expired(clock.wall_time()));
-            (!(is_old && is_expired)).then(|| value.clone())
+            if is_old && is_expired { None } else { Some(value.clone()) }
         };
 
         let value = self.key.wait_for_register_within(operation, &path, timeout, check).await?;
@@ -409,9 +415,10 @@ impl Once {
 
     /// Names the occurrence in an error message.
     fn subject(&self) -> String {
-        self.occurrence
-            .as_ref()
-            .map_or("the job".to_owned(), |occurrence| format!("occurrence {occurrence:?}"))
+        match &self.occurrence {
+            Some(occurrence) => format!("occurrence {occurrence:?}"),
+            None => "the job".to_owned(),
+        }
     }
 
     fn check(&self, operation: &'static str) -> Result<(), Error> {

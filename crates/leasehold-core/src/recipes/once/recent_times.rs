@@ -17,6 +17,9 @@ const TOLERANCE: Duration = Duration::from_secs(3600);
 /// The number of consecutive completions needed to confirm a larger jump.
 const CONFIRMATIONS: usize = 10;
 
+/// The number of hosts with a stored time. With two, each host finds a second host.
+const MAX_HOSTS: usize = 2;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RecentTimes {
     times: Vec<SystemTime>,
@@ -33,7 +36,7 @@ impl RecentTimes {
             let (time, host) = line.split_once(' ')?;
             Some((decode_host(host)?, decode_time(time)?))
         };
-        Self { times, hosts: lines.filter_map(host).take(2).collect() }
+        Self { times, hosts: lines.filter_map(host).take(MAX_HOSTS).collect() }
     }
 
     pub(super) fn encode(&self) -> String {
@@ -45,8 +48,10 @@ impl RecentTimes {
 
     /// Limits the time `now` of `host` to the confirmed time, for a record written by `writer`.
     pub(super) fn trusted(&self, host: &str, now: SystemTime, writer: &str) -> SystemTime {
-        let second_host = self.hosts.iter().filter(|(name, _)| name != host).map(|(_, time)| time).max();
-        let limits = self.times.iter().chain(second_host.filter(|_| writer != host));
+        let other_hosts = self.hosts.iter().filter(|(name, _)| name != host);
+        let second_host = if writer == host { None } else { other_hosts.map(|(_, time)| time).max() };
+
+        let limits = self.times.iter().chain(second_host);
         limits.filter_map(|time| time.checked_add(TOLERANCE)).fold(now, SystemTime::min)
     }
 
@@ -55,18 +60,20 @@ impl RecentTimes {
         let distance = |time: &SystemTime| now.duration_since(*time).unwrap_or_else(|ahead| ahead.duration());
         let is_current = |time: &SystemTime| distance(time) < TOLERANCE / 2;
         let mut next = self.clone();
-        if self.trusted(host, now, host) < now {
+        let has_jumped_ahead = self.trusted(host, now, host) < now;
+        if has_jumped_ahead {
             next.times.drain(..self.times.len().saturating_sub(CONFIRMATIONS - 1));
             next.times.push(now);
         } else if !matches!(&self.times[..], [time] if is_current(time)) {
             next.times = vec![now];
         }
         let current: Vec<_> = self.hosts.iter().filter(|(_, time)| is_current(time)).collect();
-        if current.len() < 2 && current.iter().all(|(name, _)| name != host) {
+        if current.len() < MAX_HOSTS && current.iter().all(|(name, _)| name != host) {
             let second =
                 self.hosts.iter().filter(|(name, _)| name != host).min_by_key(|(_, time)| distance(time));
             next.hosts = second.cloned().into_iter().chain([(host.to_owned(), now)]).collect();
         }
-        (next != *self).then_some(next)
+
+        if next == *self { None } else { Some(next) }
     }
 }

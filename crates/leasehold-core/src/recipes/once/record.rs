@@ -83,7 +83,10 @@ impl Record {
         let at = encode_time(self.completed_at);
         let took = self.duration.as_millis();
         let by = self.attempt;
-        let expires = self.expires_at.map_or(NEVER.to_owned(), encode_time);
+        let expires = match self.expires_at {
+            Some(time) => encode_time(time),
+            None => NEVER.to_owned(),
+        };
         let host = encode_host(&self.host);
         let line = format!("at={at}&took={took}&expires={expires}&by={by}&host={host}\n");
         [line.as_bytes(), &self.result].concat().into()

@@ -42,10 +42,12 @@ impl Once {
         let held = guard.held().clone();
         let outcome = self.run_and_record(operation, &held, work).await;
         let _ = guard.release().await;
-        if let Ok(Ok(Completion { record, ran_here: true })) = &outcome
-            && let Err(error) = self.clean_up(operation, record).await
-        {
-            held.state().reporter().cleanup_failed(&error);
+
+        if let Ok(Ok(Completion { record, ran_here: true })) = &outcome {
+            let cleaned = self.clean_up(operation, record).await;
+            if let Err(error) = cleaned {
+                held.state().reporter().cleanup_failed(&error);
+            }
         }
         outcome
     }
@@ -81,10 +83,12 @@ impl Once {
             return Err(self.key.error(ErrorKind::TooLarge, operation, &detail));
         }
         let clock = &engine.options.clock;
-        let now = engine.options.clock.wall_time();
-        // A retention beyond the range of the clock never ends.
-        let expires_at =
-            self.occurrence.as_ref().and_then(|_| stored_time(now.checked_add(self.retention?)?));
+        let now = clock.wall_time();
+        let expires_at = match self.retention {
+            // A retention beyond the range of the clock never ends.
+            Some(retention) if self.occurrence.is_some() => now.checked_add(retention).and_then(stored_time),
+            _ => None,
+        };
         let record = Record {
             completed_at: stored_time(now).unwrap_or(now),
             duration: whole_millis(clock.now().saturating_since(begun)).unwrap_or_default(),
@@ -150,8 +154,13 @@ impl Once {
         if in_doubt.is_none() && error.kind() != ErrorKind::Lost {
             return Err(error);
         }
-        let is_final =
-            in_doubt.is_some() && matches!(write(version).await, Ok(RegisterWriteOutcome::NotHeld));
+
+        let mut is_final = false;
+        if in_doubt.is_some() {
+            let outcome = write(version).await;
+            is_final = matches!(outcome, Ok(RegisterWriteOutcome::NotHeld));
+        }
+
         match self.read_record(operation).await {
             Ok((_, Some(found))) if counts(&found) => Ok(found),
             Ok(_) if is_final => Err(error),

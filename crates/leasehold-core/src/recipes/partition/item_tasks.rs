@@ -124,8 +124,10 @@ impl ItemTasks {
     /// Waits until a task ends, and starts its item again if the item is wanted. Returns `None` if
     /// there is no task. Dropping the future has no effect.
     pub(super) async fn join_next(&mut self) -> Option<Result<TaskEnd, Error>> {
-        let ended = self.tasks.join_next().await?;
-        Some(ended.and_then(|(item, outcome)| self.end_task(item, outcome)))
+        match self.tasks.join_next().await? {
+            Ok((item, outcome)) => Some(self.end_task(item, outcome)),
+            Err(error) => Some(Err(error)),
+        }
     }
 
     fn end_task(&mut self, item: Arc<str>, outcome: Result<(), Error>) -> Result<TaskEnd, Error> {

@@ -216,19 +216,19 @@ impl Partition {
         F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        let key = self.group.key();
-        let draining = &key.coordinator().engine().draining;
+        let group = self.group.key();
+        let draining = &group.coordinator().engine().draining;
         let stop = draining.child_token();
         let policy = StopPolicy::new(stop.clone(), self.grace);
 
         let run = RunState {
             list: self.items.subscribe(),
             settling_time: self.settling_time,
-            tasks: ItemTasks::new(key, policy, Box::new(work))?,
+            tasks: ItemTasks::new(group, policy, Box::new(work))?,
             health: Health::new(),
         };
-        let mut member = TaskSet::new(key)?;
-        member.spawn(Member::new(key.clone(), self.value.clone(), run).run(stop.clone()));
+        let mut member = TaskSet::new(group)?;
+        member.spawn(Member::new(group.clone(), self.value.clone(), run).run(stop.clone()));
 
         // Busy work in the caller's task can use up Tokio's budget before each poll of this future.
         let ended = pin!(unconstrained(member.join_next()));

@@ -41,11 +41,12 @@ impl<T: Send + 'static> TaskSet<T> {
     /// # Errors
     /// [`ErrorKind::Closed`] if the runtime has shut down.
     pub(super) async fn join_next(&mut self) -> Option<Result<T, Error>> {
-        Some(match self.tasks.join_next().await? {
+        let ended = match self.tasks.join_next().await? {
             Ok(output) => Ok(output),
             // A loop catches the panics of the work, but not those of its `Clone`.
             Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
             Err(_) => Err(self.group.error(ErrorKind::Closed, "run", "the runtime has shut down")),
-        })
+        };
+        Some(ended)
     }
 }

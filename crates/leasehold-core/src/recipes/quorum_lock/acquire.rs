@@ -27,6 +27,10 @@ use crate::recipes::composite::guard::release_members;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after};
 
+/// The first and the longest pause between two rounds.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
 /// The channel for the result to the caller.
 type Reply = oneshot::Sender<Result<Option<CompositeGuard>, Error>>;
 
@@ -45,6 +49,15 @@ pub(super) async fn acquire_and_reply(
     };
     // If the receiver was dropped, the guard is dropped here and releases the lock.
     let _ = reply.send(response);
+}
+
+/// The behaviour of a concurrent try once too many members are busy for a majority.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WhenBusy {
+    /// Stops at once.
+    FailFast,
+    /// Waits for the remaining replies, which show the reachable members.
+    AwaitReplies,
 }
 
 /// A pending acquisition of the member at `index`.
@@ -85,6 +98,10 @@ enum MemberResponse {
 impl MemberResponse {
     fn is_reachable(&self) -> bool {
         matches!(self, MemberResponse::Granted | MemberResponse::Busy)
+    }
+
+    fn has_failed_permanently(&self) -> bool {
+        matches!(self, MemberResponse::Failed(error) if !error.is_retryable())
     }
 }
 
@@ -127,7 +144,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     async fn try_once(&mut self) -> Result<Option<CompositeGuard>, Error> {
-        self.try_all_members(true).await;
+        self.try_all_members(WhenBusy::FailFast).await;
         if let Some(guard) = self.take_guard() {
             return Ok(Some(guard));
         }
@@ -143,8 +160,8 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     async fn wait_for_place(&mut self) -> Result<QueuePlace, Error> {
-        let first = self.lock.members[0].mutex.key();
-        let places = first.coordinator().quorum_places(&first.path(self.operation)?);
+        let first_key = self.lock.members[0].mutex.key();
+        let places = first_key.coordinator().quorum_places(&first_key.path(self.operation)?);
         let mut ticket = match places.request() {
             Admission::Placed(place) => return Ok(place),
             Admission::Waiting(ticket) => ticket,
@@ -159,10 +176,9 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     async fn run_rounds(&mut self, place: &mut QueuePlace) -> Result<CompositeGuard, Error> {
-        let first = || Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-        let mut backoff = first();
+        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
         loop {
-            self.try_all_members(false).await;
+            self.try_all_members(WhenBusy::AwaitReplies).await;
             self.is_behind_waiters = false;
             if let Some(guard) = self.take_guard() {
                 return Ok(guard);
@@ -176,7 +192,7 @@ impl<'a> QuorumAcquire<'a> {
                 if let Some(guard) = self.take_guard() {
                     return Ok(guard);
                 }
-                backoff = first();
+                backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
             }
 
             self.roll_back_in_background();
@@ -185,8 +201,8 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// Tries all members concurrently until a majority is held, all have replied, or the member
-    /// timeout expires. With `fail_fast`, also stops when too many members are busy for a majority.
-    async fn try_all_members(&mut self, fail_fast: bool) {
+    /// timeout expires. `when_busy` may end the wait earlier.
+    async fn try_all_members(&mut self, when_busy: WhenBusy) {
         self.responses.fill_with(|| MemberResponse::None);
         self.pending = (0..self.responses.len())
             .map(|index| MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate))
@@ -194,11 +210,12 @@ impl<'a> QuorumAcquire<'a> {
         let deadline = deadline_after(Instant::now(), self.lock.member_timeout);
         loop {
             let next = self.pending.next();
-            let asked = match deadline {
+            let answered = match deadline {
                 Some(deadline) => timeout_at(deadline, next).await.unwrap_or_default(),
                 None => next.await,
             };
-            let Some((index, response)) = asked else { return };
+            let Some((index, response)) = answered else { return };
+
             self.responses[index] = match response {
                 Ok(Some(guard)) => {
                     self.acquired.push((index, guard));
@@ -207,6 +224,9 @@ impl<'a> QuorumAcquire<'a> {
                 Ok(None) => MemberResponse::Busy,
                 Err(error) => MemberResponse::Failed(error),
             };
+
+            self.drop_lost_members();
+            let fail_fast = when_busy == WhenBusy::FailFast;
             if self.has_majority() || (fail_fast && self.busy_count() > self.tolerated_failures()) {
                 return;
             }
@@ -222,16 +242,18 @@ impl<'a> QuorumAcquire<'a> {
         let mut order: VecDeque<_> =
             (0..self.responses.len()).filter(|index| self.responses[*index].is_reachable()).collect();
         while let Some(index) = order.pop_front() {
-            let granted = MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never);
+            let request = MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never);
             let unresponsive = self.lock.members[index].wait_unresponsive(self.lock.member_timeout);
-            tokio::pin!(granted, unresponsive);
+            tokio::pin!(request, unresponsive);
+
             let granted = loop {
+                self.drop_lost_members();
                 if !self.can_have_majority(order.len() + 1) {
                     return;
                 }
                 tokio::select! {
                     biased;
-                    (_, granted) = &mut granted => break granted,
+                    (_, granted) = &mut request => break granted,
                     () = &mut unresponsive => {
                         self.responses[index] = MemberResponse::None;
                         break Ok(None);
@@ -245,6 +267,8 @@ impl<'a> QuorumAcquire<'a> {
                 Ok(None) => {}
                 Err(error) => self.responses[index] = MemberResponse::Failed(error),
             }
+
+            self.drop_lost_members();
             if self.has_majority() {
                 return;
             }
@@ -253,16 +277,17 @@ impl<'a> QuorumAcquire<'a> {
 
     /// Returns the guard if a majority is held.
     fn take_guard(&mut self) -> Option<CompositeGuard> {
+        self.drop_lost_members();
         if !self.has_majority() {
             return None;
         }
-        let guard = QuorumMaintenance::start(
-            self.lock,
-            std::mem::take(&mut self.acquired),
-            std::mem::take(&mut self.pending),
-        );
+
+        let acquired = std::mem::take(&mut self.acquired);
+        let pending = std::mem::take(&mut self.pending);
+        let guard = QuorumMaintenance::start(self.lock, acquired, pending);
+
         // Another member may have been lost in between.
-        guard.is_held().then_some(guard)
+        if guard.is_held() { Some(guard) } else { None }
     }
 
     /// Releases the acquired members, waiting at most for the member timeout.
@@ -283,11 +308,12 @@ impl<'a> QuorumAcquire<'a> {
     /// # Errors
     /// A member's error, if permanent failures make a majority impossible.
     fn check_permanent_failures(&self) -> Result<(), Error> {
-        let lasting = |response: &MemberResponse| matches!(response, MemberResponse::Failed(error) if !error.is_retryable());
-        if self.count(lasting) <= self.tolerated_failures() {
+        if self.count(MemberResponse::has_failed_permanently) <= self.tolerated_failures() {
             return Ok(());
         }
-        let failed = self.responses.iter().zip(&*self.lock.members).find(|(response, _)| lasting(response));
+
+        let mut responses = self.responses.iter().zip(&*self.lock.members);
+        let failed = responses.find(|(response, _)| response.has_failed_permanently());
         match failed {
             Some((MemberResponse::Failed(error), member)) => Err(error.clone().with_member(&member.label)),
             _ => Ok(()),
@@ -295,7 +321,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// # Errors
-    /// Fails if the attempt lacked a majority because of failed members, rather than busy members.
+    /// Fails if the try lacked a majority because of failed members, rather than busy members.
     fn check_availability(&self) -> Result<(), Error> {
         self.check_permanent_failures()?;
         let answered = self.count(MemberResponse::is_reachable);
@@ -321,10 +347,10 @@ impl<'a> QuorumAcquire<'a> {
         }
         let error =
             Error::new(ErrorKind::Unavailable, self.operation, detail).with_name(self.lock.name.clone());
-        Err(match source {
-            Some(source) => error.with_source(source.clone()),
-            None => error,
-        })
+        match source {
+            Some(source) => Err(error.with_source(source.clone())),
+            None => Err(error),
+        }
     }
 
     fn busy_count(&self) -> usize {
@@ -340,13 +366,17 @@ impl<'a> QuorumAcquire<'a> {
         self.responses.iter().filter(|response| which(response)).count()
     }
 
-    fn has_majority(&mut self) -> bool {
+    fn drop_lost_members(&mut self) {
+        self.acquired.retain(|(_, guard)| guard.held().is_held());
+    }
+
+    fn has_majority(&self) -> bool {
         self.can_have_majority(0)
     }
 
-    /// Drops lost members. Returns `true` if the held members plus `more` are a majority.
-    fn can_have_majority(&mut self, more: usize) -> bool {
-        self.acquired.retain(|(_, guard)| guard.held().is_held());
+    /// Returns `true` if the acquired members plus `more` are a majority. The caller must drop the
+    /// lost members first.
+    fn can_have_majority(&self, more: usize) -> bool {
         self.acquired.len() + more >= self.lock.majority()
     }
 }

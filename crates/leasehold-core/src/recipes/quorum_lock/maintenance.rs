@@ -63,7 +63,9 @@ impl QuorumMaintenance {
         acquired: Vec<(usize, HeldGuard)>,
         pending: FuturesUnordered<MemberRequest>,
     ) -> CompositeGuard {
-        let engine = acquired[0].1.coordinator().engine().clone();
+        let (_, first) = &acquired[0];
+        let engine = first.coordinator().engine().clone();
+
         let mut guards: Vec<_> = lock.members.iter().map(|_| None).collect();
         for (index, guard) in acquired {
             guards[index] = Some(guard);
@@ -76,7 +78,8 @@ impl QuorumMaintenance {
         let state = CompositeState::new(name, lock.majority(), members.collect(), engine.timer.clone());
 
         let (release, released) = oneshot::channel();
-        engine.driver.handle().spawn(Self::new(state.clone(), lock.clone(), guards, pending).run(released));
+        let maintenance = Self::new(state.clone(), lock.clone(), guards, pending);
+        engine.driver.handle().spawn(maintenance.run(released));
         CompositeGuard::new(state, MemberOwner::Task(release))
     }
 
@@ -100,7 +103,10 @@ impl QuorumMaintenance {
             }
         }
         maintenance.acquired = acquired;
-        missing.into_iter().for_each(|index| maintenance.acquire_member(index, Duration::ZERO));
+
+        for index in missing {
+            maintenance.acquire_member(index, Duration::ZERO);
+        }
         maintenance
     }
 
@@ -118,7 +124,8 @@ impl QuorumMaintenance {
         match event {
             MemberEvent::Responded(index, Ok(Some(guard))) => {
                 let held = guard.held().clone();
-                if self.state.restore_member(index, held.clone()) {
+                let is_restored = self.state.restore_member(index, held.clone());
+                if is_restored {
                     self.acquired[index] = Some(guard);
                     self.events.push(wait_for_hold_end(index, held));
                 }
@@ -127,10 +134,10 @@ impl QuorumMaintenance {
             MemberEvent::Responded(index, Err(error)) => match error.kind() {
                 ErrorKind::Closed => {}
                 _ if error.is_retryable() => self.acquire_member(index, Duration::ZERO),
-                _ => self.acquire_member(
-                    index,
-                    Backoff::new(REFUSED_RETRY_DELAY, REFUSED_RETRY_DELAY).next_delay(),
-                ),
+                _ => {
+                    let delay = Backoff::new(REFUSED_RETRY_DELAY, REFUSED_RETRY_DELAY).next_delay();
+                    self.acquire_member(index, delay);
+                }
             },
             MemberEvent::Ended(index, reason) => {
                 self.acquired[index] = None;
@@ -145,18 +152,19 @@ impl QuorumMaintenance {
     }
 
     /// Starts waiting in a member's queue after the delay, unless the lock's hold has ended.
-    fn acquire_member(&mut self, index: usize, after: Duration) {
-        if self.state.check_members().is_some() {
+    fn acquire_member(&mut self, index: usize, delay: Duration) {
+        let has_ended = self.state.check_members().is_some();
+        if has_ended {
             return;
         }
         let request = MemberRequest::new(&self.lock, index, "lock", AcquireTimeout::Never);
-        let ask = async move {
-            if !after.is_zero() {
-                tokio::time::sleep(after).await;
+        let acquisition = async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
             wait_for_response(request).await
         };
-        self.events.push(ask.boxed());
+        self.events.push(acquisition.boxed());
     }
 
     /// Handles a member's shutdown: releases the member, or asks the work to stop if the majority
@@ -175,16 +183,17 @@ impl QuorumMaintenance {
         }
     }
 
-    async fn release(mut self, report: Option<ReleaseReply>) {
+    async fn release(mut self, reply: Option<ReleaseReply>) {
         self.events.clear();
         let acquired = (self.acquired.iter_mut().zip(&*self.lock.members))
             .filter_map(|(acquired, member)| Some((member.label.clone(), acquired.take()?)))
             .collect();
-        if let Some(report) = report {
+
+        if let Some(reply) = reply {
             let tolerated_failures = self.lock.members.len() - self.lock.majority();
+            let report = release_members(acquired, tolerated_failures, self.lock.member_timeout).await;
             // The caller may have dropped its future.
-            let _ =
-                report.send(release_members(acquired, tolerated_failures, self.lock.member_timeout).await);
+            let _ = reply.send(report);
         }
     }
 }

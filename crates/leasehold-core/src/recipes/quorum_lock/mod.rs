@@ -161,8 +161,9 @@ impl Member {
         let mut status = self.coordinator().status();
         // The coordinator owns the sender, and `self` keeps the coordinator alive.
         while status.wait_for(|status| status.state != SessionState::Live).await.is_ok() {
-            let back = status.wait_for(|status| status.state == SessionState::Live);
-            if !matches!(tokio::time::timeout(timeout, back).await, Ok(Ok(_))) {
+            let live_again = status.wait_for(|status| status.state == SessionState::Live);
+            let has_recovered = matches!(tokio::time::timeout(timeout, live_again).await, Ok(Ok(_)));
+            if !has_recovered {
                 return;
             }
         }
@@ -200,10 +201,13 @@ impl QuorumLock {
         if let Some(pair) = members.windows(2).find(|pair| pair[0].label == pair[1].label) {
             return refused(format!("two members have the label {:?}", pair[0].label));
         }
-        for (at, member) in members.iter().enumerate() {
+
+        let service = |member: &Member| Arc::as_ptr(&member.coordinator().engine().backend).cast::<()>();
+        for (index, member) in members.iter().enumerate() {
             member.mutex.key().path(OPERATION).map_err(|error| error.with_member(&member.label))?;
-            let service = |member: &Member| Arc::as_ptr(&member.coordinator().engine().backend).cast::<()>();
-            if let Some(other) = members[..at].iter().find(|other| service(other) == service(member)) {
+
+            let earlier = &members[..index];
+            if let Some(other) = earlier.iter().find(|other| service(other) == service(member)) {
                 return refused(format!(
                     "members {:?} and {:?} use the same service",
                     other.label, member.label
@@ -244,16 +248,18 @@ impl QuorumLock {
     /// two majorities share a member with a safe deadline. With an odd number of members, all
     /// members need a safe deadline.
     pub fn capabilities(&self) -> Capabilities {
-        let each = || self.members.iter().map(|member| member.coordinator().capabilities());
-        let min_ttl = each().map(|of| of.min_ttl).max().unwrap_or_default();
-        let max_value_bytes = each().map(|of| of.max_value_bytes).min().unwrap_or_default();
-        let shared = 2 * self.majority() - self.members.len();
-        let mut all = Capabilities::full(min_ttl, max_value_bytes);
-        all.safe_deadline = each().filter(|of| !of.safe_deadline).count() < shared;
-        all.durable_tokens = false;
-        all.fifo = false;
-        all.conditional_writes = false;
-        all
+        let members = || self.members.iter().map(|member| member.coordinator().capabilities());
+        let min_ttl = members().map(|member| member.min_ttl).max().unwrap_or_default();
+        let max_value_bytes = members().map(|member| member.max_value_bytes).min().unwrap_or_default();
+        let unsafe_members = members().filter(|member| !member.safe_deadline).count();
+        let overlap_of_majorities = 2 * self.majority() - self.members.len();
+
+        let mut combined = Capabilities::full(min_ttl, max_value_bytes);
+        combined.safe_deadline = unsafe_members < overlap_of_majorities;
+        combined.durable_tokens = false;
+        combined.fifo = false;
+        combined.conditional_writes = false;
+        combined
     }
 
     /// Acquires the lock, runs `work` while a majority is held, and releases.

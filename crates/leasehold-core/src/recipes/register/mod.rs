@@ -117,6 +117,25 @@ impl<T> Updated<T> {
     }
 }
 
+/// The progress of a [`Register::watch`].
+#[derive(Clone)]
+enum Seen {
+    /// The stream has not yielded an item yet.
+    Nothing,
+    /// The stored content behind the last item, or `None` for a register without a value.
+    Content(Option<VersionedValue>),
+}
+
+impl Seen {
+    /// After a restore, a version can name another value. So this compares the whole content.
+    fn differs_from(&self, now: Option<&VersionedValue>) -> bool {
+        match self {
+            Seen::Nothing => true,
+            Seen::Content(content) => content.as_ref() != now,
+        }
+    }
+}
+
 impl Coordinator {
     /// Returns a handle to the register `name`. Performs no I/O; an invalid name is reported on
     /// first use.
@@ -176,7 +195,8 @@ impl<T> Register<T> {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn read(&self) -> Result<Option<VersionedValue<T>>, Error> {
-        self.decoded("read", &self.key.read_record("read").await?)
+        let record = self.key.read_record("read").await?;
+        self.decoded("read", &record)
     }
 
     /// Writes `value` unconditionally and returns the new version.
@@ -357,7 +377,8 @@ impl<T> Register<T> {
     /// Dropping the future has no effect.
     pub async fn changed(&self, version: u64) -> Result<Option<VersionedValue<T>>, Error> {
         let differs = move |now: Option<&VersionedValue>| now.map_or(0, |now| now.version) != version;
-        Ok(self.wait_until("changed", Freshness::NewRead, differs).await?.1)
+        let (_stored, value) = self.wait_until("changed", Freshness::NewRead, differs).await?;
+        Ok(value)
     }
 
     /// Returns a stream of the current value, then the value after each change. A deletion yields
@@ -391,20 +412,29 @@ impl<T> Register<T> {
         T: Send + 'static,
     {
         let register = self.clone();
-        let start = (register, KeptView::default(), None::<Option<VersionedValue>>);
+        let start = (register, KeptView::default(), Seen::Nothing);
+
         futures_util::stream::unfold(Some(start), |state| async {
             let (register, mut view, seen) = state?;
-            let last = seen.clone().flatten();
-            // After a restore, a version can name another value. So compare the whole content.
-            let differs = move |now: Option<&VersionedValue>| seen.as_ref().map(Option::as_ref) != Some(now);
+            let last = match &seen {
+                Seen::Nothing => None,
+                Seen::Content(content) => content.clone(),
+            };
+            let differs = move |now: Option<&VersionedValue>| seen.differs_from(now);
+
             let mut stall = Stall::new(register.key.coordinator().engine());
             loop {
                 let freshness = Freshness::Continued { view: view.clone(), seen: last.clone() };
                 let error = match register.wait_until("watch", freshness, differs.clone()).await {
-                    Ok((stored, value)) => return Some((Ok(value), Some((register, view, Some(stored))))),
+                    Ok((stored, value)) => {
+                        let next_state = (register, view, Seen::Content(stored));
+                        return Some((Ok(value), Some(next_state)));
+                    }
                     Err(error) => error,
                 };
-                if let Err(error) = register.wait_until_readable(&mut stall, error).await {
+
+                let waited = register.wait_until_readable(&mut stall, error).await;
+                if let Err(error) = waited {
                     return Some((Err(error), None));
                 }
                 // The view may still have the content that caused the error.
@@ -417,7 +447,8 @@ impl<T> Register<T> {
     async fn wait_until_readable(&self, stall: &mut Stall, error: Error) -> Result<(), Error> {
         let mut failure = Some(error);
         while let Some(error) = failure {
-            self.key.sleep(stall.pause_after(error)?).await;
+            let pause = stall.pause_after(error)?;
+            self.key.sleep(pause).await;
             failure = self.key.read_record("watch").await.err();
         }
         stall.end();
@@ -434,7 +465,7 @@ impl<T> Register<T> {
         let path = self.key.path(operation)?;
         let check = move |now: Option<&VersionedValue>| {
             let now = without_placeholder(now);
-            accepts(now).then(|| now.cloned())
+            if accepts(now) { Some(now.cloned()) } else { None }
         };
         let stored = self.key.wait_for_register(operation, &path, freshness, check).await?;
         let record = RegisterRecord::decode(stored.as_ref());
@@ -473,15 +504,12 @@ impl<T> Register<T> {
         timeout: AcquireTimeout,
         mut compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>,
     ) -> Result<Updated<T>, Error> {
-        let outcome = self
-            .key
-            .update_within(operation, timeout, None, |seen| {
-                Ok(match compute(self.decoded(operation, seen)?) {
-                    Some(value) => Update::Write(self.encoded(operation, &value)?, Some(value)),
-                    None => Update::Keep(None),
-                })
-            })
-            .await?;
+        let update = |seen: &RegisterRecord| {
+            let current = self.decoded(operation, seen)?;
+            let Some(value) = compute(current) else { return Ok(Update::Keep(None)) };
+            Ok(Update::Write(self.encoded(operation, &value)?, Some(value)))
+        };
+        let outcome = self.key.update_within(operation, timeout, None, update).await?;
 
         match outcome {
             UpdateOutcome::Written(version, Some(value)) => {
@@ -501,12 +529,15 @@ impl<T> Register<T> {
     }
 
     fn encoded(&self, operation: &'static str, value: &T) -> Result<Bytes, Error> {
-        // A value that does not decode would make every later read and update fail.
-        let checked = (self.encode)(value).and_then(|bytes| (self.decode)(bytes.clone()).map(|_| bytes));
-        checked.map_err(|error| {
+        let invalid = |error: io::Error| {
             let detail = "the value cannot be encoded and decoded again; check its numbers and map keys";
             self.key.error(ErrorKind::InvalidArgument, operation, detail).with_source(error)
-        })
+        };
+
+        let bytes = (self.encode)(value).map_err(invalid)?;
+        // A value that does not decode would make every later read and update fail.
+        (self.decode)(bytes.clone()).map_err(invalid)?;
+        Ok(bytes)
     }
 
     fn decoded(

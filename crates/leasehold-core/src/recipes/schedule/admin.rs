@@ -208,7 +208,12 @@ impl Admin {
         let check = async |stored: Option<VersionedValue>| {
             let value = RegisterRecord::decode(stored.as_ref()).and_then(|record| record.value);
             let is_readable = value.is_some_and(|value| State::decode(&value).is_ok());
-            if is_readable && !self.contenders(Recipe::Schedule, name).await?.is_empty() {
+            if !is_readable {
+                return Ok(());
+            }
+
+            let replicas = self.contenders(Recipe::Schedule, name).await?;
+            if !replicas.is_empty() {
                 let detail = "the schedule has living replicas; stop them first, or pause the schedule";
                 return Err(register.error(ErrorKind::InUse, OPERATION, detail));
             }

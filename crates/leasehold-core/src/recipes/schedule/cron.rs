@@ -71,8 +71,10 @@ impl CronRule {
     }
 
     pub(super) fn after(&self, time: WallTime) -> Option<WallTime> {
-        let next = self.cron.find_next_occurrence(&self.local(time)?, false).ok()?;
-        Some(WallTime::from_millis(next.timestamp().as_millisecond())).filter(|next| *next > time)
+        let is_inclusive = false;
+        let next = self.cron.find_next_occurrence(&self.local(time)?, is_inclusive).ok()?;
+        let next = WallTime::from_millis(next.timestamp().as_millisecond());
+        if next > time { Some(next) } else { None }
     }
 
     pub(super) fn format_time(&self, time: WallTime) -> Option<String> {

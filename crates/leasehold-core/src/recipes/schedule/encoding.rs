@@ -72,8 +72,11 @@ pub(super) fn decode_state(
     operation: &'static str,
     stored: &RegisterRecord,
 ) -> Result<Option<State>, Error> {
-    let state = stored.value.as_deref().map(State::decode).transpose();
-    state.map_err(|error| register.error(ErrorKind::Corrupt, operation, &error.to_string()))
+    let Some(value) = &stored.value else { return Ok(None) };
+    match State::decode(value) {
+        Ok(state) => Ok(Some(state)),
+        Err(error) => Err(register.error(ErrorKind::Corrupt, operation, &error.to_string())),
+    }
 }
 
 /// Returns `true` if `error` is about the content of the register, and not a reply of the service.
@@ -83,7 +86,7 @@ pub(super) fn is_unreadable_state(error: &Error) -> bool {
 
 impl State {
     pub(super) fn encode(&self) -> Bytes {
-        let mut writer = Writer(format!("{FORMAT_PREFIX}{FORMAT}\n"));
+        let mut writer = Writer { text: format!("{FORMAT_PREFIX}{FORMAT}\n") };
         writer.line("timetable", &[&self.timetable]);
         writer.line("next", &[&self.next]);
         writer.line("ready", &[&self.ready_since]);
@@ -123,33 +126,39 @@ impl State {
         if let Some(skip) = &self.last_skip {
             writer.line("skip", &[&skip.first, &skip.last]);
         }
-        writer.0.into()
+        writer.text.into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let text = String::from_utf8_lossy(bytes);
         let mut lines = text.lines();
         let format = lines.next().and_then(|line| line.strip_prefix(FORMAT_PREFIX)?.parse().ok());
-        if let Some(newer) = format.filter(|format| *format > FORMAT) {
-            return Err(DecodeError::Newer(newer));
+        if let Some(format) = format
+            && format > FORMAT
+        {
+            return Err(DecodeError::Newer(format));
         }
 
         // The comparison finds every line that was unknown, malformed or out of order.
-        let state = Reader(lines.peekable()).state();
-        state.filter(|state| state.encode() == bytes).ok_or(DecodeError::Damaged)
+        match Reader(lines.peekable()).state() {
+            Some(state) if state.encode() == bytes => Ok(state),
+            _ => Err(DecodeError::Damaged),
+        }
     }
 }
 
-struct Writer(String);
+struct Writer {
+    text: String,
+}
 
 impl Writer {
     fn line(&mut self, keyword: &str, values: &[&dyn Display]) {
-        self.0.push_str(keyword);
+        self.text.push_str(keyword);
         for value in values {
             // A write to a `String` cannot fail.
-            let _ = write!(self.0, " {}", utf8_percent_encode(&value.to_string(), ESCAPED));
+            let _ = write!(self.text, " {}", utf8_percent_encode(&value.to_string(), ESCAPED));
         }
-        self.0.push('\n');
+        self.text.push('\n');
     }
 
     fn occurrence(&mut self, occurrence: &Occurrence) {
@@ -196,8 +205,10 @@ impl<'a> Reader<'a> {
 
     /// Consumes the next line if it starts with `keyword`.
     fn line(&mut self, keyword: &str) -> Option<Values<'a>> {
-        let mut words = self.0.next_if(|line| line.split(' ').next() == Some(keyword))?.split(' ');
-        words.next();
+        let line = self.0.next_if(|line| line.split(' ').next() == Some(keyword))?;
+
+        let mut words = line.split(' ');
+        let _keyword = words.next();
         Some(Values(words))
     }
 

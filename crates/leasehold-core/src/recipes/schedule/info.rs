@@ -203,7 +203,10 @@ fn activity(state: &State, replicas: &[ContenderInfo], now: WallTime) -> Schedul
 
 /// A job may always take longer than its period, so only its own past shows that it hangs.
 fn is_unusually_long(state: &State, claim: &Claim, now: WallTime) -> bool {
-    let usual = state.last_success.as_ref().map_or(Duration::ZERO, |run| run.ended_at.since(run.started_at));
+    let usual = match &state.last_success {
+        Some(run) => run.ended_at.since(run.started_at),
+        None => Duration::ZERO,
+    };
     now.since(claim.started_at) > 2 * usual + LATE
 }
 

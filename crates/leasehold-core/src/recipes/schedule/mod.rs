@@ -16,7 +16,7 @@
 //!    write of the same leader overwrites nothing, and neither the leader nor an operator loses the
 //!    change of the other. [`plan`] has all decisions, as pure functions.
 //! 2. **No overlap.** Only the leader starts work, under its hold, and one run at a time. An
-//!    operator only writes the state. Each run gets a turn of the hold, which ends with the work. A
+//!    operator only writes the state. Each run gets a hold of its own, which ends with the work. A
 //!    term also ends if a guarded write of the work is still in flight.
 //! 3. **A claim precedes the work.** It counts the attempt and advances `next`, and its write
 //!    requires the hold. So an occurrence begins once, and only its own attempts repeat it.

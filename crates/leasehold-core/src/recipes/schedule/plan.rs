@@ -100,10 +100,11 @@ impl<'a> Plan<'a> {
         if self.state.lost_runner == Some(self.entry) && *outcome == Outcome::Succeeded {
             return self.succeed_after_loss();
         }
-        let Some((current, claim)) = self.state.running().filter(|(_, claim)| claim.entry == self.entry)
-        else {
+
+        let Some((current, claim)) = self.state.running() else { return };
+        if claim.entry != self.entry {
             return;
-        };
+        }
 
         match outcome {
             Outcome::Succeeded => self.succeed(RunRecord::new(current, claim, self.now)),
@@ -178,7 +179,9 @@ impl<'a> Plan<'a> {
         }
 
         let error = self.state.lose_runner(self.now, self.retry_time());
-        self.reports.extend(error.map(Report::RunnerLost));
+        if let Some(error) = error {
+            self.reports.push(Report::RunnerLost(error));
+        }
     }
 
     fn give_up_if_exhausted(&mut self) {
@@ -268,12 +271,16 @@ impl<'a> Plan<'a> {
         let timeline = self.timeline();
         let upcoming = timeline.after(self.now);
         let reached = self.state.rewound.extract_if(.., |time| *time <= upcoming).max();
-        if let Some(time) = reached.filter(|time| *time > self.state.next) {
+        if let Some(time) = reached
+            && time > self.state.next
+        {
             self.state.next = timeline.after(time - WallTime::TICK);
         }
 
         let plausible = self.state.next..=horizon.max(self.state.next);
-        if let Some(begun) = self.state.last_begun.filter(|begun| plausible.contains(begun)) {
+        if let Some(begun) = self.state.last_begun
+            && plausible.contains(&begun)
+        {
             self.state.next = timeline.after(begun);
         }
     }
@@ -304,7 +311,9 @@ impl<'a> Plan<'a> {
             self.state.has_missed = true;
         }
 
-        self.state.has_missed |= skipped.is_some() && kept > self.now;
+        if skipped.is_some() && kept > self.now {
+            self.state.has_missed = true;
+        }
         self.report_skip(skipped);
     }
 

@@ -186,7 +186,7 @@ async fn wait_until_late(register: &KeyHandle, entry: AttemptId, timeout: Durati
         let check_clock = clock.clone();
         let differs = move |stored: Option<&VersionedValue>| {
             let new_time = time_to_give_up(stored, entry, timeout, check_clock.wall_time().into());
-            (new_time != time).then_some(new_time)
+            if new_time == time { None } else { Some(new_time) }
         };
 
         tokio::select! {

@@ -136,8 +136,15 @@ impl State {
 
     /// Returns the time at which the next run should start. `None` during a pause.
     pub(super) fn next_start(&self) -> Option<WallTime> {
-        let regular = (!self.is_paused).then(|| self.retry_at().unwrap_or(self.next));
-        regular.into_iter().chain(self.requested_at).min()
+        if self.is_paused {
+            return self.requested_at;
+        }
+
+        let regular = self.retry_at().unwrap_or(self.next);
+        match self.requested_at {
+            Some(requested) => Some(regular.min(requested)),
+            None => Some(regular),
+        }
     }
 
     /// Returns the time after which a run is late that should start at `start`.
@@ -201,11 +208,12 @@ impl State {
 
     /// Records that the running attempt has lost its runner. Returns the error.
     pub(super) fn lose_runner(&mut self, now: WallTime, retry_at: WallTime) -> Option<String> {
-        let claim = self.running()?.1.clone();
+        let (_, claim) = self.running()?;
+        let runner = claim.entry;
         let error = format!("the runner on {} was lost before the end of the run was recorded", claim.host);
 
         self.fail(&error, now, retry_at);
-        self.lost_runner = Some(claim.entry);
+        self.lost_runner = Some(runner);
         Some(error)
     }
 

@@ -30,7 +30,7 @@ use crate::observability::ScheduleEvent;
 
 pub(super) struct Term<'a> {
     schedule: &'a Schedule,
-    /// The hold of the entry. Each run gets a turn of this hold.
+    /// The hold of the entry. Each run gets [a hold of its own](Term::new_run_hold) within it.
     held: &'a Held,
     stop_policy: &'a StopPolicy,
     poll_watch: &'a PollWatch,
@@ -121,14 +121,15 @@ impl<'a> Term<'a> {
             return Ok(ControlFlow::Continue(()));
         };
 
-        let turn = run.held.clone();
+        let run_hold = run.held.clone();
         let outcome = match self.poll_watch.begin_work() {
             Ok(()) => self.attempt(run, work).await,
             Err(GivenUp) => Outcome::NotStarted,
         };
 
-        let has_no_pending_write = turn.state().end_writes();
-        turn.state().end(turn.state().end_reason().unwrap_or(LossReason::Released));
+        let has_no_pending_write = run_hold.state().end_writes();
+        let reason = run_hold.state().end_reason().unwrap_or(LossReason::Released);
+        run_hold.state().end(reason);
         self.poll_watch.mark_idle(self.held.attempt());
 
         let is_recorded = self.record(&outcome).await?;
@@ -152,7 +153,8 @@ impl<'a> Term<'a> {
         // After a restore, a version can name another state. So compare the content.
         let Planned { value, planned_at, wake_time, .. } = planned;
         let differs = move |stored: Option<&VersionedValue>| {
-            stored.is_none_or(|stored| !stored.value.ends_with(&value)).then_some(())
+            let is_unchanged = stored.is_some_and(|stored| stored.value.ends_with(&value));
+            if is_unchanged { None } else { Some(()) }
         };
 
         tokio::select! {
@@ -166,16 +168,21 @@ impl<'a> Term<'a> {
     /// Returns the run that the plan has claimed, if any.
     fn claimed_run(&self, state: &State) -> Option<Run> {
         let (occurrence, claim) = state.running()?;
-
-        // A sub-order would deny the token's short form to resources with 64-bit columns.
-        let held = self.held.new_turn(0);
         Some(Run {
             due: occurrence.due.into(),
             attempt: occurrence.attempts,
             is_requested: claim.is_requested,
-            held,
+            held: self.new_run_hold(),
             has_failed: Arc::default(),
         })
+    }
+
+    /// Returns a hold for a single run. It has the leader's entry and fencing token, and ends with
+    /// the leader's hold, but can also be ended alone.
+    fn new_run_hold(&self) -> Held {
+        // A sub-order would deny the token's short form to resources with 64-bit columns.
+        const NO_SUB_ORDER: u32 = 0;
+        self.held.new_turn(NO_SUB_ORDER)
     }
 
     /// Runs the work under its timeout, and reports how it has ended.
@@ -189,14 +196,14 @@ impl<'a> Term<'a> {
         }
         self.report_start(&run);
 
-        let turn = run.held.clone();
+        let run_hold = run.held.clone();
         let has_failed = run.has_failed.clone();
         let timeout =
             Timeout::start(self.schedule.engine(), self.held, self.stop_policy, self.schedule.timeout);
 
         // The error's methods are code of the application, so they count as part of the work.
         let work = async move |_| work(run).await.map_err(|error| describe_chain(&*error));
-        let ending = match run_work(&turn, work).await {
+        let ending = match run_work(&run_hold, work).await {
             Ending::Stopped(result) if has_failed.load(Ordering::SeqCst) => Ending::Returned(result),
             ending => ending,
         };
@@ -224,9 +231,11 @@ impl<'a> Term<'a> {
             Ending::Lost(lost) => lost.detail().to_owned(),
         };
 
-        let error = match humantime::format_duration(self.schedule.timeout) {
-            limit if timeout.has_passed() => format!("the run has timed out after {limit}: {error}"),
-            _ => error,
+        let error = if timeout.has_passed() {
+            let limit = humantime::format_duration(self.schedule.timeout);
+            format!("the run has timed out after {limit}: {error}")
+        } else {
+            error
         };
         report_error(self.schedule.engine(), self.held, error.clone());
         Outcome::Failed(error)
@@ -265,8 +274,8 @@ impl<'a> Term<'a> {
         let Schedule { register, policy, .. } = self.schedule;
         let updated = register.update(OPERATION, held, |stored| {
             // An earlier write may have been applied without a reply.
-            if let Some(write) = self.unconfirmed.take_if(|write| stored.value.as_ref() == Some(&write.value))
-            {
+            let applied = self.unconfirmed.take_if(|write| stored.value.as_ref() == Some(&write.value));
+            if let Some(write) = applied {
                 self.report(write.reports);
             }
 

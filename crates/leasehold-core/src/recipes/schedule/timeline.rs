@@ -28,9 +28,11 @@ impl<'a> Timeline<'a> {
     /// Returns the first due time after `time`.
     pub(super) fn after(&self, mut time: WallTime) -> WallTime {
         for change in &self.changes {
-            let due = change.former.as_ref().map(|former| former.after(time));
-            if let Some(due) = due.filter(|due| *due <= change.time) {
-                return due;
+            if let Some(former) = &change.former {
+                let due = former.after(time);
+                if due <= change.time {
+                    return due;
+                }
             }
             time = time.max(change.time);
         }

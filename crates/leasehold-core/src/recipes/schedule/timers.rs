@@ -80,9 +80,14 @@ impl LateTimer {
             return;
         }
 
+        let Some(time) = start else {
+            *self = Self::default();
+            return;
+        };
+
         let driver = &register.coordinator().engine().driver;
-        let task = start.map(|start| driver.spawn(report_when_late(register.clone(), held.clone(), start)));
-        *self = Self { start, _task: task.map(AbortOnDropHandle::new) };
+        let task = driver.spawn(report_when_late(register.clone(), held.clone(), time));
+        *self = Self { start, _task: Some(AbortOnDropHandle::new(task)) };
     }
 }
 

@@ -120,7 +120,7 @@ impl Timetable {
     /// Returns the first due time after `time`. Returns `None` only thousands of years from now.
     pub fn next_after(&self, time: SystemTime) -> Option<SystemTime> {
         let next = self.after(time.into());
-        (next != WallTime::NEVER).then(|| next.into())
+        if next == WallTime::NEVER { None } else { Some(next.into()) }
     }
 
     /// Writes `time` by RFC 3339 in the timetable's zone, such as `2027-03-28T03:00:00+02:00`. The

@@ -120,8 +120,9 @@ impl GatedAcquire {
     async fn acquire_through_gate(&self) -> PermitResult {
         loop {
             let Some(remaining) = self.deadline.remaining() else { return Ok(None) };
-            let first = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
-            let Some(gate_lock) = self.gate_lock.acquire_internal(first).await? else { return Ok(None) };
+            let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
+            let Some(gate_lock) = self.gate_lock.acquire_internal(options).await? else { return Ok(None) };
+
             // If the gate lock is lost meanwhile, rejoin the end of its queue.
             let Ok(permit) = gate_lock.held().run_ignoring_stop(self.acquire_permit()).await else {
                 continue;
@@ -150,10 +151,8 @@ impl GatedAcquire {
                 return Ok(None);
             }
             let condition = WaitForPermit { permits: self.permits.path(self.operation)?, mode: self.mode };
-            let waited = self
-                .permits
-                .wait_for_with_deadline(self.operation, self.deadline.instant(), condition)
-                .await?;
+            let deadline = self.deadline.instant();
+            let waited = self.permits.wait_for_with_deadline(self.operation, deadline, condition).await?;
             if waited.is_none() {
                 return Ok(None);
             }
@@ -194,7 +193,9 @@ impl Condition for WaitForPermit {
         if admitted {
             return Ok(Some(()));
         }
-        queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await.map(|_| None)
+
+        queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await?;
+        Ok(None)
     }
 }
 
@@ -206,9 +207,9 @@ struct OutcomeRecorder {
 }
 
 impl OutcomeRecorder {
-    fn new(key: &KeyHandle, path: &KeyPath) -> Self {
-        let origin = key.coordinator().engine().origin();
-        let reporter = Reporter::new(key.name().clone(), path, origin);
+    fn new(permits: &KeyHandle, path: &KeyPath) -> Self {
+        let origin = permits.coordinator().engine().origin();
+        let reporter = Reporter::new(permits.name().clone(), path, origin);
         Self { reporter, since: Instant::now(), outcome: AcquireOutcome::Cancelled }
     }
 }

@@ -279,21 +279,25 @@ impl Semaphore {
         timeout: AcquireTimeout,
     ) -> Result<AcquireOptions, Error> {
         let limit = self.limit;
-        let bad = |detail: &str| Err(self.key.error(ErrorKind::InvalidArgument, operation, detail));
-        match count {
-            _ if limit == 0 => bad("the limit is 0, but must be at least 1"),
-            2.. if self.gate_lock.is_some() => {
-                let detail =
-                    "the other client takes permits one by one, so several cannot be acquired atomically";
-                Err(self.key.error(ErrorKind::Unsupported, operation, detail))
-            }
-            0 => bad("at least 1 permit must be requested"),
-            _ if count > limit => bad(&format!("{count} permits requested, but the limit is {limit}")),
-            _ => {
-                let mode = Mode::Permits { count, limit, granted: false };
-                Ok(AcquireOptions::new(operation, &SemaphoreRule, mode, timeout))
-            }
+        let invalid = |detail: &str| Err(self.key.error(ErrorKind::InvalidArgument, operation, detail));
+
+        if limit == 0 {
+            return invalid("the limit is 0, but must be at least 1");
         }
+        if count > 1 && self.gate_lock.is_some() {
+            let detail =
+                "the other client takes permits one by one, so several cannot be acquired atomically";
+            return Err(self.key.error(ErrorKind::Unsupported, operation, detail));
+        }
+        if count == 0 {
+            return invalid("at least 1 permit must be requested");
+        }
+        if count > limit {
+            return invalid(&format!("{count} permits requested, but the limit is {limit}"));
+        }
+
+        let mode = Mode::Permits { count, limit, granted: false };
+        Ok(AcquireOptions::new(operation, &SemaphoreRule, mode, timeout))
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) enum Step {
 
 /// A call that has missed the cache.
 pub(super) struct Caller<'a> {
-    key: &'a KeyHandle,
+    lock: &'a KeyHandle,
     operation: &'static str,
     deadline: Deadline,
     patience: &'a Patience,
@@ -53,13 +53,14 @@ pub(super) struct Caller<'a> {
 
 impl<'a> Caller<'a> {
     pub(super) fn join(
-        key: &'a KeyHandle,
+        lock: &'a KeyHandle,
         operation: &'static str,
         path: KeyPath,
         timeout: AcquireTimeout,
         patience: &'a Patience,
     ) -> Self {
-        let seat = key.coordinator().flights().join(path);
+        let seat = lock.coordinator().flights().join(path);
+
         let mut ticket = 0;
         let mut at_start = Events::default();
         let mut last_reply = None;
@@ -71,7 +72,7 @@ impl<'a> Caller<'a> {
             false
         });
         Self {
-            key,
+            lock,
             operation,
             deadline: Deadline::new(timeout),
             patience,
@@ -97,9 +98,9 @@ impl<'a> Caller<'a> {
     }
 
     async fn wait(&mut self) -> Result<Step, Error> {
-        let engine = self.key.coordinator().engine();
+        let engine = self.lock.coordinator().engine();
         let mut sessions = engine.current_session.clone();
-        let mut timer = pin!(expired(self.key, self.deadline));
+        let mut timer = pin!(expired(self.lock, self.deadline));
         let mut is_expired = self.deadline.remaining().is_none();
         while !engine.draining.is_cancelled() {
             let mut step = None;
@@ -120,16 +121,18 @@ impl<'a> Caller<'a> {
                 false
             });
             if let Some(step) = step {
-                self.retries += u64::from(events.ended_holds > self.at_last_lookup.ended_holds);
+                if events.ended_holds > self.at_last_lookup.ended_holds {
+                    self.retries += 1;
+                }
                 self.at_last_lookup = events;
                 return step;
             }
             if let Some(task) = task {
-                let key = self.key.clone();
+                let lock = self.lock.clone();
                 let operation = self.operation;
                 let path = self.seat.path.clone();
                 let flight = self.seat.flight.clone();
-                Requests { key, operation, path, flight }.spawn(task);
+                Requests { lock, operation, path, flight }.spawn(task);
             }
             tokio::select! {
                 biased;
@@ -141,12 +144,13 @@ impl<'a> Caller<'a> {
                 _ = self.seat.changes.changed() => {}
             }
         }
-        Err(self.key.closed_error(self.operation))
+
+        Err(self.lock.closed_error(self.operation))
     }
 
     /// Returns the next step, or `None` if the caller must wait.
     fn decide(&self, flight: &mut Flight, is_expired: bool) -> Option<Result<Step, Error>> {
-        let error = |kind, detail| Some(Err(self.key.error(kind, self.operation, detail)));
+        let error = |kind, detail| Some(Err(self.lock.error(kind, self.operation, detail)));
         let events = flight.events;
         if events.errors > self.at_start.errors {
             return flight.last_error.clone().map(|error| Err(error.with_operation(self.operation)));
@@ -156,15 +160,20 @@ impl<'a> Caller<'a> {
             return error(ErrorKind::LoadFailed, detail);
         }
         let is_oldest = flight.waiters.first().is_none_or(|first| self.ticket <= *first);
-        if let Some(guard) = flight.grant.take_if(|_| is_oldest) {
+        let grant = if is_oldest { flight.grant.take() } else { None };
+        if let Some(guard) = grant {
             flight.untaken_grants = 0;
             return Some(Ok(Step::Load(guard)));
         }
-        if self.patience.initialized() && !(is_oldest && flight.phase == Phase::Trying) {
+
+        let is_dropped = self.patience.initialized();
+        let awaits_running_try = is_oldest && flight.phase == Phase::Trying;
+        if is_dropped && !awaits_running_try {
             return Some(Ok(Step::GiveUp));
         }
         let is_try = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
-        if self.has_reply(flight) && (is_expired || is_try && flight.phase == Phase::Held) {
+        let is_busy_try = is_try && flight.phase == Phase::Held;
+        if self.has_reply(flight) && (is_expired || is_busy_try) {
             return Some(Ok(Step::GiveUp));
         }
         if is_expired {
@@ -172,7 +181,8 @@ impl<'a> Caller<'a> {
         }
         let has_ended = events.ended_holds > self.at_last_lookup.ended_holds;
         let has_hit = events.hits > self.at_last_lookup.hits;
-        (has_hit && !self.is_overdue() || has_ended && self.retries < MAX_RETRIES).then_some(Ok(Step::LookUp))
+        let should_look_up = (has_hit && !self.is_overdue()) || (has_ended && self.retries < MAX_RETRIES);
+        if should_look_up { Some(Ok(Step::LookUp)) } else { None }
     }
 
     fn is_overdue(&self) -> bool {
@@ -204,7 +214,9 @@ impl<'a> Caller<'a> {
         self.seat.flight.send_if_modified(|flight| {
             flight.waiters.remove(&self.ticket);
             flight.overdue.remove(&self.ticket);
-            unwanted_grant = flight.grant.take_if(|_| flight.waiters.is_empty());
+            if flight.waiters.is_empty() {
+                unwanted_grant = flight.grant.take();
+            }
             flight.grant.is_some()
         });
     }
@@ -239,10 +251,10 @@ impl Drop for Caller<'_> {
     }
 }
 
-async fn expired(key: &KeyHandle, deadline: Deadline) {
+async fn expired(lock: &KeyHandle, deadline: Deadline) {
     match deadline.remaining() {
         Some(AcquireTimeout::Never | AcquireTimeout::Immediate) => pending().await,
-        Some(AcquireTimeout::After(time)) => key.sleep(time).await,
+        Some(AcquireTimeout::After(time)) => lock.sleep(time).await,
         None => {}
     }
 }

@@ -50,10 +50,14 @@ impl Condition for HolderGone {
         };
         let Some(holder) = holder else { return Ok(Some(())) };
         self.holder = Some(holder.attempt);
-        let target = match first.filter(|first| first.attempt == holder.attempt) {
-            Some(first) => WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None },
-            None => WatchTarget::Queue { revision },
+
+        let target = match first {
+            Some(first) if first.attempt == holder.attempt => {
+                WatchTarget::Entry { attempt: first.attempt, mode: first.mode, version: None }
+            }
+            _ => WatchTarget::Queue { revision },
         };
-        queue.wait(QueueScope::Whole, target).await.map(|_| None)
+        queue.wait(QueueScope::Whole, target).await?;
+        Ok(None)
     }
 }

@@ -146,7 +146,7 @@ use patience::{Patience, detach_on_drop};
 /// remembered: a later call loads again.
 #[derive(Clone)]
 pub struct SingleFlight {
-    key: KeyHandle,
+    lock: KeyHandle,
 }
 
 impl Coordinator {
@@ -154,14 +154,14 @@ impl Coordinator {
     /// [`mutex(name)`](Coordinator::mutex). Performs no I/O; an invalid name is reported on first
     /// use.
     pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
-        SingleFlight { key: KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
+        SingleFlight { lock: KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
     }
 }
 
 impl SingleFlight {
     /// Returns the name as given.
     pub fn name(&self) -> &str {
-        self.key.name()
+        self.lock.name()
     }
 
     /// Returns the cached value. After a miss, loads the value or waits for a running load.
@@ -262,16 +262,19 @@ impl SingleFlight {
         F: FnOnce(Held) -> W + Send + 'static,
         W: Future<Output = Result<T, E>> + Send + 'static,
     {
-        let path = self.key.path(operation)?;
+        let path = self.lock.path(operation)?;
         let begun = Instant::now();
-        if let Some(found) = lookup.clone()().await.transpose() {
-            return Ok(found);
+
+        match lookup.clone()().await {
+            Ok(Some(value)) => return Ok(Ok(value)),
+            Ok(None) => {}
+            Err(error) => return Ok(Err(error)),
         }
         let flight = self.clone();
         let patience = Arc::<Patience>::default();
         let call =
             flight.after_miss(operation, path, timeout, patience.clone(), move || lookup.clone()(), load);
-        detach_on_drop(self.key.coordinator().engine(), Box::pin(call), patience, begun).await
+        detach_on_drop(self.lock.coordinator().engine(), Box::pin(call), patience, begun).await
     }
 
     /// Works like [`SingleFlight::try_get_or_load_for`], but a drop ends both closures, which can
@@ -290,10 +293,13 @@ impl SingleFlight {
         W: Future<Output = Result<T, E>>,
     {
         const OPERATION: &str = "get_or_load";
-        let path = self.key.path(OPERATION)?;
+        let path = self.lock.path(OPERATION)?;
         let timeout = timeout.map_or(AcquireTimeout::Never, Into::into);
-        if let Some(found) = lookup().await.transpose() {
-            return Ok(found);
+
+        match lookup().await {
+            Ok(Some(value)) => return Ok(Ok(value)),
+            Ok(None) => {}
+            Err(error) => return Ok(Err(error)),
         }
         self.clone().after_miss(OPERATION, path, timeout, Arc::default(), lookup, load).await
     }
@@ -313,7 +319,7 @@ impl SingleFlight {
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<T, E>>,
     {
-        let mut caller = Caller::join(&self.key, operation, path, timeout, &patience);
+        let mut caller = Caller::join(&self.lock, operation, path, timeout, &patience);
         let guard = loop {
             let failure = match caller.next_step().await {
                 Ok(Step::Load(guard)) => break guard,
@@ -326,25 +332,37 @@ impl SingleFlight {
                 _ = patience.wait() => return Err(self.busy_error(operation)),
                 found = async { lookup().await } => found,
             };
-            if let Some(found) = found.transpose() {
-                return Ok(found.inspect(|_| caller.record_hit()));
+            match found {
+                Ok(Some(value)) => {
+                    caller.record_hit();
+                    return Ok(Ok(value));
+                }
+                Ok(None) => {}
+                Err(error) => return Ok(Err(error)),
             }
             if let Some(error) = failure {
                 return Err(error);
             }
         };
-        let min_time = caller.waited().min(self.key.coordinator().engine().options.ttl);
+
+        let min_time = caller.waited().min(self.lock.coordinator().engine().options.ttl);
         // The work owns the caller, so a panic is counted before the release.
         let work = move |held| async move {
-            if let Some(found) = lookup().await.transpose() {
-                return found.inspect(|_| caller.record_hit());
+            if let Some(value) = lookup().await? {
+                caller.record_hit();
+                return Ok(value);
             }
-            load(held).await.inspect_err(|_| caller.record_failed_load())
+
+            let loaded = load(held).await;
+            if loaded.is_err() {
+                caller.record_failed_load();
+            }
+            loaded
         };
         let granted = Instant::now();
         let exhausted = async {
             let limit = min_time.max(*patience.wait().await);
-            self.key.sleep(limit.saturating_sub(granted.elapsed())).await;
+            self.lock.sleep(limit.saturating_sub(granted.elapsed())).await;
         };
         let value = tokio::select! {
             biased;
@@ -358,12 +376,12 @@ impl SingleFlight {
 
     /// Returns the error for a call that has stopped waiting.
     fn busy_error(&self, operation: &'static str) -> Error {
-        self.key.error(ErrorKind::Busy, operation, "the value is still loading")
+        self.lock.error(ErrorKind::Busy, operation, "the value is still loading")
     }
 }
 
 impl fmt::Debug for SingleFlight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SingleFlight").field("name", &self.key).finish_non_exhaustive()
+        f.debug_struct("SingleFlight").field("name", &self.lock).finish_non_exhaustive()
     }
 }

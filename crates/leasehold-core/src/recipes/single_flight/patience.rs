@@ -38,7 +38,9 @@ pub(super) async fn detach_on_drop<T: 'static>(
     poll_fn(|context| {
         let mut call = owner.call.take().expect("an ended call is not polled");
         let poll = call.poll_unpin(context);
-        owner.call = poll.is_pending().then_some(call);
+        if poll.is_pending() {
+            owner.call = Some(call);
+        }
         poll
     })
     .await
@@ -46,25 +48,34 @@ pub(super) async fn detach_on_drop<T: 'static>(
 
 impl<T> Drop for DetachOnDrop<'_, T> {
     fn drop(&mut self) {
-        if let (Some(call), Some(runtime)) = (self.call.take(), &self.runtime) {
-            let engine = self.engine;
-            let patience = self.begun.elapsed();
-            let _ = self.patience.set(patience);
-            // The slot is empty during a poll, so the driver never waits for the application.
-            let slot = Arc::new(Mutex::new(Some(call)));
-            let limit = patience.max(engine.options.ttl) + engine.request_timeout * 2;
-            let unpolled = Arc::downgrade(&slot);
-            let timer = AbortOnDropHandle::new(engine.driver.spawn(async move {
-                sleep(limit).await;
-                drop(unpolled.upgrade().and_then(|slot| slot.lock().take()));
-            }));
-            runtime.spawn(poll_fn(move |context| {
-                let _owned = &timer;
-                let Some(mut call) = slot.lock().take() else { return Poll::Ready(()) };
-                let poll = call.poll_unpin(context).map(drop);
-                *slot.lock() = poll.is_pending().then_some(call);
-                poll
-            }));
-        }
+        let Some(call) = self.call.take() else { return };
+        let Some(runtime) = &self.runtime else { return };
+
+        let engine = self.engine;
+        let patience = self.begun.elapsed();
+        let _ = self.patience.set(patience);
+
+        // The slot is empty during a poll, so the driver never waits for the application.
+        let slot = Arc::new(Mutex::new(Some(call)));
+        let limit = patience.max(engine.options.ttl) + engine.request_timeout * 2;
+        let weak_slot = Arc::downgrade(&slot);
+        let timer = AbortOnDropHandle::new(engine.driver.spawn(async move {
+            sleep(limit).await;
+
+            let Some(slot) = weak_slot.upgrade() else { return };
+            let unpolled_call = slot.lock().take();
+            drop(unpolled_call);
+        }));
+
+        runtime.spawn(poll_fn(move |context| {
+            let _owned = &timer;
+            let Some(mut call) = slot.lock().take() else { return Poll::Ready(()) };
+
+            let poll = call.poll_unpin(context).map(drop);
+            if poll.is_pending() {
+                *slot.lock() = Some(call);
+            }
+            poll
+        }));
     }
 }

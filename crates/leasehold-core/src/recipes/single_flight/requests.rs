@@ -41,7 +41,7 @@ pub(super) enum Task {
 
 /// The context of a [`Task`].
 pub(super) struct Requests {
-    pub(super) key: KeyHandle,
+    pub(super) lock: KeyHandle,
     pub(super) operation: &'static str,
     pub(super) path: KeyPath,
     pub(super) flight: watch::Sender<Flight>,
@@ -50,7 +50,7 @@ pub(super) struct Requests {
 impl Requests {
     /// Runs `task` on the driver, as long as the flight has a caller.
     pub(super) fn spawn(self, task: Task) {
-        let engine = self.key.coordinator().engine().clone();
+        let engine = self.lock.coordinator().engine().clone();
         let parent = CallerSpan::current(engine.origin());
         engine.driver.spawn(async move {
             tokio::select! {
@@ -120,7 +120,7 @@ impl Requests {
         tokio::select! {
             biased;
             grant = in_queue => grant,
-            ended = self.key.wait_for(self.operation, HolderGone::new(self.path.clone())) => ended.map(|()| None),
+            ended = self.lock.wait_for(self.operation, HolderGone::new(self.path.clone())) => ended.map(|()| None),
         }
     }
 
@@ -131,8 +131,11 @@ impl Requests {
         self.flight.send_modify(|flight| {
             record_reply(flight);
             flight.phase = Phase::Held;
-            let since = flight.busy_since.filter(|_| flight.busy_tries > 0);
-            flight.waited = since.map(|since| since.elapsed()).unwrap_or_default();
+
+            flight.waited = match flight.busy_since {
+                Some(since) if flight.busy_tries > 0 => since.elapsed(),
+                _ => Duration::ZERO,
+            };
             flight.busy_tries = 0;
             if !flight.waiters.is_empty() {
                 flight.grant = unwanted.take();
@@ -166,14 +169,16 @@ impl Requests {
         let mut untaken = None;
         self.flight.send_if_modified(|flight| {
             untaken = flight.grant.take();
-            flight.untaken_grants += u32::from(untaken.is_some());
+            if untaken.is_some() {
+                flight.untaken_grants += 1;
+            }
             false
         });
         drop(untaken);
     }
 
     async fn probe(&self) -> Result<(), Error> {
-        self.key.entries(self.operation, self.path.clone()).await?;
+        self.lock.entries(self.operation, self.path.clone()).await?;
         self.flight.send_modify(record_reply);
         Ok(())
     }
@@ -184,18 +189,18 @@ impl Requests {
         waiting_since: Option<Instant>,
     ) -> Result<Option<HeldGuard>, Error> {
         let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, timeout);
-        self.key.acquire_internal(AcquireOptions { waiting_since, ..options }).await
+        self.lock.acquire_internal(AcquireOptions { waiting_since, ..options }).await
     }
 
     /// Runs `wait` until the coordinator has lost its session and fails to open a new session.
     async fn unless_unreachable<T>(&self, wait: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let mut sessions = self.key.coordinator().engine().current_session.clone();
+        let mut sessions = self.lock.coordinator().engine().current_session.clone();
         let refusal =
             async { sessions.wait_for(|session| session.error.is_some()).await.ok()?.error.clone() };
         tokio::select! {
             biased;
             output = wait => output,
-            Some(error) = refusal => Err(self.key.add_context(Error::from_backend(self.operation, error))),
+            Some(error) = refusal => Err(self.lock.add_context(Error::from_backend(self.operation, error))),
         }
     }
 }
