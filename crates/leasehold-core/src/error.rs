@@ -216,13 +216,19 @@ impl Error {
 
     /// Returns the advice, if any. The advice also ends [`Error::detail`], after a semicolon.
     pub fn remedy(&self) -> Option<&str> {
-        let of_backend = || self.source.as_deref()?.downcast_ref::<BackendError>()?.remedy();
-        self.loss.as_ref().map_or_else(of_backend, Loss::remedy)
+        match &self.loss {
+            Some(loss) => loss.remedy(),
+            None => self.backend_error()?.remedy(),
+        }
     }
 
     /// Returns the kind of the backend's error, or `None` if a recipe has caused the error.
     pub(crate) fn backend_kind(&self) -> Option<BackendErrorKind> {
-        self.source.as_deref()?.downcast_ref().map(BackendError::kind)
+        self.backend_error().map(BackendError::kind)
+    }
+
+    fn backend_error(&self) -> Option<&BackendError> {
+        self.source.as_deref()?.downcast_ref()
     }
 
     pub(crate) fn with_detail(mut self, detail: impl Into<String>) -> Self {
@@ -341,7 +347,9 @@ struct TruncatedName<'a>(&'a str);
 
 impl fmt::Debug for TruncatedName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.char_indices().nth(80) {
+        const MAX_CHARS: usize = 80;
+
+        match self.0.char_indices().nth(MAX_CHARS) {
             Some((end, _)) => write!(f, "{:?}…", &self.0[..end]),
             None => fmt::Debug::fmt(self.0, f),
         }

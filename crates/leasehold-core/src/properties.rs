@@ -20,12 +20,13 @@ use crate::recipes::schedule::check_schedule as schedule;
 
 /// Checks the types with a canonical text form.
 fn texts(bytes: &[u8]) -> bool {
-    std::str::from_utf8(bytes).is_ok_and(|text| {
-        has_one_spelling::<AttemptId>(text)
-            | has_one_spelling::<Mode>(text)
-            | has_one_spelling::<FencingToken>(text)
-            | has_one_spelling::<Fence>(text)
-    })
+    let Ok(text) = std::str::from_utf8(bytes) else { return false };
+
+    // Not `||`, because every decoder must be checked.
+    has_one_spelling::<AttemptId>(text)
+        | has_one_spelling::<Mode>(text)
+        | has_one_spelling::<FencingToken>(text)
+        | has_one_spelling::<Fence>(text)
 }
 
 /// Checks that `T` parses only its own `Display` output.
@@ -56,9 +57,9 @@ fn fence(bytes: &[u8]) -> bool {
 
 /// Passes the bytes to each decoder.
 pub fn check(bytes: &[u8]) {
-    for check in
-        [claims, completion, double_barrier, entry_value, latch, record, schedule, texts, segment, fence]
-    {
+    let checks =
+        [claims, completion, double_barrier, entry_value, latch, record, schedule, texts, segment, fence];
+    for check in checks {
         check(bytes);
     }
 }

@@ -92,11 +92,13 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
 /// [`Unavailable`](BackendErrorKind::Unavailable) if the operating system has no random numbers.
 pub fn random_id() -> Result<String, BackendError> {
     let system = RandomSource::system();
-    let drawn = system.next_u64().and_then(|high| Ok((high, system.next_u64()?)));
-    let (high, low) = drawn.map_err(|error| {
+    let unavailable = |error: std::io::Error| {
         BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
             .with_source(error)
-    })?;
+    };
+
+    let high = system.next_u64().map_err(unavailable)?;
+    let low = system.next_u64().map_err(unavailable)?;
     Ok(format!("{high:016x}{low:016x}"))
 }
 

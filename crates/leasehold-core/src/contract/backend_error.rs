@@ -147,7 +147,9 @@ impl BackendError {
     #[must_use]
     pub(crate) fn with_connect_remedy(mut self) -> Self {
         let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.message.contains(words));
-        self.remedy = self.remedy.or_else(|| known.map(|(_, remedy)| (*remedy).to_owned()));
+        if self.remedy.is_none() {
+            self.remedy = known.map(|(_, remedy)| (*remedy).to_owned());
+        }
         self
     }
 
@@ -181,7 +183,10 @@ impl BackendError {
 
     /// Returns the text that follows the message.
     fn advice(&self) -> String {
-        self.remedy.as_ref().map(|remedy| format!("; {remedy}")).unwrap_or_default()
+        match &self.remedy {
+            Some(remedy) => format!("; {remedy}"),
+            None => String::new(),
+        }
     }
 
     /// Returns the kind of the error.
@@ -199,7 +204,8 @@ impl fmt::Display for BackendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let advice = self.advice();
         let room = MAX_LINE_CHARS.saturating_sub(advice.chars().count()).max(MIN_MESSAGE_CHARS);
-        write!(f, "{}{advice}", shorten(&self.message, room).replace(char::is_control, " "))
+        let message = shorten(&self.message, room).replace(char::is_control, " ");
+        write!(f, "{message}{advice}")
     }
 }
 

@@ -60,8 +60,11 @@ impl ClientLayout {
                 if below.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
                     return Some("a ZooKeeper path must have no segment that is empty, \".\" or \"..\"");
                 }
-                let is_its_own = below.split('/').next() == Some("zookeeper");
-                is_its_own.then_some("paths under /zookeeper are reserved")
+                if below.split('/').next() == Some("zookeeper") {
+                    return Some("paths under /zookeeper are reserved");
+                }
+
+                None
             }
         }
     }

@@ -48,16 +48,15 @@ impl Contenders {
 
     /// Removes the entry of `attempt`. Returns `true` if it existed.
     pub fn remove(&mut self, attempt: AttemptId) -> bool {
-        match self.positions.remove(&attempt) {
-            Some(position) => self.by_position.remove(&(position, attempt)).is_some(),
-            None => false,
-        }
+        let Some(position) = self.positions.remove(&attempt) else { return false };
+        self.by_position.remove(&(position, attempt)).is_some()
     }
 
     /// Returns the entry of `attempt`.
     pub fn get(&self, attempt: AttemptId) -> Option<Contender> {
         let position = *self.positions.get(&attempt)?;
-        self.by_position.get(&(position, attempt)).map(|mode| Contender { attempt, position, mode: *mode })
+        let mode = *self.by_position.get(&(position, attempt))?;
+        Some(Contender { attempt, position, mode })
     }
 
     /// Returns the first entry.
@@ -97,8 +96,8 @@ impl Contenders {
     pub fn admits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self.is_empty(),
-            Mode::Shared => self.iter().all(|c| c.mode == Mode::Shared),
-            Mode::Permits { .. } => permits_fit(self.iter().map(|c| c.mode).chain([mode])),
+            Mode::Shared => self.iter().all(|contender| contender.mode == Mode::Shared),
+            Mode::Permits { .. } => permits_fit(self.iter().map(|contender| contender.mode).chain([mode])),
         }
     }
 
@@ -125,7 +124,8 @@ impl FromIterator<Contender> for Contenders {
         let positions: HashMap<_, _> = entries.iter().map(|entry| (entry.attempt, entry.position)).collect();
         let placed = entries.iter().map(|entry| ((entry.position, entry.attempt), entry.mode));
         let mut by_position: BTreeMap<_, _> = placed.collect();
-        if by_position.len() > positions.len() {
+        let has_repeated_attempts = by_position.len() > positions.len();
+        if has_repeated_attempts {
             by_position.retain(|(position, attempt), _| positions.get(attempt) == Some(position));
         }
         Self { by_position, positions, revision: 0 }
@@ -171,10 +171,10 @@ impl Mode {
 
 /// Returns `true` if the total permits of `modes` are within their smallest limit. Stops at the
 /// first mode that does not fit.
-pub(crate) fn permits_fit(mut modes: impl Iterator<Item = Mode>) -> bool {
+pub(crate) fn permits_fit(modes: impl Iterator<Item = Mode>) -> bool {
     let mut taken = 0;
     let mut smallest_limit = u32::MAX;
-    modes.all(|mode| {
+    for mode in modes {
         let (count, limit) = match mode {
             Mode::Permits { count, limit, .. } => (count, limit),
             // No permit is granted alongside the entry of another recipe.
@@ -182,8 +182,12 @@ pub(crate) fn permits_fit(mut modes: impl Iterator<Item = Mode>) -> bool {
         };
         taken += u64::from(count);
         smallest_limit = smallest_limit.min(limit);
-        taken <= u64::from(smallest_limit)
-    })
+        if taken > u64::from(smallest_limit) {
+            return false;
+        }
+    }
+
+    true
 }
 
 impl fmt::Display for Mode {
@@ -207,22 +211,31 @@ impl FromStr for Mode {
     type Err = ParseModeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mode = match text {
-            "x" => return Ok(Mode::Exclusive),
-            "s" => return Ok(Mode::Shared),
-            _ => {
-                let permits = text.strip_prefix('p').ok_or(ParseModeError)?;
-                let (permits, granted) =
-                    permits.strip_suffix('g').map_or((permits, false), |permits| (permits, true));
-                let (count, limit) = permits.split_once("of").ok_or(ParseModeError)?;
-                let number = |digits: &str| digits.parse::<u32>().map_err(|_| ParseModeError);
-                Mode::Permits { count: number(count)?, limit: number(limit)?, granted }
-            }
-        };
-        let sound = matches!(mode, Mode::Permits { count, limit, .. } if count >= 1 && count <= limit);
-        // Only the canonical text counts: "p+1of8" and "p01of8" would be second spellings.
-        if sound && mode.to_string() == text { Ok(mode) } else { Err(ParseModeError) }
+        match text {
+            "x" => Ok(Mode::Exclusive),
+            "s" => Ok(Mode::Shared),
+            _ => parse_permits(text).ok_or(ParseModeError),
+        }
     }
+}
+
+fn parse_permits(text: &str) -> Option<Mode> {
+    let permits = text.strip_prefix('p')?;
+    let (permits, granted) = match permits.strip_suffix('g') {
+        Some(permits) => (permits, true),
+        None => (permits, false),
+    };
+
+    let (count, limit) = permits.split_once("of")?;
+    let count: u32 = count.parse().ok()?;
+    let limit: u32 = limit.parse().ok()?;
+    if count == 0 || count > limit {
+        return None;
+    }
+
+    // Only the canonical text counts: "p+1of8" and "p01of8" would be second spellings.
+    let mode = Mode::Permits { count, limit, granted };
+    if mode.to_string() == text { Some(mode) } else { None }
 }
 
 /// The unique id of an acquisition attempt and of its entry.
@@ -312,7 +325,8 @@ impl AttemptIds {
 
     /// Returns a new, unique id.
     pub fn next(&self) -> AttemptId {
-        AttemptId { session_nonce: self.session_nonce, number: self.next.fetch_add(1, Ordering::Relaxed) }
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        AttemptId { session_nonce: self.session_nonce, number }
     }
 }
 

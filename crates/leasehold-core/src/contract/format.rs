@@ -21,6 +21,12 @@ use crate::util::environment::Backoff;
 
 const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
 
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The length to which an error shortens the stored name of a build.
+const MAX_WRITER_CHARS: usize = 60;
+
 /// Returns `session` if its namespace has the format `version`. A new namespace gets this version.
 ///
 /// A backend for a server calls this function as the last step of
@@ -46,7 +52,7 @@ pub async fn check_format(
         "the service did not reply within the connect timeout",
     );
     let checked = timeout(limit, async {
-        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             match read_or_create(&*session, &path, version).await {
                 Err(error) if error.is_transient() => reason = error,
@@ -58,14 +64,18 @@ pub async fn check_format(
     match checked.await {
         Ok(Ok(())) => Ok(session),
         Ok(Err(error)) => {
-            let _ = timeout(limit.saturating_sub(begun.elapsed()), session.close()).await;
-            let general = || format!("the user needs to read and create the register {path}");
-            let remedy = error.remedy().map_or_else(general, str::to_owned);
+            let time_left = limit.saturating_sub(begun.elapsed());
+            let _ = timeout(time_left, session.close()).await;
+
+            let remedy = match error.remedy() {
+                Some(remedy) => remedy.to_owned(),
+                None => format!("the user needs to read and create the register {path}"),
+            };
             Err(error.with_remedy(BackendErrorKind::PermissionDenied, &remedy))
         }
         Err(_) => {
-            Err(reason
-                .reworded(BackendErrorKind::Unavailable, format!("check of {path}: {}", reason.message())))
+            let message = format!("check of {path}: {}", reason.message());
+            Err(reason.reworded(BackendErrorKind::Unavailable, message))
         }
     }
 }
@@ -90,7 +100,8 @@ async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> 
         }
         let value = format!("{version} {THIS_BUILD}").into();
         let write = RegisterWrite { value, if_version: Some(0), if_held: None };
-        if let RegisterWriteOutcome::Written { .. } = session.write(path, write).await? {
+        let outcome = session.write(path, write).await?;
+        if let RegisterWriteOutcome::Written { .. } = outcome {
             return Ok(());
         }
     }
@@ -99,7 +110,8 @@ async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> 
 pub(crate) fn compare_format(path: &KeyPath, stored: &[u8], supported: u32) -> Result<(), BackendError> {
     let stored = &*String::from_utf8_lossy(stored);
     let (version, writer) = stored.split_once(' ').unwrap_or((stored, "an unknown build"));
-    let writer = writer.escape_debug().take(60).collect::<String>();
+    let writer = writer.escape_debug().take(MAX_WRITER_CHARS).collect::<String>();
+
     let (kind, message, remedy) = match version.parse::<u32>() {
         Ok(version) if version == supported => return Ok(()),
         Ok(version) => (

@@ -62,9 +62,16 @@ impl Namespace {
     pub fn parse(text: &str) -> Result<Self, NameError> {
         let text = text.trim_matches('/');
         check_name(text)?;
-        let segments =
-            text.split('/').map(|s| if s.is_empty() { Err(NameError::Empty) } else { Ok(escape(s)) });
-        Ok(Self(segments.collect::<Result<Vec<_>, _>>()?.join("/")))
+
+        let mut segments = Vec::new();
+        for segment in text.split('/') {
+            if segment.is_empty() {
+                return Err(NameError::Empty);
+            }
+            segments.push(escape(segment));
+        }
+
+        Ok(Self(segments.join("/")))
     }
 
     /// Returns the escaped path, without a leading or trailing slash.
@@ -112,7 +119,7 @@ pub enum KeyKind {
     OnceRun,
     /// Versioned registers, and counters.
     Register,
-    /// The queues of the replicas that run schedules.
+    /// The queues of the processes that run schedules.
     Schedule,
     /// The registers of schedules.
     ScheduleState,
@@ -204,7 +211,7 @@ pub fn join_names(first: &str, second: &str) -> String {
 pub fn split_names(name: &str) -> Option<(String, &str)> {
     let (first, second) = name.split_once('/')?;
     let first = first.replace("%2F", "/").replace("%25", "%");
-    (join_names(&first, second) == name).then_some((first, second))
+    if join_names(&first, second) == name { Some((first, second)) } else { None }
 }
 
 /// The location of a queue or register in the service.
@@ -258,7 +265,8 @@ impl KeyPath {
         let own = format!("{}/", namespace.as_str());
         // Services with absolute paths do not distinguish `/a` from `a`.
         let other = format!("{}/", path.trim_matches('/'));
-        if own.starts_with(&other) || other.starts_with(&own) || other == "/" {
+        let shares_keys = own.starts_with(&other) || other.starts_with(&own) || other == "/";
+        if shares_keys {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
         }
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
@@ -283,8 +291,15 @@ impl KeyPath {
     /// Returns the path segment of the queue's kind.
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     pub(crate) fn kind_segment(&self) -> &'static str {
-        let kind = self.foreign_layout.map(|layout| layout.kind).or_else(|| self.native_kind());
-        kind.filter(|kind| KeyKind::QUEUES.contains(kind)).map_or("others", KeyKind::segment)
+        let kind = match self.foreign_layout {
+            Some(layout) => Some(layout.kind),
+            None => self.native_kind(),
+        };
+
+        match kind {
+            Some(kind) if KeyKind::QUEUES.contains(&kind) => kind.segment(),
+            _ => "others",
+        }
     }
 
     /// Returns the text with which the last segment of a path starts, if its name starts with
@@ -334,12 +349,13 @@ impl KeyPath {
     pub fn from_listing(namespace: &Namespace, kind: KeyKind, segment: &str) -> Option<Self> {
         let name = unescape(segment).decode_utf8().ok()?;
         let path = Self::new(namespace, kind, &name).ok()?;
-        (path.last_segment() == segment).then_some(path)
+        if path.last_segment() == segment { Some(path) } else { None }
     }
 
     /// Parses the text of a queue's path in `namespace`. Returns `None` for any other text.
     pub fn parse_queue(namespace: &Namespace, text: &str) -> Option<Self> {
-        let (kind, name) = text.strip_prefix(namespace.as_str())?.strip_prefix('/')?.split_once('/')?;
+        let relative = text.strip_prefix(namespace.as_str())?.strip_prefix('/')?;
+        let (kind, name) = relative.split_once('/')?;
         let kind = KeyKind::QUEUES.into_iter().find(|known| known.segment() == kind)?;
         Self::from_listing(namespace, kind, name)
     }
@@ -372,7 +388,8 @@ fn check_name(name: &str) -> Result<(), NameError> {
     if name.len() > MAX_NAME_BYTES {
         return Err(NameError::TooLong(name.len()));
     }
-    match name.char_indices().find(|(_, c)| c.is_control()) {
+
+    match name.char_indices().find(|(_, character)| character.is_control()) {
         Some((at, character)) => Err(NameError::ControlCharacter { character, at }),
         None => Ok(()),
     }
@@ -382,12 +399,17 @@ fn check_name(name: &str) -> Result<(), NameError> {
 /// services treat `.` and `..` as relative paths.
 fn escape(segment: &str) -> String {
     let escaped = utf8_percent_encode(segment, ESCAPED).to_string();
-    if escaped.bytes().all(|b| b == b'.') { format!("%2E{}", &escaped[1..]) } else { escaped }
+    let has_only_dots = escaped.bytes().all(|byte| byte == b'.');
+    if has_only_dots { format!("%2E{}", &escaped[1..]) } else { escaped }
 }
 
 /// Decodes the name in a last segment, which follows the hash, if any.
 fn unescape(segment: &str) -> PercentDecode<'_> {
-    percent_decode_str(segment.split_once('!').map_or(segment, |(_hash, name)| name))
+    let name = match segment.split_once('!') {
+        Some((_hash, name)) => name,
+        None => segment,
+    };
+    percent_decode_str(name)
 }
 
 #[cfg(test)]

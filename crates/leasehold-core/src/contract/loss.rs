@@ -40,7 +40,7 @@ pub enum LossReason {
 
 impl LossReason {
     fn remedy(self) -> Option<&'static str> {
-        Some(match self {
+        let remedy = match self {
             LossReason::SessionEnded => "look for a revoked session, a failover or a restart without data",
             LossReason::EntryRemoved => "look for a deletion by hand, an ended session or a restore",
             LossReason::ForceReleased => "to keep the work whole, let the holder answer release requests",
@@ -52,7 +52,8 @@ impl LossReason {
             LossReason::NotPolled => "look for blocking code or a deadlock on the application's runtime",
             LossReason::DriverGone => "let a custom runtime outlive the coordinator",
             LossReason::DeadlinePassed | LossReason::Released => return None,
-        })
+        };
+        Some(remedy)
     }
 }
 
@@ -144,20 +145,23 @@ impl Loss {
     /// Creates the loss of a session with failed renewals.
     pub(crate) fn observed(
         reason: LossReason,
-        (cause, duration): (LossCause, Duration),
+        cause: LossCause,
+        duration: Duration,
         description: String,
         remedy: Option<&str>,
     ) -> Self {
         let cause = Some((cause, duration));
         let remedy = remedy.map(str::to_owned);
-        Self { reason, facts: Some(Arc::new(Facts { cause, description, remedy, released_by: None })) }
+        let facts = Facts { cause, description, remedy, released_by: None };
+        Self { reason, facts: Some(Arc::new(facts)) }
     }
 
     pub(crate) fn forced(requester: &str) -> Self {
         let reason = LossReason::ForceReleased;
         let description = format!("{reason} by {requester:?}");
         let released_by = Some(requester.to_owned());
-        Self { reason, facts: Some(Arc::new(Facts { released_by, description, ..Facts::default() })) }
+        let facts = Facts { released_by, description, ..Facts::default() };
+        Self { reason, facts: Some(Arc::new(facts)) }
     }
 
     /// Returns the category of the loss.
@@ -167,14 +171,16 @@ impl Loss {
 
     /// Returns the obstacle to the renewals, if the loss is due to failed renewals.
     pub fn cause(&self) -> Option<LossCause> {
-        Some(self.facts.as_ref()?.cause?.0)
+        let (cause, _) = self.facts.as_ref()?.cause?;
+        Some(cause)
     }
 
     /// Returns the duration of the [cause](Loss::cause): the time since the last answer to a
     /// renewal, or the time for which the process or the driver did not run. The latter can have
     /// been up to a second longer.
     pub fn duration(&self) -> Option<Duration> {
-        Some(self.facts.as_ref()?.cause?.1)
+        let (_, duration) = self.facts.as_ref()?.cause?;
+        Some(duration)
     }
 
     /// Returns the name that the requester of a forced release gave. The name is not verified.
@@ -184,8 +190,16 @@ impl Loss {
 
     /// Returns the advice for an operator, or `None` after a release.
     pub fn remedy(&self) -> Option<&str> {
-        let of_backend = self.facts.as_ref().and_then(|facts| facts.remedy.as_deref());
-        of_backend.or(self.cause().map(LossCause::remedy)).or(self.reason.remedy())
+        if let Some(facts) = &self.facts
+            && let Some(of_backend) = &facts.remedy
+        {
+            return Some(of_backend);
+        }
+
+        match self.cause() {
+            Some(cause) => Some(cause.remedy()),
+            None => self.reason.remedy(),
+        }
     }
 
     pub(crate) fn to_backend_error(&self) -> BackendError {

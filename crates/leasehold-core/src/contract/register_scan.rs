@@ -44,7 +44,10 @@ where
     F: Future<Output = Result<Vec<Vec<u8>>, BackendError>>,
 {
     let parse = |key: &Vec<u8>| {
-        let segment = std::str::from_utf8(key).ok().filter(|segment| segment.starts_with(prefix))?;
+        let segment = std::str::from_utf8(key).ok()?;
+        if !segment.starts_with(prefix) {
+            return None;
+        }
         KeyPath::from_listing(namespace, kind, segment)
     };
     // Every byte of an escaped path is below 0x7f.
@@ -57,8 +60,14 @@ where
         let keys = read_keys(KeyPage { after, before: before.clone(), limit }).await?;
         found.extend(keys.iter().filter_map(parse).take(count - found.len()));
 
-        let Some(last) = keys.last().filter(|_| keys.len() >= limit) else { break };
+        let is_last_page = keys.len() < limit;
+        if is_last_page {
+            break;
+        }
+
+        let Some(last) = keys.last() else { break };
         after = match last.iter().position(|byte| *byte == b'/') {
+            // No register has a slash in its segment, so skip all keys below this slash.
             Some(slash) => [&last[..=slash], b"\x7f"].concat().max(last.clone()),
             None => {
                 limit = MAX_PAGE_SIZE.min(2 * limit);

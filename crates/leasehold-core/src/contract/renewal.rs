@@ -70,6 +70,7 @@ pub async fn keep_renewed<R>(
 {
     let mut backoff = Backoff::between_renewals(ttl);
     let mut in_flight = FuturesUnordered::new();
+    // The time at which the newest acknowledged renewal was sent.
     let mut answered = None;
     let mut waits_since = None;
     let mut sent = Instant::now();
@@ -79,14 +80,16 @@ pub async fn keep_renewed<R>(
             biased;
             Some((sent_at, answer)) = in_flight.next() => match answer {
                 Ok(Renewal::Granted(granted)) => {
-                    if !liveness.record_renewal(sent_at, granted.min(ttl)) {
+                    let is_alive = liveness.record_renewal(sent_at, granted.min(ttl));
+                    if !is_alive {
                         return;
                     }
                     answered = answered.max(Some(sent_at));
                     waits_since = None;
                     backoff = Backoff::between_renewals(ttl);
                     // Without the lower bound, each slow reply would trigger a renewal at once.
-                    next = next_renewal_at(liveness, ttl).max(sent + resend_interval.min(ttl / 6));
+                    let earliest = sent + resend_interval.min(ttl / 6);
+                    next = next_renewal_at(liveness, ttl).max(earliest);
                 }
                 // A replaced server may have stale data. The next renewal confirms a real end.
                 Ok(Renewal::Ended(_)) if answered > Some(sent_at) => next = Instant::now(),
@@ -103,7 +106,8 @@ pub async fn keep_renewed<R>(
                     return;
                 }
                 sent = Instant::now();
-                if sent.duration_since(*waits_since.get_or_insert(sent)) >= renewal_timeout(ttl) {
+                let first_unanswered = *waits_since.get_or_insert(sent);
+                if sent.duration_since(first_unanswered) >= renewal_timeout(ttl) {
                     liveness.mark_suspect(None);
                 }
                 let sent_at = liveness.clock().now();

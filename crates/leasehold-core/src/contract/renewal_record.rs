@@ -62,8 +62,11 @@ impl Runs {
     /// Returns the pause that has taken most of the TTL before `until`, including a present pause.
     fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
         let due = self.last + self.interval();
-        let present = (now > due + self.interval()).then_some((due, now));
-        [self.pause, present].into_iter().max_by_key(|pause| overlap(*pause, (until - self.ttl, until)))?
+        let is_paused = now > due + self.interval();
+        let present = if is_paused { Some((due, now)) } else { None };
+
+        let last_ttl = (until - self.ttl, until);
+        if overlap(self.pause, last_ttl) > overlap(present, last_ttl) { self.pause } else { present }
     }
 }
 
@@ -124,25 +127,29 @@ impl RenewalRecord {
         let paused = to.saturating_since(from);
         let taken = overlap(pause, (due, end));
 
-        let shared = overlap(self.timer.longest_pause(now, until), (from.max(due), to.min(end)));
+        let timer_pause = self.timer.longest_pause(now, until);
+        let shared = overlap(timer_pause, (from.max(due), to.min(end)));
         let (pause_cause, subject) = if shared < taken / 2 {
             (LossCause::DriverBlocked, "leasehold's driver")
         } else {
             (LossCause::Paused, "this process")
         };
-        if reason == LossReason::DeadlinePassed && taken > end.saturating_since(due) / 2 {
+
+        let pause_took_most_time = taken > end.saturating_since(due) / 2;
+        if reason == LossReason::DeadlinePassed && pause_took_most_time {
             let description = format!("{subject} did not run for at least {paused:.1?}");
-            return Loss::observed(reason, (pause_cause, paused), description, None);
+            return Loss::observed(reason, pause_cause, paused, description, None);
         }
 
         let cause = self.refusal(end).unwrap_or(LossCause::NoAnswer);
         let endpoint = &self.endpoint;
         let time = end.saturating_since(self.answered_at);
+        let has_only_late_answers = self.failure.is_none() && time < self.ttl / 3 && self.is_answered_late;
         let mut description = match cause {
             LossCause::ConnectionRefused => format!("the connection to {endpoint} was refused"),
             LossCause::LoginRefused => format!("the login at {endpoint} was refused"),
             LossCause::RenewalRefused => format!("the session at {endpoint} could not be renewed"),
-            _ if self.failure.is_none() && time < self.ttl / 3 && self.is_answered_late => {
+            _ if has_only_late_answers => {
                 format!("the answers from {endpoint} came too late, or granted too little time")
             }
             _ => format!("no answer from {endpoint} for {time:.1?}"),
@@ -155,34 +162,42 @@ impl RenewalRecord {
         if let Some(error) = error {
             description += &format!(" (last error: {})", error.message());
         }
-        Loss::observed(reason, (cause, time), description, error.and_then(BackendError::remedy))
+        Loss::observed(reason, cause, time, description, error.and_then(BackendError::remedy))
     }
 
     fn refusal(&self, now: Timestamp) -> Option<LossCause> {
         let failure = self.failure.as_ref()?;
-        (failure.cause != LossCause::NoAnswer && now <= failure.at + self.ttl / 2).then_some(failure.cause)
+        let is_recent_refusal = failure.cause != LossCause::NoAnswer && now <= failure.at + self.ttl / 2;
+        if is_recent_refusal { Some(failure.cause) } else { None }
     }
 }
 
 fn overlap(pause: Option<Period>, (start, end): Period) -> Duration {
-    pause.map_or(Duration::ZERO, |(from, to)| to.min(end).saturating_since(from.max(start)))
+    let Some((from, to)) = pause else { return Duration::ZERO };
+    to.min(end).saturating_since(from.max(start))
 }
 
 fn cause_of(error: &BackendError) -> LossCause {
-    // Some client crates keep only the text of the system's error.
-    let is_refusal = |error: &(dyn Error + 'static)| {
-        error
-            .downcast_ref::<io::Error>()
-            .is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-            || error.to_string().to_lowercase().contains("connection refused")
-    };
-    let mut chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
-    match error.kind() {
-        BackendErrorKind::Unauthenticated => LossCause::LoginRefused,
-        _ if !error.is_transient() => LossCause::RenewalRefused,
-        _ if chain.any(is_refusal) => LossCause::ConnectionRefused,
-        _ => LossCause::NoAnswer,
+    if error.kind() == BackendErrorKind::Unauthenticated {
+        return LossCause::LoginRefused;
     }
+    if !error.is_transient() {
+        return LossCause::RenewalRefused;
+    }
+
+    let mut chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
+    if chain.any(is_connection_refused) { LossCause::ConnectionRefused } else { LossCause::NoAnswer }
+}
+
+fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
+    if let Some(error) = error.downcast_ref::<io::Error>()
+        && error.kind() == io::ErrorKind::ConnectionRefused
+    {
+        return true;
+    }
+
+    // Some client crates keep only the text of the system's error.
+    error.to_string().to_lowercase().contains("connection refused")
 }
 
 #[cfg(test)]

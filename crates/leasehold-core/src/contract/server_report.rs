@@ -52,11 +52,18 @@ impl ClockSkew {
     /// ```
     pub fn measure(time: SystemTime, sent_at: SystemTime, received_at: SystemTime) -> Self {
         // Only a server time outside the round trip proves a skew.
-        match (time.duration_since(received_at), sent_at.duration_since(time)) {
-            (Ok(ahead), _) if !ahead.is_zero() => Self::Ahead(ahead),
-            (_, Ok(behind)) if !behind.is_zero() => Self::Behind(behind),
-            _ => Self::InSync,
+        if let Ok(ahead) = time.duration_since(received_at)
+            && !ahead.is_zero()
+        {
+            return Self::Ahead(ahead);
         }
+        if let Ok(behind) = sent_at.duration_since(time)
+            && !behind.is_zero()
+        {
+            return Self::Behind(behind);
+        }
+
+        Self::InSync
     }
 }
 

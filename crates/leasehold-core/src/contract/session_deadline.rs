@@ -121,14 +121,17 @@ impl LivenessCell {
     ///
     /// Returns `true` if the session is alive. A reply after the deadline does not revive it.
     pub fn record_renewal(&self, sent_at: Timestamp, ttl: Duration) -> bool {
-        self.transition(|state| match *state {
-            _ if Arc::strong_count(&self.ignoring) > 1 => {}
-            Liveness::Live { until } | Liveness::Suspect { until } => {
+        self.transition(|state| {
+            let is_ignored = Arc::strong_count(&self.ignoring) > 1;
+            if is_ignored {
+                return;
+            }
+
+            if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
                 let until = until.max(local_deadline(sent_at, ttl));
                 *state = Liveness::Live { until };
                 self.record.lock().record_answer(self.clock.now(), until);
             }
-            Liveness::Lost(_) => {}
         });
         !matches!(*self.state.borrow(), Liveness::Lost(_))
     }
@@ -155,8 +158,9 @@ impl LivenessCell {
         self.transition(|state| {
             if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
                 *state = Liveness::Suspect { until };
-                is_new_cause =
-                    error.is_some_and(|error| self.record.lock().record_failure(self.clock.now(), error));
+                if let Some(error) = error {
+                    is_new_cause = self.record.lock().record_failure(self.clock.now(), error);
+                }
             }
         });
         if is_new_cause {
@@ -197,7 +201,10 @@ impl LivenessCell {
 
     /// Adds the observed cause to `reason`, if failed renewals have ended the session with it.
     pub fn explain(&self, reason: LossReason) -> Loss {
-        self.explained.get().filter(|loss| **loss == reason).cloned().unwrap_or_else(|| reason.into())
+        match self.explained.get() {
+            Some(loss) if *loss == reason => loss.clone(),
+            _ => reason.into(),
+        }
     }
 
     /// Returns the loss that follows unless a renewal succeeds, or `None` for a healthy session.
@@ -305,7 +312,8 @@ impl LivenessCell {
     /// Dropping the future has no effect.
     pub async fn expiring(&self, margin: Duration) {
         while let Liveness::Live { until } | Liveness::Suspect { until } = self.current() {
-            let left = until.saturating_since(self.clock.now()).saturating_sub(self.limit_margin(margin));
+            let to_deadline = until.saturating_since(self.clock.now());
+            let left = to_deadline.saturating_sub(self.limit_margin(margin));
             if left.is_zero() {
                 return;
             }
@@ -368,7 +376,8 @@ impl LivenessCell {
 /// A margin of 1 % of the TTL plus 10 ms covers clock drift and timer resolution.
 #[doc(hidden)]
 pub fn local_deadline(sent_at: Timestamp, ttl: Duration) -> Timestamp {
-    sent_at + ttl.saturating_sub(ttl / 100 + Duration::from_millis(10))
+    let margin = ttl / 100 + Duration::from_millis(10);
+    sent_at + ttl.saturating_sub(margin)
 }
 
 /// The background tasks of a session. All tasks stop when the session is closed, dropped or lost,

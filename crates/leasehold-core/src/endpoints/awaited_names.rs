@@ -66,7 +66,11 @@ impl AwaitedNames {
         if lookups.awaits_first_end() {
             return self.begun.elapsed();
         }
-        lookups.first_ends.values().max().map_or(Duration::ZERO, |end| *end - self.begun)
+
+        match lookups.first_ends.values().max() {
+            Some(last_end) => *last_end - self.begun,
+            None => Duration::ZERO,
+        }
     }
 
     /// Waits until each name has been looked up once.
@@ -83,14 +87,18 @@ impl AwaitedNames {
 
         let elapsed = self.begun.elapsed();
         let delay = self.delay();
+        let was_slow = delay > elapsed / 2 && delay > super::ATTEMPT_DELAY;
+
         let lookups = self.lookups.borrow();
-        let message = match (lookups.running.first(), lookups.has_address) {
-            (Some(host), false) => format!("DNS has not resolved {host} within {elapsed:.1?}"),
-            (Some(host), true) => format!("DNS has not resolved {host}, and {}", error.message()),
-            (None, true) if delay > elapsed / 2 && delay > super::ATTEMPT_DELAY => {
+        let message = match lookups.running.first() {
+            Some(host) if lookups.has_address => {
+                format!("DNS has not resolved {host}, and {}", error.message())
+            }
+            Some(host) => format!("DNS has not resolved {host} within {elapsed:.1?}"),
+            None if lookups.has_address && was_slow => {
                 format!("DNS took {delay:.1?}, and then {}", error.message())
             }
-            (None, _) => return error,
+            None => return error,
         };
 
         let kind = BackendErrorKind::Unavailable;

@@ -2,16 +2,16 @@
 //!
 //! # Implementation
 //!
-//! 1. One attempt runs at a time. A permanent error ends the series.
-//! 2. An attempt gets the whole connect timeout, because a session keeps this timeout for its
-//!    reconnections. The limit cuts the last attempt off, and the previous error is reported.
-//! 3. An attempt gets at least twice the duration of the previous attempt, so a slow connection can
-//!    complete. A long limit is not given to a single attempt: a dead connection would never be
+//! 1. One try runs at a time. A permanent error ends the series.
+//! 2. A try gets the whole connect timeout, because a session keeps this timeout for its
+//!    reconnections. The limit cuts the last try off, and the previous error is reported.
+//! 3. A try gets at least twice the duration of the previous try, so a slow connection can
+//!    complete. A long limit is not given to a single try: a dead connection would never be
 //!    replaced, and backends wait a part of the timeout for a silent server.
 //! 4. A resolver repeats a lost query after 5 s, which is also the default connect timeout. So the
-//!    default limit starts when the [names are resolved](AwaitedNames). An attempt may run out of
-//!    time before that, but its lookups continue, and serve the next attempt.
-//! 5. Dropping the future drops the running attempt.
+//!    default limit starts when the [names are resolved](AwaitedNames). A try may run out of time
+//!    before that, but its lookups continue, and serve the next try.
+//! 5. Dropping the future drops the running try.
 
 use std::time::Duration;
 
@@ -25,8 +25,8 @@ use crate::util::environment::{Backoff, RandomSource};
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// The most time that is reserved for the last attempt.
-const LAST_ATTEMPT: Duration = Duration::from_millis(500);
+/// The most time that is reserved for the last try.
+const LAST_TRY: Duration = Duration::from_millis(500);
 
 /// The limit for a growing connect timeout.
 const MAX_GROWN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,11 +82,11 @@ impl Countdown {
 /// `endpoint` names the service in an error. A coordinator calls this function for its backend.
 ///
 /// # Errors
-/// The error of the last complete attempt, or `Unavailable` if there was none. The error names DNS
+/// The error of the last complete try, or `Unavailable` if there was none. The error names DNS
 /// if `attempt` has waited for [`Endpoints`](super::Endpoints) to resolve a name.
 ///
 /// # Cancel safety
-/// Dropping the future drops the running attempt.
+/// Dropping the future drops the running try.
 pub async fn retry_connect<T, F>(
     endpoint: &str,
     limit: ConnectLimit,
@@ -98,8 +98,8 @@ where
     F: Future<Output = Result<T, BackendError>>,
 {
     let countdown = Countdown { limit, begun: Instant::now(), names: AwaitedNames::new() };
-    let attempts = repeat(endpoint, &countdown, connect_timeout, random_source, attempt);
-    let connected = countdown.names.observe(attempts).await;
+    let tries = repeat(endpoint, &countdown, connect_timeout, random_source, attempt);
+    let connected = countdown.names.observe(tries).await;
     connected.map_err(|error| countdown.names.explain(error))
 }
 
@@ -108,7 +108,7 @@ async fn repeat<T, F>(
     countdown: &Countdown,
     mut connect_timeout: Duration,
     random_source: RandomSource,
-    attempt: impl Fn(Duration) -> F,
+    connect: impl Fn(Duration) -> F,
 ) -> Result<T, BackendError>
 where
     F: Future<Output = Result<T, BackendError>>,
@@ -128,20 +128,22 @@ where
         let is_bounded = last_error.is_none() && connect_timeout <= limit;
         let error = tokio::select! {
             biased;
-            connected = attempt(connect_timeout) => match connected {
+            connected = connect(connect_timeout) => match connected {
                 Err(error) if error.is_transient() => error,
                 connected => return connected,
             },
             () = countdown.expired(), if !is_bounded => return Err(last_error.unwrap_or_else(silence)),
         };
 
-        let spare = countdown.remaining().saturating_sub(LAST_ATTEMPT.min(limit / 20));
+        let reserved = LAST_TRY.min(limit / 20);
+        let spare = countdown.remaining().saturating_sub(reserved);
         if spare.is_zero() {
             return Err(error);
         }
 
         last_error = Some(error);
-        connect_timeout = connect_timeout.max((begun.elapsed() * 2).min(MAX_GROWN_TIMEOUT));
+        let grown_timeout = (begun.elapsed() * 2).min(MAX_GROWN_TIMEOUT);
+        connect_timeout = connect_timeout.max(grown_timeout);
         sleep(backoff.next_delay().min(spare)).await;
     }
 }

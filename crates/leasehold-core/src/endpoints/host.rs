@@ -34,23 +34,26 @@ impl Host {
     pub fn parse(service: &str, text: &str) -> Result<Self, BackendError> {
         let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
         if text.contains('@') {
-            return Err(invalid(format!(
-                "a host of {service} contains a user name; set the user separately"
-            )));
+            let message = format!("a host of {service} contains a user name; set the user separately");
+            return Err(invalid(message));
         }
         Self::split(text).map_err(|why| invalid(format!("{text:?} is not a valid host of {service}: {why}")))
     }
 
     fn split(text: &str) -> Result<Self, &'static str> {
         let (name, port) = text.rsplit_once(':').ok_or("the port is missing")?;
-        let port = port.parse().ok().filter(|number| *number > 0 && !port.starts_with('+'));
-        let port = port.ok_or("the port is not a number from 1 to 65535")?;
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-        let name = match name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
-            Some(address) => address.parse::<Ipv6Addr>().is_ok().then_some(address),
-            None => (!name.is_empty() && name.bytes().all(is_allowed)).then_some(name),
+        let port = match port.parse::<u16>() {
+            Ok(number) if number > 0 && !port.starts_with('+') => number,
+            _ => return Err("the port is not a number from 1 to 65535"),
         };
-        Ok(Self::new(name.ok_or("the host is neither a name nor an address; put IPv6 in brackets")?, port))
+
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+        let in_brackets = name.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+        match in_brackets {
+            Some(address) if address.parse::<Ipv6Addr>().is_ok() => Ok(Self::new(address, port)),
+            None if !name.is_empty() && name.bytes().all(is_allowed) => Ok(Self::new(name, port)),
+            _ => Err("the host is neither a name nor an address; put IPv6 in brackets"),
+        }
     }
 
     /// Returns the DNS name, or the IP address without brackets. TLS verifies this name.
@@ -65,7 +68,8 @@ impl Host {
 
     /// Returns the address if the host is an IP address.
     pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.name.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, self.port))
+        let ip: IpAddr = self.name.parse().ok()?;
+        Some(SocketAddr::new(ip, self.port))
     }
 }
 

@@ -11,7 +11,7 @@
 //!    table when it finishes or is dropped, which wakes the callers of [`Endpoints::resolve`].
 //! 3. Once an address is known, a caller waits only [`ATTEMPT_DELAY`] for the lookups. So a slow
 //!    name does not delay the others. Only a [vote](Endpoints::resolve_all) waits for each name.
-//! 4. [`Endpoints::connect`] owns its attempts, at most one per endpoint. Dropping the future drops
+//! 4. [`Endpoints::connect`] owns its tries, at most one per endpoint. Dropping the future drops
 //!    them. The lookups continue, and serve the next caller.
 
 pub(crate) mod awaited_names;
@@ -40,13 +40,13 @@ pub use self::resolver::Resolver;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::util::environment::Backoff;
 
-/// The time between the attempts at two endpoints, as recommended by RFC 8305.
+/// The time between the tries at two endpoints, as recommended by RFC 8305.
 pub const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The longest pause before an endpoint is tried again while another attempt is still running.
+/// The longest pause before an endpoint is tried again while another try is still running.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The time that running attempts still get after a server has refused for good.
+/// The time that running tries still get after a server has refused for good.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 
 /// The time after which a lookup has failed.
@@ -104,10 +104,8 @@ impl Row {
 
     /// Returns `false` if a lookup is already running.
     fn begin_lookup(&mut self, host: &Host, observer: Option<&AwaitedNames>) -> bool {
-        match observer {
-            Some(observer) if !self.addresses.is_empty() => observer.note_address(),
-            Some(observer) if observer.begin(host) => self.observers.push(observer.clone()),
-            _ => {}
+        if let Some(observer) = observer {
+            self.add_observer(host, observer);
         }
 
         if host.address().is_some() || self.is_looking_up() {
@@ -117,8 +115,23 @@ impl Row {
         true
     }
 
+    fn add_observer(&mut self, host: &Host, observer: &AwaitedNames) {
+        if !self.addresses.is_empty() {
+            observer.note_address();
+            return;
+        }
+
+        let is_new = observer.begin(host);
+        if is_new {
+            self.observers.push(observer.clone());
+        }
+    }
+
     fn end_lookup(&mut self, host: &Host) {
-        self.lookup_time = self.looking_up_since.take().map_or(Duration::ZERO, |since| since.elapsed());
+        self.lookup_time = match self.looking_up_since.take() {
+            Some(since) => since.elapsed(),
+            None => Duration::ZERO,
+        };
 
         for observer in self.observers.drain(..) {
             if !self.addresses.is_empty() {
@@ -154,9 +167,11 @@ impl Lookup {
     async fn run(self) {
         let Endpoints { hosts, resolver, table } = &self.endpoints;
         let found = timeout(LOOKUP_TIMEOUT, resolver.look_up(hosts[self.row].clone())).await;
+        let found = found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+
         table.send_modify(|table| {
             let row = &mut table.rows[self.row];
-            match found.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            match found {
                 Ok(addresses) if addresses.is_empty() => row.failure = Some("the name has no address".into()),
                 Ok(addresses) => {
                     row.addresses = addresses;
@@ -219,8 +234,9 @@ impl Endpoints {
     /// # Cancel safety
     /// After a drop, the lookups continue.
     pub async fn resolve_all(&self) -> Result<Vec<Endpoint>, BackendError> {
-        self.resolve_when(|table| table.is_settled() || (table.has_address() && !table.awaits_first_lookup()))
-            .await
+        let is_usable =
+            |table: &Table| table.is_settled() || (table.has_address() && !table.awaits_first_lookup());
+        self.resolve_when(is_usable).await
     }
 
     async fn resolve_when(&self, is_usable: fn(&Table) -> bool) -> Result<Vec<Endpoint>, BackendError> {
@@ -242,12 +258,20 @@ impl Endpoints {
     pub fn known(&self) -> Vec<Endpoint> {
         let table = self.table.borrow();
         let mut seen = HashSet::new();
-        let per_host = self.hosts.iter().zip(&table.rows).flat_map(|(host, row)| {
-            row.addresses.iter().map(|&address| Endpoint { host: host.clone(), address })
-        });
-        let mut known: Vec<_> = per_host.filter(|endpoint| seen.insert(endpoint.address)).collect();
-        known.sort_by_key(|&Endpoint { address, .. }| {
-            (Some(address) == table.last_bad, Some(address) != table.last_good)
+        let mut known = Vec::new();
+        for (host, row) in self.hosts.iter().zip(&table.rows) {
+            for &address in &row.addresses {
+                let is_new = seen.insert(address);
+                if is_new {
+                    known.push(Endpoint { host: host.clone(), address });
+                }
+            }
+        }
+
+        known.sort_by_key(|endpoint| {
+            let is_last_bad = table.last_bad == Some(endpoint.address);
+            let is_last_good = table.last_good == Some(endpoint.address);
+            (is_last_bad, !is_last_good)
         });
         known
     }
@@ -256,7 +280,9 @@ impl Endpoints {
     pub fn mark_good(&self, endpoint: &Endpoint) {
         self.table.send_modify(|table| {
             table.last_good = Some(endpoint.address);
-            table.last_bad.take_if(|bad| *bad == endpoint.address);
+            if table.last_bad == Some(endpoint.address) {
+                table.last_bad = None;
+            }
         });
     }
 
@@ -277,13 +303,19 @@ impl Endpoints {
         let Some((_, row)) = self.hosts.iter().zip(&table.rows).find(|(own, _)| *own == host) else {
             return Duration::ZERO;
         };
-        row.looking_up_since.map_or(row.lookup_time, |since| since.elapsed().max(row.lookup_time))
+
+        match row.looking_up_since {
+            Some(since) => since.elapsed().max(row.lookup_time),
+            None => row.lookup_time,
+        }
     }
 
     fn start_lookups(&self) {
         let observer = AwaitedNames::current();
         for (row, host) in self.hosts.iter().enumerate() {
-            if self.table.send_if_modified(|table| table.rows[row].begin_lookup(host, observer.as_ref())) {
+            let has_begun =
+                self.table.send_if_modified(|table| table.rows[row].begin_lookup(host, observer.as_ref()));
+            if has_begun {
                 tokio::spawn(Lookup { endpoints: self.clone(), row }.run());
             }
         }
@@ -291,21 +323,21 @@ impl Endpoints {
 
     /// Runs `attempt` on the endpoints until the first success, and returns its result.
     ///
-    /// The next attempt starts when an attempt fails, or after [`ATTEMPT_DELAY`]. Earlier attempts
-    /// continue. While an attempt is running, failed endpoints and new addresses are tried again
+    /// The next try starts when a try fails, or after [`ATTEMPT_DELAY`]. Earlier tries
+    /// continue. While a try is running, failed endpoints and new addresses are tried again
     /// after growing pauses. The caller sets the timeout.
     ///
     /// `attempt` must wait for a reply, because a frozen server still accepts connections.
     ///
     /// # Errors
-    /// The error of an attempt, after all attempts have failed. An error that is not transient is
+    /// The error of a try, after all tries have failed. An error that is not transient is
     /// preferred, and is returned even if another endpoint stays silent.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the running attempts.
+    /// Dropping the future drops the running tries.
     pub async fn connect<T, F>(&self, attempt: impl Fn(Endpoint) -> F) -> Result<(Endpoint, T), BackendError>
     where
         F: Future<Output = Result<T, BackendError>>,
@@ -313,7 +345,7 @@ impl Endpoints {
         let resolve_after = |pause| sleep(pause).then(|()| self.resolve()).fuse();
         let mut untried = VecDeque::from(self.resolve().await?);
         let mut next_round = pin!(Fuse::terminated());
-        let mut attempts = FuturesUnordered::new();
+        let mut tries = FuturesUnordered::new();
         let mut running = HashSet::new();
         let mut backoff = Backoff::new(ATTEMPT_DELAY * 2, MAX_RETRY_DELAY);
         let mut failure: Option<BackendError> = None;
@@ -321,9 +353,10 @@ impl Endpoints {
         let mut refused_at: Option<Instant> = None;
         loop {
             let is_due = last_start.is_none_or(|start| start.elapsed() >= ATTEMPT_DELAY);
-            if is_due && let Some(endpoint) = untried.pop_front() {
+            let due_endpoint = if is_due { untried.pop_front() } else { None };
+            if let Some(endpoint) = due_endpoint {
                 running.insert(endpoint.address);
-                attempts.push(attempt(endpoint.clone()).map(|result| (endpoint, result)));
+                tries.push(attempt(endpoint.clone()).map(|result| (endpoint, result)));
                 last_start = Some(Instant::now());
                 if untried.is_empty() {
                     next_round.set(resolve_after(backoff.next_delay()));
@@ -332,7 +365,7 @@ impl Endpoints {
             let since = last_start.max(refused_at).unwrap_or_else(Instant::now);
             tokio::select! {
                 biased;
-                Some((endpoint, result)) = attempts.next() => match result {
+                Some((endpoint, result)) = tries.next() => match result {
                     Ok(connected) => {
                         self.mark_good(&endpoint);
                         return Ok((endpoint, connected));
@@ -341,14 +374,16 @@ impl Endpoints {
                         running.remove(&endpoint.address);
                         last_start = None;
                         if refused_at.is_none() {
-                            refused_at = (!error.is_transient()).then(Instant::now);
+                            if !error.is_transient() {
+                                refused_at = Some(Instant::now());
+                            }
                             failure = Some(error);
                         }
                     }
                 },
                 () = sleep_until(last_start.unwrap_or(since) + ATTEMPT_DELAY), if !untried.is_empty() => {}
                 () = sleep_until(since + REFUSAL_GRACE), if refused_at.is_some() && untried.is_empty() => {
-                    attempts.clear();
+                    tries.clear();
                 }
                 Ok(endpoints) = &mut next_round, if refused_at.is_none() => {
                     untried.extend(endpoints.into_iter().filter(|next| !running.contains(&next.address)));
@@ -358,11 +393,8 @@ impl Endpoints {
                 }
             }
             let awaits_name = refused_at.is_none() && self.table.borrow().awaits_first_lookup();
-            if attempts.is_empty()
-                && untried.is_empty()
-                && !awaits_name
-                && let Some(failure) = failure
-            {
+            let is_exhausted = tries.is_empty() && untried.is_empty() && !awaits_name;
+            if is_exhausted && let Some(failure) = failure {
                 return Err(failure);
             }
         }
@@ -371,7 +403,8 @@ impl Endpoints {
 
 fn unresolved(hosts: impl fmt::Display, failure: Option<&str>) -> BackendError {
     let kind = BackendErrorKind::Unavailable;
-    BackendError::new(kind, format!("cannot resolve {hosts}: {}", failure.unwrap_or("DNS does not answer")))
+    let reason = failure.unwrap_or("DNS does not answer");
+    BackendError::new(kind, format!("cannot resolve {hosts}: {reason}"))
         .with_remedy(kind, "check the spelling of the host name, its DNS record, and the nameservers")
 }
 

@@ -36,13 +36,17 @@ impl Endpoints {
                     && report.version.is_some()
             })
         };
-        let is_used = |at: &Endpoint| answers(at, at.address.is_ipv4()) || !answers(at, at.address.is_ipv6());
+        let is_used = |endpoint: &Endpoint| {
+            let is_ipv4 = endpoint.address.is_ipv4();
+            answers(endpoint, is_ipv4) || !answers(endpoint, !is_ipv4)
+        };
         let used = endpoints.iter().zip(&reports).filter(|(endpoint, _)| is_used(endpoint));
         let mut all: Vec<_> = used.map(|(_, report)| report.clone()).collect();
         for (host, row) in self.hosts.iter().zip(&self.table.borrow().rows) {
             if row.addresses.is_empty() {
+                let error = unresolved(host, row.failure.as_deref());
                 let mut report = ServerReport::new(host.to_string());
-                report.findings.push(Finding::from_error(unresolved(host, row.failure.as_deref())));
+                report.findings.push(Finding::from_error(error));
                 all.push(report);
             }
         }

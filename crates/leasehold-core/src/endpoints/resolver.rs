@@ -60,7 +60,8 @@ impl PartialEq for Resolver {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (Some(ours), Some(theirs)) => Arc::ptr_eq(ours, theirs),
-            (ours, theirs) => ours.is_none() && theirs.is_none(),
+            (None, None) => true,
+            _ => false,
         }
     }
 }

@@ -139,11 +139,8 @@ impl fmt::Display for Alert {
                 write!(f, "this member of {name:?} on {backend} offers its items, because their work fails")
             }
             Alert::OccurrenceFailed { name, backend, due } => {
-                write!(
-                    f,
-                    "{name:?} on {backend} has given up the occurrence of {}",
-                    format_rfc3339_seconds(*due)
-                )
+                let due = format_rfc3339_seconds(*due);
+                write!(f, "{name:?} on {backend} has given up the occurrence of {due}")
             }
             Alert::ScheduleLate { name, backend, due } => {
                 write!(f, "the run of {name:?} on {backend} for {} is late", format_rfc3339_seconds(*due))
@@ -220,7 +217,9 @@ pub(crate) struct AlertSink {
 
 impl AlertSink {
     pub(crate) fn raise(&self, alert: Alert) {
-        let Some(hook) = self.alerts.as_ref().map(|alerts| alerts.hook.clone()) else { return };
+        let Some(alerts) = &self.alerts else { return };
+
+        let hook = alerts.hook.clone();
         match self.delivery.on_this_thread() {
             // Not the driver's blocking pool: reconnecting needs this pool to resolve host names.
             Delivery::Queued => ALERTS.push(move || hook(alert)),

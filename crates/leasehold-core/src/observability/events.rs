@@ -63,14 +63,15 @@ fn session_event(origin: Origin, session: &dyn Session, event: impl FnOnce(&str,
 }
 
 fn cause_name(loss: &Loss) -> Option<&'static str> {
-    Some(match loss.cause()? {
+    let name = match loss.cause()? {
         LossCause::Paused => "paused",
         LossCause::DriverBlocked => "driver_blocked",
         LossCause::NoAnswer => "no_answer",
         LossCause::ConnectionRefused => "connection_refused",
         LossCause::LoginRefused => "login_refused",
         LossCause::RenewalRefused => "renewal_refused",
-    })
+    };
+    Some(name)
 }
 
 pub(super) fn acquisition_ended(
@@ -91,14 +92,14 @@ pub(super) fn acquisition_ended(
             });
         }
         Ok(_) if !is_debug_enabled() => {}
-        Ok(token) => lock_event(reporter, move |lock, kind, backend| match (outcome, token) {
-            (_, Some(token)) => {
-                debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted")
-            }
-            (AcquireOutcome::TimedOut, _) => {
+        Ok(Some(token)) => lock_event(reporter, move |lock, kind, backend| {
+            debug!(target: TARGET, lock, kind, backend, attempt, %token, waited, "granted");
+        }),
+        Ok(None) => lock_event(reporter, move |lock, kind, backend| match outcome {
+            AcquireOutcome::TimedOut => {
                 debug!(target: TARGET, lock, kind, backend, attempt, waited, "timed out")
             }
-            (AcquireOutcome::Cancelled, _) => {
+            AcquireOutcome::Cancelled => {
                 debug!(target: TARGET, lock, kind, backend, attempt, waited, "cancelled")
             }
             _ => debug!(target: TARGET, lock, kind, backend, attempt, waited, "busy"),
@@ -148,7 +149,9 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
             };
         }
         // A candidate is meant to wait.
-        if [KeyKind::Election, KeyKind::Partition, KeyKind::Schedule].map(KeyKind::segment).contains(&kind) {
+        let kinds_with_candidates = [KeyKind::Election, KeyKind::Partition, KeyKind::Schedule];
+        let is_candidate = kinds_with_candidates.map(KeyKind::segment).contains(&kind);
+        if is_candidate {
             emit!(info, "standing by");
         } else {
             emit!(warn, "waiting long");
@@ -261,9 +264,10 @@ pub(crate) fn loop_stalled(origin: Origin, error: &Error) {
     let backend = origin.backend;
     let error_kind = error_name(error.kind());
     let error = error.to_string();
-    origin
-        .delivery
-        .deliver(&EVENTS, move || warn!(target: TARGET, backend, %error, error_kind, "loop stalled"));
+
+    origin.delivery.deliver(&EVENTS, move || {
+        warn!(target: TARGET, backend, %error, error_kind, "loop stalled");
+    });
 }
 
 pub(super) fn session_opened(origin: Origin, session: &dyn Session) {
@@ -315,9 +319,10 @@ pub(super) fn session_refused(origin: Origin, error: &BackendError) {
 pub(super) fn risky_setup(origin: Origin, warning: Finding) {
     let backend = origin.backend;
     let Finding { description, remedy, .. } = warning;
-    origin
-        .delivery
-        .deliver(&EVENTS, move || warn!(target: TARGET, backend, description, remedy, "risky setup"));
+
+    origin.delivery.deliver(&EVENTS, move || {
+        warn!(target: TARGET, backend, description, remedy, "risky setup");
+    });
 }
 
 pub(super) fn session_closed(origin: Origin, session: &dyn Session) {

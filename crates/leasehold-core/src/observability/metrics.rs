@@ -124,8 +124,8 @@ pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
 }
 
 pub(super) fn hold_began(reporter: &Reporter) {
-    Series::gauge(HOLDS, &[("backend", reporter.backend()), ("kind", reporter.kind)])
-        .add(reporter.origin.delivery, 1);
+    let labels = [("backend", reporter.backend()), ("kind", reporter.kind)];
+    Series::gauge(HOLDS, &labels).add(reporter.origin.delivery, 1);
 }
 
 pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason) {
@@ -134,8 +134,8 @@ pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason
     Series::gauge(HOLDS, &[backend, kind]).add(reporter.origin.delivery, -1);
     sample(reporter, HOLD, held);
     if reason != LossReason::Released {
-        Series::counter(LOSSES, &[backend, kind, ("reason", reason_name(reason))])
-            .add(reporter.origin.delivery, 1);
+        let labels = [backend, kind, ("reason", reason_name(reason))];
+        Series::counter(LOSSES, &labels).add(reporter.origin.delivery, 1);
     }
 }
 
@@ -183,9 +183,12 @@ impl Tracked {
     }
 
     fn add(&self, change: i64) {
-        let labels = [("backend", self.origin.backend), ("kind", self.kind.unwrap_or_default())];
-        Series::gauge(self.name, &labels[..=usize::from(self.kind.is_some())])
-            .add(self.origin.delivery, change);
+        let backend = ("backend", self.origin.backend);
+        let series = match self.kind {
+            Some(kind) => Series::gauge(self.name, &[backend, ("kind", kind)]),
+            None => Series::gauge(self.name, &[backend]),
+        };
+        series.add(self.origin.delivery, change);
     }
 }
 
@@ -221,8 +224,8 @@ pub(super) fn add_offering_members(origin: Origin, change: i64) {
 }
 
 pub(super) fn session_changed(origin: Origin, change: &'static str) {
-    Series::counter(SESSION_CHANGES, &[("backend", origin.backend), ("change", change)])
-        .add(origin.delivery, 1);
+    let labels = [("backend", origin.backend), ("change", change)];
+    Series::counter(SESSION_CHANGES, &labels).add(origin.delivery, 1);
 }
 
 pub(super) fn renewal_late(origin: Origin) {

@@ -78,7 +78,8 @@ impl ReportQueue {
 
     /// Adds a report, or counts a drop if the queue is full.
     pub(super) fn push(&'static self, report: impl FnOnce() + Send + 'static) {
-        if self.admit() {
+        let is_admitted = self.admit();
+        if is_admitted {
             self.push_always(report);
         }
     }
@@ -91,7 +92,9 @@ impl ReportQueue {
         self.dropped.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "metrics")]
         super::series::report_dropped(self.name);
-        if self.unannounced.fetch_add(1, Ordering::Relaxed) == 0 {
+
+        let earlier_drops = self.unannounced.fetch_add(1, Ordering::Relaxed);
+        if earlier_drops == 0 {
             #[cfg(feature = "tracing")]
             self.push_always(|| {
                 EVENTS.push_always(|| {
@@ -113,7 +116,8 @@ impl ReportQueue {
             // After a failure, the next push tries again.
             let builder = thread::Builder::new().name(format!("leasehold-{}", self.name));
             state.has_thread = builder.spawn(|| self.run()).is_ok();
-        } else if std::mem::take(&mut state.is_idle) {
+        } else if state.is_idle {
+            state.is_idle = false;
             drop(state);
             self.not_empty.notify_one();
         }
@@ -121,7 +125,8 @@ impl ReportQueue {
 
     fn run(&self) {
         loop {
-            contain_panic(self.next());
+            let report = self.next();
+            contain_panic(report);
             self.finished.fetch_add(1, Ordering::Release);
         }
     }
@@ -152,7 +157,9 @@ pub(super) fn contain_panic(code: impl FnOnce()) {
 pub(super) async fn wait_delivered() {
     // Let woken tasks report first, such as the holds just ended by a shutdown.
     tokio::time::sleep(PAUSE).await;
-    for (queue, pushed) in QUEUES.map(|queue| (queue, queue.state.lock().pushed)) {
+
+    let pushed_so_far = QUEUES.map(|queue| (queue, queue.state.lock().pushed));
+    for (queue, pushed) in pushed_so_far {
         while queue.finished.load(Ordering::Acquire) < pushed {
             tokio::time::sleep(PAUSE).await;
         }

@@ -57,21 +57,26 @@ impl Series {
             return contain_panic(|| self.record(change));
         }
         let mut pending = PENDING.lock();
-        let sum = pending.entry(self.clone()).or_insert_with(|| {
-            METRICS.push_always(move || {
-                let sum = PENDING.lock().remove(&self);
-                self.record(sum.unwrap_or(0));
-            });
-            0
+        if let Some(sum) = pending.get_mut(&self) {
+            *sum += change;
+            return;
+        }
+
+        let series = self.clone();
+        METRICS.push_always(move || {
+            let sum = PENDING.lock().remove(&self);
+            self.record(sum.unwrap_or(0));
         });
-        *sum += change;
+        pending.insert(series, change);
     }
 
     fn record(self, change: i64) {
         let labels = self.labels.iter().flatten();
         let mut labels: Vec<_> =
             labels.map(|&(key, value)| metrics::Label::from_static_parts(key, value)).collect();
-        labels.extend(self.schedule.map(|name| metrics::Label::new("schedule", name)));
+        if let Some(name) = self.schedule {
+            labels.push(metrics::Label::new("schedule", name));
+        }
 
         if self.is_gauge {
             gauge!(self.name, labels).increment(change as f64);

@@ -45,11 +45,15 @@ impl SessionObserver {
         match liveness {
             Liveness::Live { until } => {
                 let left = self.until.map(|before| before.saturating_since(now));
-                if let Some(left) = left.filter(|left| *left < self.session.ttl() / LATE_RENEWAL_DIVISOR) {
+                if let Some(left) = left
+                    && left < self.session.ttl() / LATE_RENEWAL_DIVISOR
+                {
                     metrics::renewal_late(origin);
                     events::renewal_late(origin, &*self.session, left);
                 }
-                if std::mem::replace(&mut self.suspect, false) {
+
+                if self.suspect {
+                    self.suspect = false;
                     metrics::session_changed(origin, "recovered");
                     events::session_recovered(origin, &*self.session, until.saturating_since(now));
                 }

@@ -40,6 +40,10 @@ pub(super) fn is_debug_enabled() -> bool {
 pub(crate) struct Scope(Option<Arc<Mutex<Option<Arc<tracing::Span>>>>>);
 
 impl Scope {
+    fn is_enabled(&self) -> bool {
+        self.0.is_some()
+    }
+
     fn get(&self) -> Option<Arc<tracing::Span>> {
         self.0.as_ref()?.lock().clone()
     }
@@ -71,23 +75,38 @@ impl Span {
         F: FnOnce() -> tracing::Span + Send + 'static,
     {
         let delivery = delivery.on_this_thread();
-        let is_queued = delivery == Delivery::Queued;
-        if !is_debug_enabled() || (is_queued && !EVENTS.admit()) {
-            return Self { scope: Scope::default(), delivery };
+        if !is_debug_enabled() {
+            return Self::disabled(delivery);
         }
-        let inherited = || CALLER.try_with(Scope::clone).unwrap_or_default();
-        let parent = if parent.0.is_some() { parent.clone() } else { inherited() };
+
+        let is_admitted = admit(delivery);
+        if !is_admitted {
+            return Self::disabled(delivery);
+        }
+
+        let parent = if parent.is_enabled() {
+            parent.clone()
+        } else {
+            CALLER.try_with(Scope::clone).unwrap_or_default()
+        };
         let mut caller = None;
-        if is_queued && parent.0.is_none() && !is_library_thread() {
+        if delivery == Delivery::Queued && !parent.is_enabled() && !is_library_thread() {
             contain_panic(|| caller = Some(tracing::Span::current()));
         }
         let scope = Scope(Some(Arc::default()));
         let opened = scope.clone();
         let create = prepare();
         delivery.deliver_always(&EVENTS, move || {
-            within(parent.get().as_deref().or(caller.as_ref()), || opened.set(Some(create())));
+            let parent_span = parent.get();
+            let enclosing = parent_span.as_deref().or(caller.as_ref());
+            within(enclosing, || opened.set(Some(create())));
         });
         Self { scope, delivery }
+    }
+
+    /// Returns a span that reports nothing.
+    fn disabled(delivery: Delivery) -> Self {
+        Self { scope: Scope::default(), delivery }
     }
 
     pub(super) fn scope(&self) -> Scope {
@@ -98,7 +117,7 @@ impl Span {
 impl Drop for Span {
     fn drop(&mut self) {
         let scope = std::mem::take(&mut self.scope);
-        if scope.0.is_some() {
+        if scope.is_enabled() {
             self.delivery.deliver_always(&EVENTS, move || scope.set(None));
         }
     }
@@ -110,18 +129,32 @@ pub(crate) struct CallerSpan(Span);
 impl CallerSpan {
     /// Returns the current span. Call this function inside the application's call.
     pub(crate) fn current(origin: Origin) -> Self {
-        let mut scope = Scope::default();
         let delivery = origin.delivery;
-        if is_debug_enabled() && !is_library_thread() && (delivery == Delivery::InPlace || EVENTS.admit()) {
-            scope = Scope(Some(Arc::default()));
-            contain_panic(|| scope.set(Some(tracing::Span::current())));
+        if !is_debug_enabled() || is_library_thread() {
+            return Self(Span::disabled(delivery));
         }
+
+        let is_admitted = admit(delivery);
+        if !is_admitted {
+            return Self(Span::disabled(delivery));
+        }
+
+        let scope = Scope(Some(Arc::default()));
+        contain_panic(|| scope.set(Some(tracing::Span::current())));
         Self(Span { scope, delivery })
     }
 
     /// Runs `future`, and makes its acquisitions children of the span.
     pub(crate) fn apply<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self.0.scope(), future)
+    }
+}
+
+/// Returns `true` if there is room for the reports of a new span. Otherwise counts a drop.
+fn admit(delivery: Delivery) -> bool {
+    match delivery {
+        Delivery::Queued => EVENTS.admit(),
+        Delivery::InPlace => true,
     }
 }
 

@@ -42,7 +42,9 @@ impl CredentialFile {
     pub fn open(path: &Path, max_bytes: u64) -> io::Result<Self> {
         // Keep symbolic links: Kubernetes replaces a mounted secret by changing a link.
         let path = std::path::absolute(path)?;
-        let last = Arc::new(Mutex::new(read(&path, max_bytes)?));
+        let content = read(&path, max_bytes)?;
+
+        let last = Arc::new(Mutex::new(content));
         Ok(Self { is_regular: path.is_file(), path, max_bytes, last, reading: Arc::default() })
     }
 
@@ -77,11 +79,15 @@ impl CredentialFile {
 fn read(path: &Path, max_bytes: u64) -> io::Result<Arc<[u8]>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(max_bytes.saturating_add(1)).read_to_end(&mut bytes)?;
-    match bytes.len() as u64 {
-        0 => Err(io::Error::other("the file is empty")),
-        size if size > max_bytes => Err(io::Error::other(format!("too large (over {max_bytes} bytes)"))),
-        _ => Ok(bytes.into()),
+
+    if bytes.is_empty() {
+        return Err(io::Error::other("the file is empty"));
     }
+    if bytes.len() as u64 > max_bytes {
+        return Err(io::Error::other(format!("too large (over {max_bytes} bytes)")));
+    }
+
+    Ok(bytes.into())
 }
 
 impl PartialEq for CredentialFile {

@@ -24,10 +24,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     }
     let minutes = text.replace('M', "m");
     let months = text.replace('M', "months");
-    Err(ParseDurationError(match sum_of_terms(&minutes).and(sum_of_terms(&months)) {
-        Some(_) => Reason::Ambiguous { minutes, months },
-        None => Reason::Malformed,
-    }))
+    let is_ambiguous = sum_of_terms(&minutes).is_some() && sum_of_terms(&months).is_some();
+    let reason = if is_ambiguous { Reason::Ambiguous { minutes, months } } else { Reason::Malformed };
+    Err(ParseDurationError(reason))
 }
 
 /// The error of [`parse_duration`]. The message says what to write instead.
@@ -45,18 +44,25 @@ enum Reason {
 
 fn sum_of_terms(text: &str) -> Option<Duration> {
     // `humantime` can panic if the sum of several terms overflows.
-    terms(text).try_fold(Duration::ZERO, |sum, term| sum.checked_add(humantime::parse_duration(term).ok()?))
+    terms(text).try_fold(Duration::ZERO, |sum, term| {
+        let duration = humantime::parse_duration(term).ok()?;
+        sum.checked_add(duration)
+    })
 }
 
 /// Splits `1h 30m` into `1h ` and `30m`.
 fn terms(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = Some(text);
     std::iter::from_fn(move || {
-        let text = rest?;
-        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
-        let end = text[unit..].find(|c: char| c.is_ascii_digit()).map(|at| unit + at);
-        rest = end.map(|end| &text[end..]);
-        Some(&text[..end.unwrap_or(text.len())])
+        let text = rest.take()?;
+        let unit_start = text.find(char::is_alphabetic).unwrap_or(text.len());
+        let Some(unit_len) = text[unit_start..].find(|c: char| c.is_ascii_digit()) else {
+            return Some(text);
+        };
+
+        let (term, later_terms) = text.split_at(unit_start + unit_len);
+        rest = Some(later_terms);
+        Some(term)
     })
 }
 

@@ -78,14 +78,19 @@ impl PasswordCallback {
     /// Returns the newest password. First waits for a call if there is none, or if it is `refused`.
     pub(super) async fn password(&self, refused: Option<&str>) -> Result<String, BackendError> {
         let mut state = self.state.clone();
-        let next = match &*state.borrow() {
-            State { password: Some(password), .. } if Some(&**password) != refused => {
+        let next_call = {
+            let current = state.borrow();
+            if let Some(password) = &current.password
+                && Some(password.as_str()) != refused
+            {
                 return Ok(password.clone());
             }
-            State { calls, .. } => calls + 1,
+            current.calls + 1
         };
-        self.demand.send_modify(|demand| *demand = next.max(*demand));
-        let Ok(Ok(state)) = timeout(WAIT_TIMEOUT, state.wait_for(|state| state.calls >= next)).await else {
+
+        self.demand.send_modify(|demand| *demand = next_call.max(*demand));
+        let is_answered = |state: &State| state.calls >= next_call;
+        let Ok(Ok(state)) = timeout(WAIT_TIMEOUT, state.wait_for(is_answered)).await else {
             return Err(failure("has not answered yet; a slow source needs a longer connect_timeout"));
         };
         match &state.error {
@@ -110,7 +115,9 @@ async fn keep_calling(
     let mut due_in = Duration::MAX;
     let mut backoff = new_backoff();
     for calls in 1.. {
-        let _ = timeout(due_in.saturating_sub(MIN_PAUSE), demand.wait_for(|demand| *demand >= calls)).await;
+        let until_due = due_in.saturating_sub(MIN_PAUSE);
+        let _ = timeout(until_due, demand.wait_for(|demand| *demand >= calls)).await;
+
         let outcome = match timeout(CALL_TIMEOUT, AssertUnwindSafe(callback()).catch_unwind()).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(failure("has panicked")),

@@ -106,11 +106,14 @@ impl Secret {
         if name.is_empty() || name.contains(['=', '\0']) {
             return refused("has an invalid name");
         }
-        match std::env::var_os(name).map(std::ffi::OsString::into_string) {
-            None => refused("is not set"),
-            Some(Err(_)) => refused("is not UTF-8"),
-            Some(Ok(text)) if text.is_empty() => refused("is empty"),
-            Some(Ok(text)) => Ok(Self::from(text)),
+
+        let Some(value) = std::env::var_os(name) else {
+            return refused("is not set");
+        };
+        match value.into_string() {
+            Err(_) => refused("is not UTF-8"),
+            Ok(text) if text.is_empty() => refused("is empty"),
+            Ok(text) => Ok(Self::from(text)),
         }
     }
 
@@ -134,26 +137,38 @@ impl Secret {
         let accepted = self.accepted.lock().clone();
         let newest = match &self.source {
             None => accepted.clone(),
-            Some(Source::File(file)) => password_in(&file.read().await).unwrap_or(&accepted).to_owned(),
+            Some(Source::File(file)) => {
+                let content = file.read().await;
+                password_in(&content).unwrap_or(&accepted).to_owned()
+            }
             Some(Source::Callback(callback)) => callback.password(None).await?,
         };
-        let mut fallback = Some(accepted).filter(|accepted| *accepted != newest && !accepted.is_empty());
+
+        let has_fallback = accepted != newest && !accepted.is_empty();
+        let mut fallback = if has_fallback { Some(accepted) } else { None };
         let mut password = newest.clone();
         let mut source = self.source.as_ref();
         loop {
             let refusal = match attempt(password.clone()).await {
-                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => error,
-                result => return result.inspect(|_| *self.accepted.lock() = password),
-            };
-            password = match fallback.take() {
-                Some(accepted) => accepted,
-                None => {
-                    let Some(Source::Callback(callback)) = source.take() else { return Err(refusal) };
-                    Some(callback.password(Some(&newest)).await?)
-                        .filter(|next| *next != newest)
-                        .ok_or(refusal)?
+                Ok(logged_in) => {
+                    *self.accepted.lock() = password;
+                    return Ok(logged_in);
                 }
+                Err(error) if matches!(error.kind(), Unauthenticated | PermissionDenied) => error,
+                Err(error) => return Err(error),
             };
+
+            if let Some(accepted) = fallback.take() {
+                password = accepted;
+                continue;
+            }
+
+            // The callback is asked only once, so that the loop ends.
+            let Some(Source::Callback(callback)) = source.take() else { return Err(refusal) };
+            password = callback.password(Some(&newest)).await?;
+            if password == newest {
+                return Err(refusal);
+            }
         }
     }
 }

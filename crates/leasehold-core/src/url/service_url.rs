@@ -61,10 +61,11 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig`, naming the invalid part. The message never quotes a possible password.
     pub fn parse(text: &str) -> Result<Self, BackendError> {
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| {
-            invalid("the URL lacks a scheme with ://, as in etcd://host:port or sqlite://path")
-        })?;
-        if scheme.is_empty() || !scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b)) {
+        let Some((scheme, rest)) = text.split_once("://") else {
+            return Err(invalid("the URL lacks a scheme with ://, as in etcd://host:port or sqlite://path"));
+        };
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
+        if scheme.is_empty() || !scheme.bytes().all(is_allowed) {
             return Err(invalid("the URL's scheme is not a word of letters and digits"));
         }
         let (user_info, rest) = split_user_info(rest);
@@ -80,15 +81,18 @@ impl ServiceUrl {
                 "the URL has options in its hosts or its path; put them after a ?, or write = as %3D",
             ));
         }
-        let start = rest.split('?').next().unwrap_or_default();
-        if options.split('&').chain([start]).any(|part| part.ends_with(' ')) {
+
+        let before_options = rest.split('?').next().unwrap_or_default();
+        if options.split('&').chain([before_options]).any(|part| part.ends_with(' ')) {
             return Err(invalid("a part of the URL ends with a space; remove it, or write it as %20"));
         }
         // Other clients end the URL here, so the rest must not become a part of a name.
         if rest.contains('#') {
             return Err(invalid("the URL has a fragment; remove it, or write # as %23"));
         }
-        let (user, password) = match user_info.map(|info| info.split_once(':').unwrap_or((info, ""))) {
+
+        let credentials = user_info.map(|info| info.split_once(':').unwrap_or((info, "")));
+        let (user, password) = match credentials {
             Some(("", "")) => return Err(invalid("the URL has an @ but no user before it")),
             Some((user, password)) => {
                 (decode_non_empty("user", user)?, decode_non_empty("password", password)?)
@@ -101,7 +105,7 @@ impl ServiceUrl {
             password: password.map(Secret::from),
             hosts: hosts.split(',').filter(|host| !host.is_empty()).map(str::to_owned).collect(),
             path: path.trim_end_matches('/').to_owned(),
-            has_final_slash: start.ends_with('/'),
+            has_final_slash: before_options.ends_with('/'),
             ttl: None,
             connect_timeout: None,
             request_timeout: None,
@@ -111,20 +115,34 @@ impl ServiceUrl {
             recovery_dir: None,
             backend_options: Vec::new(),
         };
+        url.set_options(options)?;
+        Ok(url)
+    }
+
+    /// Adds the options in the text after the `?`.
+    fn set_options(&mut self, options: &str) -> Result<(), BackendError> {
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, value) = pair.split_once('=').ok_or_else(|| match options.contains("password=") {
-                true => invalid("an option of the URL has no value; in a password, write & as %26"),
-                false => invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE")),
-            })?;
+            let Some((name, value)) = pair.split_once('=') else {
+                // The text may be the rest of a password, so the error must not quote it.
+                if options.contains("password=") {
+                    return Err(invalid("an option of the URL has no value; in a password, write & as %26"));
+                }
+                return Err(invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE")));
+            };
+
             // The value would swallow an option, such as `sslmode`.
             if has_option_after(value, &['?', ';']) {
                 return Err(invalid(format!(
                     "the URL's option {name:?} seems to contain another; separate options with &, or write = as %3D"
                 )));
             }
-            url.set_option(&decode("option", name)?, decode("option", value)?)?;
+
+            let name = decode("option", name)?;
+            let value = decode("option", value)?;
+            self.set_option(&name, value)?;
         }
-        Ok(url)
+
+        Ok(())
     }
 
     /// Adds an option, as if the URL ended with `name=value`. A scheme can thus take defaults
@@ -137,11 +155,12 @@ impl ServiceUrl {
             "ttl" => self.ttl = Some(duration(name, &value)?),
             "connect_timeout" => {
                 // PostgreSQL's URLs have this option in whole seconds, and zero means no limit.
-                self.connect_timeout = Some(match value.parse::<i32>() {
+                let timeout = match value.parse::<i32>() {
                     Ok(..=0) => MAX_SESSION_TIME,
                     Ok(seconds) => Duration::from_secs(seconds.unsigned_abs().into()),
                     Err(_) => duration(name, &value)?,
-                });
+                };
+                self.connect_timeout = Some(timeout);
             }
             "request_timeout" => self.request_timeout = Some(duration(name, &value)?),
             "read_only" => self.is_read_only = flag(name, &value)?,
@@ -213,7 +232,10 @@ impl ServiceUrl {
     /// # Errors
     /// The errors of [`Secret`], or `InvalidConfig` if more than one password is given.
     pub fn read_password(&mut self) -> Result<(), BackendError> {
-        self.take_external_secret("password")?.map_or(Ok(()), |secret| self.set_password(secret))
+        match self.take_external_secret("password")? {
+            Some(secret) => self.set_password(secret),
+            None => Ok(()),
+        }
     }
 
     /// Gives the URL a password.
@@ -221,11 +243,18 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig` if the URL has a password already.
     pub fn set_password(&mut self, secret: Secret) -> Result<(), BackendError> {
-        if self.password.is_some() || self.take_option("password").is_some() {
-            return Err(invalid(
-                "the URL has two passwords; give a single password, password_file or password_env",
-            ));
+        const TWO_PASSWORDS: &str =
+            "the URL has two passwords; give a single password, password_file or password_env";
+
+        if self.password.is_some() {
+            return Err(invalid(TWO_PASSWORDS));
         }
+
+        let from_option = self.take_option("password");
+        if from_option.is_some() {
+            return Err(invalid(TWO_PASSWORDS));
+        }
+
         self.password = Some(secret);
         Ok(())
     }
@@ -235,14 +264,21 @@ impl ServiceUrl {
     /// # Errors
     /// As [`read_password`](Self::read_password).
     pub fn take_secret(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
-        match (self.take_option(name), self.take_external_secret(name)?) {
+        let inline = self.take_option(name);
+        let external = self.take_external_secret(name)?;
+
+        match (inline, external) {
             (Some(_), Some(_)) => Err(invalid(format!("the URL specifies {name} twice"))),
-            (here, elsewhere) => Ok(here.map(Secret::from).or(elsewhere)),
+            (Some(text), None) => Ok(Some(Secret::from(text))),
+            (None, external) => Ok(external),
         }
     }
 
     fn take_external_secret(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
-        match (self.take_option(&format!("{name}_file")), self.take_option(&format!("{name}_env"))) {
+        let path = self.take_option(&format!("{name}_file"));
+        let variable = self.take_option(&format!("{name}_env"));
+
+        match (path, variable) {
             (Some(_), Some(_)) => {
                 Err(invalid(format!("the URL's options {name}_file and {name}_env exclude each other")))
             }
@@ -264,10 +300,8 @@ impl ServiceUrl {
     /// `[v6]:port`.
     pub fn hosts_with_port(&self, default: u16) -> Result<Vec<String>, BackendError> {
         if self.hosts.is_empty() {
-            return Err(invalid(format!(
-                "the URL names no host; the form is {}://host:{default}",
-                self.scheme
-            )));
+            let scheme = &self.scheme;
+            return Err(invalid(format!("the URL names no host; the form is {scheme}://host:{default}")));
         }
         self.hosts.iter().map(|host| with_port(host, default)).collect()
     }
@@ -280,10 +314,11 @@ impl ServiceUrl {
         let Some(path) = decode_non_empty("namespace", self.path.trim_start_matches('/'))? else {
             return Ok(None);
         };
-        let namespace = Namespace::parse(&path);
-        namespace
-            .map(Some)
-            .map_err(|error| invalid(format!("the URL's namespace {path:?} cannot be used: {error}")))
+
+        match Namespace::parse(&path) {
+            Ok(namespace) => Ok(Some(namespace)),
+            Err(error) => Err(invalid(format!("the URL's namespace {path:?} cannot be used: {error}"))),
+        }
     }
 
     /// Takes the first segment off the path, or returns an empty string if there is none, as in
@@ -317,10 +352,13 @@ impl ServiceUrl {
         if self.user.is_some() || self.password.is_some() {
             return Err(invalid(format!("{scheme}:// takes no user; in a path, write @ as %40")));
         }
+
+        let is_empty = self.hosts.is_empty() && self.path.is_empty();
+        if self.has_final_slash || is_empty {
+            return Err(invalid(format!("the URL names no file; the form is {scheme}:///path/to/file")));
+        }
+
         let path = match (&self.hosts[..], self.path.as_str()) {
-            parts if self.has_final_slash || matches!(parts, ([], "")) => {
-                return Err(invalid(format!("the URL names no file; the form is {scheme}:///path/to/file")));
-            }
             ([host], _) if host.contains(':') => {
                 return Err(invalid(format!(
                     "{scheme}:// takes the path of a file; in a path, write : as %3A"
@@ -332,15 +370,18 @@ impl ServiceUrl {
             _ => return Err(invalid(format!("{scheme}:// takes a single file; in a path, write , as %2C"))),
         };
         self.hosts.clear();
+        let namespace = self.take_option("namespace").unwrap_or_default();
         // The option is already decoded.
-        self.path = self.take_option("namespace").unwrap_or_default().replace('%', "%25");
+        self.path = namespace.replace('%', "%25");
+
         decode("path", &path)
     }
 
     /// Removes and returns a backend-specific option.
     pub fn take_option(&mut self, name: &str) -> Option<String> {
         let at = self.backend_options.iter().position(|(other, _)| other == name)?;
-        Some(self.backend_options.remove(at).1)
+        let (_, value) = self.backend_options.remove(at);
+        Some(value)
     }
 
     /// Takes a backend-specific duration option, such as `15s`.
@@ -348,7 +389,8 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig` if the value is not a [duration](parse_duration).
     pub fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, BackendError> {
-        self.take_option(name).map(|value| duration(name, &value)).transpose()
+        let Some(value) = self.take_option(name) else { return Ok(None) };
+        duration(name, &value).map(Some)
     }
 
     /// Takes a backend-specific boolean option.
@@ -356,7 +398,8 @@ impl ServiceUrl {
     /// # Errors
     /// `InvalidConfig` if the value is neither `true` nor `false`.
     pub fn take_flag(&mut self, name: &str) -> Result<Option<bool>, BackendError> {
-        self.take_option(name).map(|value| flag(name, &value)).transpose()
+        let Some(value) = self.take_option(name) else { return Ok(None) };
+        flag(name, &value).map(Some)
     }
 
     /// Validates the rest of the URL after all known options are taken.
@@ -379,12 +422,28 @@ impl ServiceUrl {
 /// Splits off the user and the password. As for libpq, a password may contain a `?`, unless a
 /// `=` follows in the password.
 fn split_user_info(text: &str) -> (Option<&str>, &str) {
+    match end_of_user_info(text) {
+        Some(at) => (Some(&text[..at]), &text[at + 1..]),
+        None => (None, text),
+    }
+}
+
+/// Returns the position of the `@` after the user and the password.
+fn end_of_user_info(text: &str) -> Option<usize> {
     let (authority, ..) = split_hosts(text);
-    let at = authority.rfind('@').or_else(|| {
-        let at = text.split('/').next().filter(|start| start.matches('@').count() == 1)?.find('@')?;
-        (authority.contains(':') && !text[authority.len()..at].contains('=')).then_some(at)
-    });
-    at.map_or((None, text), |at| (Some(&text[..at]), &text[at + 1..]))
+    if let Some(at) = authority.rfind('@') {
+        return Some(at);
+    }
+
+    // A `?` in the password may have cut the authority short.
+    let before_path = text.split('/').next()?;
+    if before_path.matches('@').count() != 1 {
+        return None;
+    }
+
+    let at = before_path.find('@')?;
+    let ends_password = authority.contains(':') && !text[authority.len()..at].contains('=');
+    if ends_password { Some(at) } else { None }
 }
 
 /// Returns the text before the path, the path, and the options.
@@ -402,33 +461,41 @@ fn has_option_after(text: &str, separators: &[char]) -> bool {
 /// Returns `true` if hosts, path or options may contain part of a password that was not
 /// percent-encoded. Errors must not quote them then.
 fn may_contain_password(hosts: &str, path: &str, options: &str) -> bool {
-    let name_of = |option: &str| option.split('=').next().is_some_and(|name| name.contains('@'));
-    let are_none = || hosts.split(',').any(|host| !host.is_empty() && with_port(host, 1).is_err());
-    path.contains('@') || options.split('&').any(name_of) || (options.contains('@') && are_none())
+    let has_at_in_name = |option: &str| option.split('=').next().is_some_and(|name| name.contains('@'));
+    if path.contains('@') || options.split('&').any(has_at_in_name) {
+        return true;
+    }
+
+    const ANY_PORT: u16 = 1;
+    let is_invalid_host = |host: &str| !host.is_empty() && with_port(host, ANY_PORT).is_err();
+    options.contains('@') && hosts.split(',').any(is_invalid_host)
 }
 
 fn with_port(host: &str, default: u16) -> Result<String, BackendError> {
-    let wrong = || invalid(format!("the URL's host {host:?} is not host, host:port or [address]:port"));
+    let malformed = || invalid(format!("the URL's host {host:?} is not host, host:port or [address]:port"));
     let (name, port) = match host.rsplit_once(':') {
-        _ if host.ends_with(']') => (host, None),
-        Some((name, port)) => (name, Some(port)),
-        None => (host, None),
+        Some((name, port)) if !host.ends_with(']') => (name, Some(port)),
+        _ => (host, None),
     };
-    let bracketed = name.starts_with('[') && name.ends_with(']') && name.len() > 2;
-    let plain = !name.is_empty() && !name.contains([':', '[', ']']);
-    let sound = |c: char| c.is_ascii_alphanumeric() || "-._:[]%".contains(c);
-    if !(bracketed || plain) || !name.chars().all(sound) {
-        return Err(wrong());
+
+    let is_bracketed = name.starts_with('[') && name.ends_with(']') && name.len() > 2;
+    let is_plain = !name.is_empty() && !name.contains([':', '[', ']']);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._:[]%".contains(c);
+    let is_valid_name = (is_bracketed || is_plain) && name.chars().all(is_allowed);
+    if !is_valid_name {
+        return Err(malformed());
     }
-    match port {
-        None => Ok(format!("{name}:{default}")),
-        Some(port) => match port.parse::<u16>() {
-            Ok(number) if number > 0 && port.bytes().all(|b| b.is_ascii_digit()) => {
-                Ok(format!("{name}:{number}"))
-            }
-            _ if port.is_empty() || !port.bytes().all(|b| b.is_ascii_digit()) => Err(wrong()),
-            _ => Err(invalid(format!("the URL's host {host:?} has no port from 1 to 65535"))),
-        },
+
+    let Some(port) = port else {
+        return Ok(format!("{name}:{default}"));
+    };
+    if port.is_empty() || !port.bytes().all(|byte| byte.is_ascii_digit()) {
+        return Err(malformed());
+    }
+
+    match port.parse::<u16>() {
+        Ok(number) if number > 0 => Ok(format!("{name}:{number}")),
+        _ => Err(invalid(format!("the URL's host {host:?} has no port from 1 to 65535"))),
     }
 }
 
@@ -437,7 +504,8 @@ impl fmt::Display for ServiceUrl {
         write!(f, "{}://", self.scheme)?;
         if self.user.is_some() || self.password.is_some() {
             let user = self.user.as_deref().unwrap_or_default();
-            write!(f, "{user}{}@", if self.password.is_some() { ":…" } else { "" })?;
+            let hidden_password = if self.password.is_some() { ":…" } else { "" };
+            write!(f, "{user}{hidden_password}@")?;
         }
         write!(f, "{}", self.hosts.join(","))?;
         if self.path.is_empty() { Ok(()) } else { write!(f, "/{}", self.path) }

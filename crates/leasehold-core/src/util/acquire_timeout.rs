@@ -49,6 +49,6 @@ impl Deadline {
     pub(crate) fn remaining(&self) -> Option<AcquireTimeout> {
         let Some(instant) = self.instant else { return Some(self.timeout) };
         let remaining = instant.saturating_duration_since(Instant::now());
-        (!remaining.is_zero()).then_some(AcquireTimeout::After(remaining))
+        if remaining.is_zero() { None } else { Some(AcquireTimeout::After(remaining)) }
     }
 }

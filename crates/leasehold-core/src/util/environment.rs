@@ -83,19 +83,19 @@ impl Clock {
     /// Returns a clock on top of this clock, with a wall time that a test can set. The deadlines of
     /// both clocks are the same.
     pub fn settable(self) -> (Self, WallClock) {
-        let wall_clock =
-            WallClock(Arc::new(WallClockShared { base: self, offset: watch::Sender::default() }));
+        let shared = WallClockShared { base: self, offset: watch::Sender::default() };
+        let wall_clock = WallClock(Arc::new(shared));
         (Self(ClockSource::Settable(wall_clock.clone())), wall_clock)
     }
 
     /// Returns the current time.
     pub fn now(&self) -> Timestamp {
-        Timestamp(match &self.0 {
-            ClockSource::System => boottime(),
-            ClockSource::Tokio(origin) => origin.elapsed(),
-            ClockSource::Manual(nanos) => Duration::from_nanos(nanos.load(Ordering::SeqCst)),
-            ClockSource::Settable(wall_clock) => return wall_clock.0.base.now(),
-        })
+        match &self.0 {
+            ClockSource::System => Timestamp(boottime()),
+            ClockSource::Tokio(origin) => Timestamp(origin.elapsed()),
+            ClockSource::Manual(nanos) => Timestamp(Duration::from_nanos(nanos.load(Ordering::SeqCst))),
+            ClockSource::Settable(wall_clock) => wall_clock.base().now(),
+        }
     }
 
     /// Returns `true` if [`Clock::now`] reads the system's clock, so any thread can wait for it.
@@ -103,7 +103,7 @@ impl Clock {
         match &self.0 {
             ClockSource::System => true,
             ClockSource::Tokio(_) | ClockSource::Manual(_) => false,
-            ClockSource::Settable(wall_clock) => wall_clock.0.base.has_system_deadlines(),
+            ClockSource::Settable(wall_clock) => wall_clock.base().has_system_deadlines(),
         }
     }
 
@@ -111,7 +111,9 @@ impl Clock {
     pub(crate) fn wall_time(&self) -> SystemTime {
         match &self.0 {
             ClockSource::System => SystemTime::now(),
-            ClockSource::Tokio(_) | ClockSource::Manual(_) => SystemTime::UNIX_EPOCH + self.now().0,
+            ClockSource::Tokio(_) | ClockSource::Manual(_) => {
+                SystemTime::UNIX_EPOCH + self.now().since_origin()
+            }
             ClockSource::Settable(wall_clock) => wall_clock.now(),
         }
     }
@@ -120,10 +122,10 @@ impl Clock {
     pub(crate) fn wall_time_set(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut changes = Vec::new();
         let mut clock = self;
-        while let ClockSource::Settable(wall_clock) = &clock.0 {
-            let mut offset = wall_clock.0.offset.subscribe();
+        while let Clock(ClockSource::Settable(wall_clock)) = clock {
+            let mut offset = wall_clock.offset().subscribe();
             changes.push(async move { offset.changed().await }.boxed());
-            clock = &wall_clock.0.base;
+            clock = wall_clock.base();
         }
 
         async move {
@@ -161,8 +163,8 @@ impl Default for Offset {
 impl WallClock {
     /// Returns the wall time.
     pub fn now(&self) -> SystemTime {
-        let base = self.0.base.wall_time();
-        let shifted = match *self.0.offset.borrow() {
+        let base = self.base().wall_time();
+        let shifted = match *self.offset().borrow() {
             Offset::Ahead(offset) => base.checked_add(offset),
             Offset::Behind(offset) => base.checked_sub(offset),
         };
@@ -171,11 +173,19 @@ impl WallClock {
 
     /// Sets the wall time, which then keeps its distance from the underlying clock.
     pub fn set(&self, time: SystemTime) {
-        let offset = match time.duration_since(self.0.base.wall_time()) {
+        let offset = match time.duration_since(self.base().wall_time()) {
             Ok(ahead) => Offset::Ahead(ahead),
             Err(behind) => Offset::Behind(behind.duration()),
         };
-        self.0.offset.send_replace(offset);
+        self.offset().send_replace(offset);
+    }
+
+    fn base(&self) -> &Clock {
+        &self.0.base
+    }
+
+    fn offset(&self) -> &watch::Sender<Offset> {
+        &self.0.offset
     }
 }
 
@@ -186,7 +196,8 @@ pub struct ManualClock(Arc<AtomicU64>);
 impl ManualClock {
     /// Advances the clock by `time`.
     pub fn advance(&self, time: Duration) {
-        self.0.fetch_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX), Ordering::SeqCst);
+        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
+        self.0.fetch_add(nanos, Ordering::SeqCst);
     }
 }
 
@@ -196,7 +207,10 @@ fn boottime() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    Duration::new(u64::try_from(now.tv_sec).unwrap_or(0), u32::try_from(now.tv_nsec).unwrap_or(0))
+
+    let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
+    let nanos = u32::try_from(now.tv_nsec).unwrap_or(0);
+    Duration::new(seconds, nanos)
 }
 
 /// Falls back to `Instant`, which may not count a suspend.
@@ -221,7 +235,7 @@ const MAX_DELAY: Duration = Duration::from_secs(30 * 366 * 24 * 3600);
 /// assert_eq!(leasehold_core::backend::deadline_after(now, Duration::MAX), None);
 /// ```
 pub fn deadline_after(start: tokio::time::Instant, time: Duration) -> Option<tokio::time::Instant> {
-    (time <= MAX_DELAY).then(|| start + time)
+    if time <= MAX_DELAY { Some(start + time) } else { None }
 }
 
 /// Waits until the deadline, or forever for `None`.
@@ -250,7 +264,8 @@ impl Backoff {
     /// may soon fail again.
     pub(crate) fn between_renewals(ttl: Duration) -> Self {
         const FIRST: Duration = Duration::from_millis(20);
-        Self::new(FIRST, (ttl / 6).clamp(FIRST, Duration::from_millis(500)))
+        const LONGEST: Duration = Duration::from_millis(500);
+        Self::new(FIRST, (ttl / 6).clamp(FIRST, LONGEST))
     }
 
     /// Creates a backoff like [`Backoff::new`], with jitter from `random_source`.
@@ -309,17 +324,21 @@ impl RandomSource {
     pub fn next_u64(&self) -> io::Result<u64> {
         match &self.0 {
             Generator::System => getrandom::u64().map_err(io::Error::from),
-            Generator::Seeded(state) => Ok(splitmix64(
-                state.fetch_add(SPLITMIX_INCREMENT, Ordering::Relaxed).wrapping_add(SPLITMIX_INCREMENT),
-            )),
+            Generator::Seeded(state) => {
+                let previous = state.fetch_add(SPLITMIX_INCREMENT, Ordering::Relaxed);
+                Ok(splitmix64(previous.wrapping_add(SPLITMIX_INCREMENT)))
+            }
         }
     }
 
     /// Returns a number from 0 to 1, or 1 if the source fails.
     pub(crate) fn next_fraction(&self) -> f64 {
-        const BITS: u32 = 53;
-        let most = (1_u64 << BITS) - 1;
-        self.next_u64().map_or(1.0, |number| (number >> (u64::BITS - BITS)) as f64 / most as f64)
+        const BITS: u32 = f64::MANTISSA_DIGITS;
+        const LARGEST: u64 = (1 << BITS) - 1;
+
+        let Ok(number) = self.next_u64() else { return 1.0 };
+        let high_bits = number >> (u64::BITS - BITS);
+        high_bits as f64 / LARGEST as f64
     }
 }
 

@@ -25,19 +25,22 @@ pub struct FileId(u64, u128);
 impl FileId {
     /// Returns the identity of the file with `metadata`.
     pub fn of(metadata: &Metadata) -> Self {
-        let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        Self(metadata.ino(), created.unwrap_or_default().as_nanos())
+        let created = metadata.created().unwrap_or(UNIX_EPOCH);
+        let since_epoch = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self(metadata.ino(), since_epoch.as_nanos())
     }
 
     /// Returns the identity of the file at `path`, or `None` after an error.
     pub fn at(path: &Path) -> Option<Self> {
-        path.metadata().ok().as_ref().map(Self::of)
+        let metadata = path.metadata().ok()?;
+        Some(Self::of(&metadata))
     }
 }
 
 impl fmt::Display for FileId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.0, self.1)
+        let Self(inode, created) = self;
+        write!(f, "{inode}-{created}")
     }
 }
 
@@ -48,7 +51,8 @@ impl fmt::Display for FileId {
 /// The error of the system.
 pub fn open_at(directory: impl AsFd, path: &Path, flags: u32) -> io::Result<File> {
     let flags = OFlags::from_bits_retain(flags) | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    Ok(rustix::fs::openat(directory, path, flags, Mode::RUSR | Mode::WUSR)?.into())
+    let descriptor = rustix::fs::openat(directory, path, flags, Mode::RUSR | Mode::WUSR)?;
+    Ok(descriptor.into())
 }
 
 /// Returns whether a process has the exclusive lock of `file`, or `None` if this is unknown.
@@ -76,22 +80,27 @@ pub fn pass_to_children(file: &File) -> io::Result<()> {
 pub fn remote_file_system(path: &Path) -> io::Result<Option<&'static str>> {
     // The numbers are from statfs(2), and from the sources of the file systems that it omits.
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    return Ok(Some(match rustix::fs::statfs(path)?.f_type as u32 {
-        0x6969 => "NFS",
-        0x517b | 0xfe53_4d42 | 0xff53_4d42 => "SMB",
-        0x6573_5546 => "FUSE",
-        0x0102_1997 => "9P",
-        0x00c3_6400 => "Ceph",
-        0x5346_414f | 0x6b41_4653 => "AFS",
-        0x786f_4256 => "VirtualBox",
-        0x0116_1970 | 0x7461_636f | 0x0bd0_0bd0 | 0x4750_4653 | 0x1983_0326 => "a cluster file system",
-        _ => return Ok(None),
-    }));
+    {
+        let name = match rustix::fs::statfs(path)?.f_type as u32 {
+            0x6969 => "NFS",
+            0x517b | 0xfe53_4d42 | 0xff53_4d42 => "SMB",
+            0x6573_5546 => "FUSE",
+            0x0102_1997 => "9P",
+            0x00c3_6400 => "Ceph",
+            0x5346_414f | 0x6b41_4653 => "AFS",
+            0x786f_4256 => "VirtualBox",
+            0x0116_1970 | 0x7461_636f | 0x0bd0_0bd0 | 0x4750_4653 | 0x1983_0326 => "a cluster file system",
+            _ => return Ok(None),
+        };
+        return Ok(Some(name));
+    }
+
     #[cfg(any(target_vendor = "apple", target_os = "freebsd"))]
     {
         // From sys/mount.h.
         const MNT_LOCAL: u64 = 0x1000;
-        return Ok((rustix::fs::statfs(path)?.f_flags as u64 & MNT_LOCAL == 0).then_some("not local"));
+        let is_local = rustix::fs::statfs(path)?.f_flags as u64 & MNT_LOCAL != 0;
+        return if is_local { Ok(None) } else { Ok(Some("not local")) };
     }
     #[allow(unreachable_code, reason = "reached on the remaining systems")]
     path.metadata().map(|_| Some("unknown"))

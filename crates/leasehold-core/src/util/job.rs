@@ -14,12 +14,16 @@ pub const JOB_VARIABLE: &str = "LEASEHOLD_JOB";
 const MAX_IDS: usize = 8;
 
 const ID_DIGITS: usize = 12;
+const ID_BITS: u32 = 4 * ID_DIGITS as u32;
 
 /// Returns the ids in [`JOB_VARIABLE`], followed by this process's id, and separated by dots.
 pub fn job_ids() -> Arc<str> {
     static IDS: LazyLock<Arc<str>> = LazyLock::new(|| {
-        let own = RandomSource::system().next_u64().unwrap_or_default() >> (64 - 4 * ID_DIGITS);
-        append(&std::env::var(JOB_VARIABLE).unwrap_or_default(), &format!("{own:0ID_DIGITS$x}")).into()
+        let random = RandomSource::system().next_u64().unwrap_or_default();
+        let own = random >> (u64::BITS - ID_BITS);
+
+        let inherited = std::env::var(JOB_VARIABLE).unwrap_or_default();
+        append(&inherited, &format!("{own:0ID_DIGITS$x}")).into()
     });
     IDS.clone()
 }
@@ -27,7 +31,9 @@ pub fn job_ids() -> Arc<str> {
 fn append(inherited: &str, own: &str) -> String {
     let is_valid = |id: &&str| id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     let ids: Vec<_> = inherited.split('.').filter(is_valid).chain([own]).collect();
-    ids[ids.len().saturating_sub(MAX_IDS)..].join(".")
+
+    let first_kept = ids.len().saturating_sub(MAX_IDS);
+    ids[first_kept..].join(".")
 }
 
 #[cfg(test)]

@@ -14,7 +14,9 @@ use tokio::sync::Notify;
 use crate::util::sync::Mutex;
 
 /// The places of a line, sorted by their keys.
-pub(crate) struct Line<K>(Mutex<BTreeMap<K, Arc<Notify>>>);
+pub(crate) struct Line<K> {
+    places: Mutex<BTreeMap<K, Arc<Notify>>>,
+}
 
 /// A place in a line, until dropped.
 pub(crate) struct Place<K: Ord> {
@@ -25,7 +27,7 @@ pub(crate) struct Place<K: Ord> {
 
 impl<K> Default for Line<K> {
     fn default() -> Self {
-        Self(Mutex::default())
+        Self { places: Mutex::default() }
     }
 }
 
@@ -33,7 +35,7 @@ impl<K: Ord + Copy> Line<K> {
     /// Takes the place of `key`, which must be unique in the line.
     pub(crate) fn join(self: Arc<Self>, key: K) -> Place<K> {
         let signal = Arc::new(Notify::new());
-        self.0.lock().insert(key, signal.clone());
+        self.places.lock().insert(key, signal.clone());
         Place { line: self, key, signal }
     }
 }
@@ -47,13 +49,13 @@ impl<K: Ord> Place<K> {
     }
 
     fn is_first(&self) -> bool {
-        self.line.0.lock().keys().next() == Some(&self.key)
+        self.line.places.lock().keys().next() == Some(&self.key)
     }
 }
 
 impl<K: Ord> Drop for Place<K> {
     fn drop(&mut self) {
-        let mut places = self.line.0.lock();
+        let mut places = self.line.places.lock();
         places.remove(&self.key);
 
         if let Some((_, signal)) = places.first_key_value() {

@@ -15,6 +15,10 @@ pub(crate) async fn off_thread<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let (done, result) = oneshot::channel();
-    std::thread::Builder::new().name("leasehold-io".to_owned()).spawn(move || drop(done.send(call())))?;
+    std::thread::Builder::new().name("leasehold-io".to_owned()).spawn(move || {
+        // The caller may have stopped waiting.
+        let _ = done.send(call());
+    })?;
+
     result.await.map_err(io::Error::other)?
 }

@@ -14,23 +14,23 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use crate::util::sync::Mutex;
 
 /// The key of a lock, and a number that separates concurrent withdrawals.
-type Row = (Arc<str>, u64);
+type RowKey = (Arc<str>, u64);
 
 /// The unfinished withdrawals of a client's dropped guards. For authors of a
 /// [`Guard`](crate::Guard). Clones share the table.
 #[derive(Debug, Clone, Default)]
-pub struct Withdrawals(Arc<Mutex<BTreeMap<Row, CancellationToken>>>);
+pub struct Withdrawals(Arc<Mutex<BTreeMap<RowKey, CancellationToken>>>);
 
 /// A row in [`Withdrawals`], until dropped.
 #[derive(Debug)]
 #[must_use = "dropping it ends the withdrawal"]
 pub struct Withdrawal {
     table: Withdrawals,
-    row: Row,
+    row: RowKey,
     _ended: DropGuard,
 }
 
-fn rows_of(key: Arc<str>) -> std::ops::RangeInclusive<Row> {
+fn rows_of(key: Arc<str>) -> std::ops::RangeInclusive<RowKey> {
     (key.clone(), 0)..=(key, u64::MAX)
 }
 
@@ -40,7 +40,11 @@ impl Withdrawals {
         let key = Arc::<str>::from(key);
         let ended = CancellationToken::new();
         let mut table = self.0.lock();
-        let number = table.range(rows_of(key.clone())).next_back().map_or(0, |((_, last), _)| last + 1);
+        let last_row = table.range(rows_of(key.clone())).next_back();
+        let number = match last_row {
+            Some(((_, last_number), _)) => last_number + 1,
+            None => 0,
+        };
         table.insert((key.clone(), number), ended.clone());
         Withdrawal { table: self.clone(), row: (key, number), _ended: ended.drop_guard() }
     }

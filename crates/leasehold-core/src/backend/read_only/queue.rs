@@ -82,7 +82,10 @@ impl Queue for PolledQueue {
         if scope == QueueScope::Observed {
             return self.0.handle().visit_contenders(visit).await;
         }
-        visit(&listed(&self.entries().await?).map(|listed| listed.contender).collect::<Contenders>());
+
+        let entries = self.entries().await?;
+        let contenders: Contenders = listed(&entries).map(|listed| listed.contender).collect();
+        visit(&contenders);
         Ok(())
     }
 
@@ -103,7 +106,8 @@ impl Queue for PolledQueue {
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        Ok(self.entries().await?.into_iter().find(|entry| entry.attempt == attempt))
+        let entries = self.entries().await?;
+        Ok(entries.into_iter().find(|entry| entry.attempt == attempt))
     }
 
     fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
@@ -114,11 +118,12 @@ impl Queue for PolledQueue {
         let poller = self.0.source();
         let replica = self.0.replica();
         let entries = poller.reader.entries(&poller.path).await?;
-        if entries
-            .iter()
-            .any(|entry| replica.version_of(entry.attempt).is_some_and(|known| known != entry.version))
-        {
-            replica.require_revision(poller.started_loads.load(Ordering::Relaxed) + 1);
+
+        let differs_from_replica =
+            |entry: &Entry| replica.version_of(entry.attempt).is_some_and(|known| known != entry.version);
+        if entries.iter().any(differs_from_replica) {
+            let next_load = poller.started_loads.load(Ordering::Relaxed) + 1;
+            replica.require_revision(next_load);
         }
         Ok(entries)
     }

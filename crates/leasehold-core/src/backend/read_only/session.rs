@@ -54,7 +54,8 @@ pub async fn open<R: Reader>(
     let limit = options.connect_timeout;
     let opening = async {
         let reader = connect.await?;
-        check(&reader, &path, format).await.map(|()| Arc::new(reader))
+        check(&reader, &path, format).await?;
+        Ok::<_, BackendError>(Arc::new(reader))
     };
     let reader = tokio::select! {
         biased;
@@ -75,7 +76,10 @@ pub async fn open<R: Reader>(
 }
 
 async fn check(reader: &dyn Reader, path: &KeyPath, format: u32) -> Result<(), BackendError> {
-    reader.read(path).await?.map_or(Ok(()), |stored| compare_format(path, &stored.value, format))
+    match reader.read(path).await? {
+        Some(stored) => compare_format(path, &stored.value, format),
+        None => Ok(()),
+    }
 }
 
 async fn keep_checked(
@@ -87,8 +91,9 @@ async fn keep_checked(
 ) {
     let renew = || async {
         match check(&*reader, &path, format).await {
-            Err(error) if !error.is_transient() => Ok(Renewal::Ended(LossReason::SessionEnded)),
-            checked => checked.map(|()| Renewal::Granted(ttl)),
+            Ok(()) => Ok(Renewal::Granted(ttl)),
+            Err(error) if error.is_transient() => Err(error),
+            Err(_) => Ok(Renewal::Ended(LossReason::SessionEnded)),
         }
     };
     keep_renewed(&liveness, ttl, renewal_timeout(ttl), &Notify::new(), renew).await;
@@ -118,10 +123,11 @@ impl Session for ReadOnlySession {
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
-        Arc::new(PolledQueue(self.queues.get_or_insert_with(path, || {
+        let replica_task = self.queues.get_or_insert_with(path, || {
             let poller = QueuePoller::new(self.reader.clone(), path.clone());
             ReplicaTask::new(poller, self.tasks.closing().clone(), self.pacer.clone())
-        })))
+        });
+        Arc::new(PolledQueue(replica_task))
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
@@ -161,10 +167,14 @@ impl Session for ReadOnlySession {
         loop {
             sleep(POLL_INTERVAL).await;
             self.liveness.check_alive("wait for a register")?;
-            match self.reader.read(register).await.map(|read| read.map_or(0, |read| read.version)) {
-                Ok(version) if version == seen => {}
-                Err(error) if error.is_transient() => {}
-                changed => return changed.map(drop),
+
+            let version = match self.reader.read(register).await {
+                Ok(stored) => stored.map_or(0, |stored| stored.version),
+                Err(error) if error.is_transient() => continue,
+                Err(error) => return Err(error),
+            };
+            if version != seen {
+                return Ok(());
             }
         }
     }

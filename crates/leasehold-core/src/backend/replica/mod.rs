@@ -217,12 +217,15 @@ impl<K: Ord + Clone> Waiters<K> {
 
     /// Moves the waiters for `topic` to `wake_list`.
     pub fn mark_changed(&mut self, topic: &K, wake_list: &mut WakeList) {
-        wake_list.0.extend(self.0.remove(topic).map(|waiting| waiting.notify));
+        if let Some(waiting) = self.0.remove(topic) {
+            wake_list.0.push(waiting.notify);
+        }
     }
 
     /// Moves the waiters for all topics in `range` to `wake_list`.
     pub fn mark_range_changed(&mut self, range: impl RangeBounds<K> + Clone, wake_list: &mut WakeList) {
-        while let Some(topic) = self.0.range(range.clone()).next().map(|(topic, _)| topic.clone()) {
+        while let Some((topic, _)) = self.0.range(range.clone()).next() {
+            let topic = topic.clone();
             self.mark_changed(&topic, wake_list);
         }
     }

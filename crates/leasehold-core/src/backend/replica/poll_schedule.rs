@@ -20,22 +20,32 @@ pub(super) const BACKGROUND_DELAY: Duration = Duration::from_millis(500);
 pub(super) struct PollSchedule {
     /// The start of the last load.
     pub(super) loaded_at: Instant,
-    /// The start of the current wait, and the most entries ahead since then.
-    wait: (Instant, usize),
+    /// The start of the current wait.
+    waiting_since: Instant,
+    /// The most entries ahead during the current wait.
+    most_ahead: usize,
 }
 
 impl PollSchedule {
     pub(super) fn new() -> Self {
-        Self { loaded_at: Instant::now(), wait: (Instant::now(), 0) }
+        Self { loaded_at: Instant::now(), waiting_since: Instant::now(), most_ahead: 0 }
     }
 
     /// Returns the delay after the last load, for a caller that began to wait at `since`.
     pub(super) fn delay(&mut self, since: Instant, entries_ahead: usize) -> Duration {
-        let at_most = if self.wait.0 == since { self.wait.1.max(entries_ahead) } else { entries_ahead };
-        self.wait = (since, at_most);
-        let per_entry = self.loaded_at.saturating_duration_since(since).as_secs_f64()
-            / (at_most - entries_ahead + 1) as f64;
-        let delay = per_entry * entries_ahead.max(1) as f64 / 4.0;
+        if self.waiting_since == since {
+            self.most_ahead = self.most_ahead.max(entries_ahead);
+        } else {
+            self.waiting_since = since;
+            self.most_ahead = entries_ahead;
+        }
+
+        let waited = self.loaded_at.saturating_duration_since(since);
+        let entries_gone = self.most_ahead - entries_ahead;
+        let per_entry = waited.as_secs_f64() / (entries_gone + 1) as f64;
+        let expected_wait = per_entry * entries_ahead.max(1) as f64;
+
+        let delay = expected_wait / 4.0;
         Duration::from_secs_f64(delay.min(MAX_DELAY.as_secs_f64())).max(MIN_DELAY)
     }
 }

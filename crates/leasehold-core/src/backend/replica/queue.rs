@@ -38,6 +38,9 @@ use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
 use crate::contract::queue::{VisitContenders, WatchTarget};
 use crate::util::sync::Mutex;
 
+/// Stands for the revision of a change that the service has not numbered.
+const UNKNOWN_REVISION: u64 = 0;
+
 /// A local copy of a queue's contenders, with change notifications.
 ///
 /// It implements [`Queue::view`](crate::backend::Queue::view) and
@@ -162,7 +165,7 @@ impl QueueReplica {
     pub fn remove_entry(&self, attempt: AttemptId) {
         self.update_and_wake(|state, wake_list| {
             state.is_incomplete |= state.contenders.get(attempt).is_some();
-            state.remove(attempt, 0, wake_list);
+            state.remove(attempt, UNKNOWN_REVISION, wake_list);
         });
     }
 
@@ -212,22 +215,7 @@ impl QueueReplica {
     /// Dropping the future leaves nothing behind.
     pub async fn changed(&self, target: WatchTarget) -> Result<(), BackendError> {
         let min_revision = self.state.lock().min_revision;
-        self.wait_until(min_revision, |state| match target {
-            WatchTarget::Entry { attempt, mode, version } => match state.contenders.get(attempt) {
-                Some(entry)
-                    if entry.mode == mode
-                        && version.is_none_or(|seen| state.versions.get(&attempt) == Some(&seen)) =>
-                {
-                    CheckOutcome::Wait(Topic::Entry(attempt))
-                }
-                _ => CheckOutcome::Done,
-            },
-            WatchTarget::Queue { revision } if state.contenders.revision() == revision => {
-                CheckOutcome::Wait(Topic::Queue)
-            }
-            WatchTarget::Queue { .. } => CheckOutcome::Done,
-        })
-        .await
+        self.wait_until(min_revision, |state| state.check_changed(&target)).await
     }
 
     /// Waits for `min_revision`, then calls `check` after each relevant change until it returns
@@ -243,16 +231,17 @@ impl QueueReplica {
             let (_registered, changed) = {
                 let mut state = self.state.lock();
                 min_revision = min_revision.min(state.min_revision);
-                let step = match &state.phase {
+
+                let is_current = state.revision >= min_revision && !state.is_incomplete;
+                let outcome = match &state.phase {
                     SyncPhase::Failed(failure) => return Err(failure.duplicate()),
-                    SyncPhase::Synced if state.revision >= min_revision && !state.is_incomplete => {
-                        check(&state)
-                    }
+                    SyncPhase::Synced if is_current => check(&state),
                     SyncPhase::Synced | SyncPhase::Opening => {
                         CheckOutcome::Wait(Topic::Revision(min_revision))
                     }
                 };
-                match step {
+
+                match outcome {
                     CheckOutcome::Done => return Ok(()),
                     CheckOutcome::Wait(topic) => self.register(&mut state, topic),
                 }
@@ -326,6 +315,25 @@ impl Drop for RegistrationGuard<'_> {
 }
 
 impl QueueReplicaState {
+    /// Returns `Done` if the queue or entry differs from the state in `target`.
+    fn check_changed(&self, target: &WatchTarget) -> CheckOutcome {
+        match *target {
+            WatchTarget::Entry { attempt, mode, version } => {
+                let Some(entry) = self.contenders.get(attempt) else {
+                    return CheckOutcome::Done;
+                };
+
+                let is_unchanged = entry.mode == mode
+                    && version.is_none_or(|seen| self.versions.get(&attempt) == Some(&seen));
+                if is_unchanged { CheckOutcome::Wait(Topic::Entry(attempt)) } else { CheckOutcome::Done }
+            }
+            WatchTarget::Queue { revision } if self.contenders.revision() == revision => {
+                CheckOutcome::Wait(Topic::Queue)
+            }
+            WatchTarget::Queue { .. } => CheckOutcome::Done,
+        }
+    }
+
     fn apply(&mut self, change: EntryChange, wake_list: &mut WakeList) {
         let revision = change.revision();
         if revision <= self.loaded_revision {
@@ -342,27 +350,44 @@ impl QueueReplicaState {
             }
             EntryChange::Removed { attempt, revision } => self.remove(attempt, revision, wake_list),
             EntryChange::Predecessor { of, ahead, revision } => {
-                let from = ahead.map_or(0, |listed| listed.contender.position);
-                let between = self.contenders.ahead_of(of).take_while(|shown| shown.position > from);
-                let gone: Vec<AttemptId> = between.map(|shown| shown.attempt).collect();
-                gone.into_iter().for_each(|attempt| self.remove(attempt, revision, wake_list));
-                // Any further entry may leave without reaching the head, which clears the replica.
-                if let Some(listed) = ahead
-                    && self.contenders.get(of).is_some_and(|own| own.mode == Mode::Exclusive)
-                    && self
-                        .versions
-                        .get(&listed.contender.attempt)
-                        .is_none_or(|known| *known < listed.version)
-                {
-                    self.put(listed, wake_list);
-                }
+                self.set_predecessor(of, ahead, revision, wake_list);
             }
+        }
+    }
+
+    /// Applies [`EntryChange::Predecessor`].
+    fn set_predecessor(
+        &mut self,
+        of: AttemptId,
+        ahead: Option<ListedEntry>,
+        revision: u64,
+        wake_list: &mut WakeList,
+    ) {
+        let from = ahead.map_or(0, |listed| listed.contender.position);
+        let between = self.contenders.ahead_of(of).take_while(|shown| shown.position > from);
+        let gone: Vec<AttemptId> = between.map(|shown| shown.attempt).collect();
+        for attempt in gone {
+            self.remove(attempt, revision, wake_list);
+        }
+
+        let Some(predecessor) = ahead else { return };
+
+        // Any further entry may leave without reaching the head, which clears the replica.
+        let is_exclusive = self.contenders.get(of).is_some_and(|own| own.mode == Mode::Exclusive);
+        if !is_exclusive {
+            return;
+        }
+
+        let known_version = self.versions.get(&predecessor.contender.attempt);
+        if known_version.is_none_or(|known| *known < predecessor.version) {
+            self.put(predecessor, wake_list);
         }
     }
 
     /// Records the first report of a length, and compares the second with it.
     fn compare_len(&mut self, position: u64, len: usize) {
-        self.is_incomplete |= *self.lens_at_creation.entry(position).or_insert(len) != len;
+        let first_reported = *self.lens_at_creation.entry(position).or_insert(len);
+        self.is_incomplete |= first_reported != len;
     }
 
     fn put(&mut self, listed: ListedEntry, wake_list: &mut WakeList) {
@@ -385,8 +410,8 @@ impl QueueReplicaState {
         }
     }
 
-    /// Records a change of membership or modes at `revision` (0 if unknown). The local revision
-    /// always increases.
+    /// Records a change of membership or modes at `revision`, which may be [`UNKNOWN_REVISION`].
+    /// The local revision always increases.
     fn advance_revision(&mut self, revision: u64, wake_list: &mut WakeList) {
         let next = self.contenders.revision() + 1;
         // A manually edited revision must leave room for later changes.
@@ -402,7 +427,9 @@ impl QueueReplicaState {
     /// Applies a snapshot requested when `min_revision` was `known`, and wakes affected waiters.
     fn load(&mut self, known: u64, snapshot: QueueSnapshot, wake_list: &mut WakeList) {
         let QueueSnapshot { revision, entries } = snapshot;
-        if revision < known && self.min_revision == known {
+
+        let has_lost_data = revision < known;
+        if has_lost_data && self.min_revision == known {
             self.min_revision = revision;
             self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(known), wake_list);
         }

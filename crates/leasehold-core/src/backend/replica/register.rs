@@ -61,10 +61,10 @@ impl RegisterReplica {
         // Otherwise a caller that checks in a loop would starve the watch task.
         tokio::task::coop::consume_budget().await;
         let mut states = self.0.subscribe();
-        let mut restored = 0;
+        let mut restores_at_start = 0;
         self.0.send_if_modified(|state| {
             state.newest_revision = state.newest_revision.max(seen);
-            restored = state.restore_count;
+            restores_at_start = state.restore_count;
             false
         });
         loop {
@@ -74,8 +74,10 @@ impl RegisterReplica {
                     RegisterSyncPhase::Failed(failure) => return Err(failure.duplicate()),
                     RegisterSyncPhase::Synced(RegisterState { version, revision }) => {
                         // The replica may lag: accept only a higher version or a later deletion.
-                        let is_newer = *version > seen || *version == 0 && *revision >= seen;
-                        if *version != seen && (is_newer || state.restore_count != restored) {
+                        let was_deleted_later = *version == 0 && *revision >= seen;
+                        let is_newer = *version > seen || was_deleted_later;
+                        let was_restored = state.restore_count != restores_at_start;
+                        if *version != seen && (is_newer || was_restored) {
                             return Ok(*version);
                         }
                     }
@@ -115,7 +117,9 @@ impl Replica for RegisterReplica {
 
     fn load(&self, known: u64, snapshot: RegisterState) {
         self.0.send_modify(|state| {
-            state.restore_count += u64::from(snapshot.revision < known);
+            if snapshot.revision < known {
+                state.restore_count += 1;
+            }
             state.newest_revision = snapshot.revision;
             state.phase = RegisterSyncPhase::Synced(snapshot);
         });

@@ -45,6 +45,9 @@ use crate::util::sync::Mutex;
 /// The time for which an unused replica is still updated.
 const LINGER: Duration = Duration::from_secs(5);
 
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// A replica, updated from a [`ReplicaSource`] while in use and for some seconds afterwards.
 pub struct ReplicaTask<S: ReplicaSource> {
     source: S,
@@ -98,7 +101,9 @@ impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
     fn drop(&mut self) {
         let mut usage = self.task.usage.lock();
         usage.users -= 1;
-        usage.urgent_users -= usize::from(self.is_urgent);
+        if self.is_urgent {
+            usage.urgent_users -= 1;
+        }
         usage.last_used = Instant::now();
     }
 }
@@ -145,7 +150,8 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     /// # Panics
     /// Outside a runtime, if the task is not already running.
     pub fn handle(self: &Arc<Self>) -> ReplicaHandle<'_, S> {
-        self.handle_with_urgency(true)
+        let is_urgent = true;
+        self.handle_with_urgency(is_urgent)
     }
 
     pub(super) fn handle_with_urgency(self: &Arc<Self>, is_urgent: bool) -> ReplicaHandle<'_, S> {
@@ -267,17 +273,24 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     async fn wait_until_poll_is_due(&self, schedule: &mut PollSchedule) -> Option<WatchTurn<'_>> {
         let urgent_since = || {
             let usage = self.usage.lock();
-            (usage.urgent_users > 0).then_some(usage.urgent_since)
+            if usage.urgent_users > 0 { Some(usage.urgent_since) } else { None }
         };
         loop {
             let mut signal = pin!(self.urgent_signal.notified());
             let since = urgent_since();
-            let delay =
-                since.map_or(BACKGROUND_DELAY, |since| schedule.delay(since, self.source.entries_ahead()));
+            let delay = match since {
+                Some(since) => schedule.delay(since, self.source.entries_ahead()),
+                None => BACKGROUND_DELAY,
+            };
+
             let due = async {
                 sleep_until(schedule.loaded_at + delay).await;
-                OptionFuture::from((delay >= MAX_DELAY).then(|| self.pacer.wait_for_poll(since.is_some())))
-                    .await
+                if delay < MAX_DELAY {
+                    return None;
+                }
+
+                let is_urgent = since.is_some();
+                Some(self.pacer.wait_for_poll(is_urgent).await)
             };
             let restarted = async {
                 while urgent_since() == since {
@@ -301,19 +314,24 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         loop {
             // The block ends the wait for the pacer before the load starts.
             {
-                let needs_polling = self.source.needs_polling();
-                // Boxed, because most replicas never poll, and a session can have many.
-                let mut poll_is_due = OptionFuture::from(
-                    needs_polling.then(|| Box::pin(self.wait_until_poll_is_due(&mut schedule))),
-                );
+                let poll_wait = if self.source.needs_polling() {
+                    // Boxed, because most replicas never poll, and a session can have many.
+                    Some(Box::pin(self.wait_until_poll_is_due(&mut schedule)))
+                } else {
+                    None
+                };
+                let mut poll_is_due = OptionFuture::from(poll_wait);
+
                 loop {
                     let event = tokio::select! {
                         biased;
-                        () = self.reload_signal.notified() => match self.usage.lock().reloads.is_empty() {
-                            // A load has already served the callers.
-                            true => continue,
-                            false => break,
-                        },
+                        () = self.reload_signal.notified() => {
+                            if self.usage.lock().reloads.is_empty() {
+                                // A load has already served the callers.
+                                continue;
+                            }
+                            break;
+                        }
                         () = self.replica.wait_incomplete() => break,
                         event = events.next() => event,
                         Some(poll_turn) = &mut poll_is_due => {
@@ -338,12 +356,17 @@ impl<S: ReplicaSource> ReplicaTask<S> {
 
     async fn load(&self) -> Result<(), BackendError> {
         let _reloads = std::mem::take(&mut self.usage.lock().reloads);
-        let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+
         loop {
             let known = self.replica.known_revision();
             match self.source.load().await {
+                Ok(snapshot) => {
+                    self.replica.load(known, snapshot);
+                    return Ok(());
+                }
                 Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
-                loaded => return loaded.map(|snapshot| self.replica.load(known, snapshot)),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -354,13 +377,14 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             let recheck_at = {
                 let mut usage = self.usage.lock();
                 let now = Instant::now();
-                match usage.users {
-                    0 if usage.stop_requested || now >= usage.last_used + LINGER => {
-                        usage.mark_stopped();
-                        return;
-                    }
-                    0 => usage.last_used + LINGER,
-                    _ => now + LINGER,
+
+                if usage.users > 0 {
+                    now + LINGER
+                } else if usage.stop_requested || now >= usage.last_used + LINGER {
+                    usage.mark_stopped();
+                    return;
+                } else {
+                    usage.last_used + LINGER
                 }
             };
             // The next iteration handles both the timeout and the signal.

@@ -36,6 +36,9 @@ use crate::util::environment::Backoff;
 /// Channels per request. Limited because a backend may send its renewals on the same connection.
 const MAX_BATCH_SIZE: usize = 100;
 
+const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(10);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(500);
+
 /// The lifetime of a connection after which the backoff is reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
@@ -111,19 +114,21 @@ impl<M> Stream for Subscription<M> {
 impl<M> Drop for Subscription<M> {
     fn drop(&mut self) {
         self.events.close();
+
+        let channel = std::mem::take(&mut self.channel);
         // If the task has ended, there is nothing to unsubscribe.
-        let _ = self.commands.send(SubscriptionCommand::RemoveClosed(std::mem::take(&mut self.channel)));
+        let _ = self.commands.send(SubscriptionCommand::RemoveClosed(channel));
     }
 }
 
 #[derive(Debug)]
 enum SubscriptionCommand<M> {
-    Add(String, Reader<M>),
+    Add(String, EventSender<M>),
     RemoveClosed(String),
 }
 
 /// The task's end of a [`Subscription`].
-type Reader<M> = mpsc::UnboundedSender<WatchEvent<M>>;
+type EventSender<M> = mpsc::UnboundedSender<WatchEvent<M>>;
 
 /// A handle for creating a session's subscriptions. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -158,7 +163,7 @@ struct SubscriptionTask<S: Subscriber> {
     renew_now: Arc<Notify>,
     commands: mpsc::UnboundedReceiver<SubscriptionCommand<S::Message>>,
     /// The readers of each channel.
-    readers: HashMap<String, Vec<Reader<S::Message>>>,
+    readers: HashMap<String, Vec<EventSender<S::Message>>>,
 }
 
 enum DisconnectReason {
@@ -178,14 +183,12 @@ struct ChannelChanges {
 
 impl<S: Subscriber> SubscriptionTask<S> {
     async fn run(mut self) {
-        let new_backoff = || Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+        let new_backoff = || Backoff::new(FIRST_RECONNECT_DELAY, MAX_RECONNECT_DELAY);
         let mut backoff = new_backoff();
         loop {
             while self.readers.is_empty() {
-                match self.commands.recv().await {
-                    Some(command) => drop(self.update_readers([command])),
-                    None => return,
-                }
+                let Some(command) = self.commands.recv().await else { return };
+                self.update_readers([command]);
             }
             let end = match self.open().await {
                 Ok(()) => {
@@ -202,7 +205,9 @@ impl<S: Subscriber> SubscriptionTask<S> {
                 Err(error) if error.is_transient() => DisconnectReason::Broken,
                 Err(error) => {
                     let channels: Vec<String> = self.readers.keys().cloned().collect();
-                    channels.iter().for_each(|channel| self.send_denied(channel, &error));
+                    for channel in &channels {
+                        self.send_denied(channel, &error);
+                    }
                     DisconnectReason::Unused
                 }
             };
@@ -232,7 +237,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
     async fn serve(&mut self) -> DisconnectReason {
         let mut batch = Vec::new();
         while !self.readers.is_empty() {
-            let done = tokio::select! {
+            let handled = tokio::select! {
                 event = self.subscriber.next() => match event {
                     SubscriberEvent::Message { channel, message } => {
                         for reader in self.readers.get(&channel).into_iter().flatten() {
@@ -249,7 +254,8 @@ impl<S: Subscriber> SubscriptionTask<S> {
                     _ => self.execute_commands(std::mem::take(&mut batch)).await,
                 },
             };
-            if done.is_err() {
+
+            if handled.is_err() {
                 return DisconnectReason::Broken;
             }
         }
@@ -272,15 +278,18 @@ impl<S: Subscriber> SubscriptionTask<S> {
     async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
         let mut batches: VecDeque<&[String]> = channels.chunks(MAX_BATCH_SIZE).collect();
         while let Some(batch) = batches.pop_front() {
-            match (self.subscriber.subscribe(batch).await, batch) {
-                (Ok(()), _) => {
+            match self.subscriber.subscribe(batch).await {
+                Ok(()) => {
                     for reader in batch.iter().filter_map(|channel| self.readers.get(channel)).flatten() {
                         let _ = reader.send(WatchEvent::Resync);
                     }
                 }
-                (Err(error), _) if error.is_transient() => return Err(error),
-                (Err(error), [channel]) => self.send_denied(channel, &error),
-                (Err(_), _) => batches.extend(batch.chunks(1)),
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => match batch {
+                    [channel] => self.send_denied(channel, &error),
+                    // The error does not say which channel was refused.
+                    _ => batches.extend(batch.chunks(1)),
+                },
             }
         }
         Ok(())
@@ -312,7 +321,8 @@ impl<S: Subscriber> SubscriptionTask<S> {
     }
 
     fn send_denied(&mut self, channel: &str, error: &BackendError) {
-        for reader in self.readers.remove(channel).into_iter().flatten() {
+        let Some(readers) = self.readers.remove(channel) else { return };
+        for reader in readers {
             let _ = reader.send(WatchEvent::Denied(error.duplicate()));
         }
     }

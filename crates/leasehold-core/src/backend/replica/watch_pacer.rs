@@ -26,17 +26,44 @@ use tokio::time::sleep;
 /// The number of watches that open at the same time, apart from urgent watches.
 const MAX_TURNS: usize = 64;
 
-/// The minimum time between a session's periodic loads for holders, and between its urgent loads.
-const POLL_DISTANCES: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(1)];
+/// The minimum time between a session's periodic loads for holders.
+const HOLDER_POLL_DISTANCE: Duration = Duration::from_millis(10);
 
-/// The number of periodic loads in flight: for holders, and urgent loads.
-const MAX_POLLS: [usize; 2] = [4, 32];
+/// The minimum time between a session's urgent periodic loads.
+const URGENT_POLL_DISTANCE: Duration = Duration::from_millis(1);
+
+/// The number of periodic loads in flight for holders.
+const MAX_HOLDER_POLLS: usize = 4;
+
+/// The number of urgent periodic loads in flight.
+const MAX_URGENT_POLLS: usize = 32;
 
 /// A session's limit on watches that are being opened. Clones share the limit.
 #[derive(Debug, Clone)]
 pub struct WatchPacer {
     turns: Arc<Semaphore>,
-    polls: Arc<[(Mutex<()>, Semaphore); 2]>,
+    polls: Arc<PollLimits>,
+}
+
+#[derive(Debug)]
+struct PollLimits {
+    for_holders: PollLimit,
+    urgent: PollLimit,
+}
+
+/// The limit on the periodic loads of one urgency.
+#[derive(Debug)]
+struct PollLimit {
+    distance: Duration,
+    /// Held by the next load while it keeps the distance.
+    first: Mutex<()>,
+    in_flight: Semaphore,
+}
+
+impl PollLimit {
+    fn new(distance: Duration, max_in_flight: usize) -> Self {
+        Self { distance, first: Mutex::new(()), in_flight: Semaphore::new(max_in_flight) }
+    }
 }
 
 /// The permission to open a watch and to read its state. Drop it after the read.
@@ -48,7 +75,10 @@ pub struct WatchTurn<'a> {
 
 impl Default for WatchPacer {
     fn default() -> Self {
-        let polls = Arc::new(MAX_POLLS.map(|max| (Mutex::new(()), Semaphore::new(max))));
+        let polls = Arc::new(PollLimits {
+            for_holders: PollLimit::new(HOLDER_POLL_DISTANCE, MAX_HOLDER_POLLS),
+            urgent: PollLimit::new(URGENT_POLL_DISTANCE, MAX_URGENT_POLLS),
+        });
         Self { turns: Arc::new(Semaphore::new(MAX_TURNS)), polls }
     }
 }
@@ -69,9 +99,10 @@ impl WatchPacer {
 
     /// Waits until a periodic load may start.
     pub(super) async fn wait_for_poll(&self, is_urgent: bool) -> WatchTurn<'_> {
-        let (first, in_flight) = &self.polls[usize::from(is_urgent)];
-        let _first = first.lock().await;
-        sleep(POLL_DISTANCES[usize::from(is_urgent)]).await;
-        WatchTurn { _permit: in_flight.acquire().await.ok() }
+        let limit = if is_urgent { &self.polls.urgent } else { &self.polls.for_holders };
+
+        let _first = limit.first.lock().await;
+        sleep(limit.distance).await;
+        WatchTurn { _permit: limit.in_flight.acquire().await.ok() }
     }
 }

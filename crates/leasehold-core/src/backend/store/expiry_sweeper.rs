@@ -24,6 +24,8 @@ const MARGIN: Duration = Duration::from_millis(5);
 /// The minimum time between sweeps. A session about to expire may be found alive several times.
 const MIN_SWEEP_INTERVAL: Duration = Duration::from_millis(10);
 
+const FIRST_RETRY_DELAY: Duration = MIN_SWEEP_INTERVAL.saturating_mul(2);
+
 /// A scheduler for a backend's sweeps, for services that do not report expired sessions.
 #[derive(Debug)]
 pub(super) struct ExpirySweeper {
@@ -40,8 +42,10 @@ impl Default for ExpirySweeper {
 impl ExpirySweeper {
     /// Schedules a sweep for a session that may expire after `time`. `None` has no effect.
     pub(super) fn sweep_within(&self, time: Option<Duration>) {
+        let Some(time) = time else { return };
         // For a distant expiry, the periodic sweep is enough.
-        let Some(at) = time.and_then(|time| deadline_after(Instant::now() + MARGIN, time)) else { return };
+        let Some(at) = deadline_after(Instant::now() + MARGIN, time) else { return };
+
         let mut due = self.due.lock();
         if at < *due {
             *due = at;
@@ -59,18 +63,22 @@ impl ExpirySweeper {
         S: Future<Output = Result<Option<Duration>, BackendError>>,
     {
         let period = (ttl / 3).max(MIN_SWEEP_INTERVAL);
-        let new_backoff = || Backoff::new(MIN_SWEEP_INTERVAL * 2, period.max(MIN_SWEEP_INTERVAL * 2));
+        let new_backoff = || Backoff::new(FIRST_RETRY_DELAY, period.max(FIRST_RETRY_DELAY));
         let mut backoff = new_backoff();
         loop {
             self.wait_until_due(period).await;
-            let next = match sweep().await {
-                Ok(next) => {
+
+            let delay = match sweep().await {
+                Ok(next_expiry) => {
                     backoff = new_backoff();
-                    next.map_or(period, |next| next.clamp(MIN_SWEEP_INTERVAL, period))
+                    match next_expiry {
+                        Some(time) => time.clamp(MIN_SWEEP_INTERVAL, period),
+                        None => period,
+                    }
                 }
                 Err(_) => backoff.next_delay(),
             };
-            self.sweep_within(Some(next));
+            self.sweep_within(Some(delay));
         }
     }
 

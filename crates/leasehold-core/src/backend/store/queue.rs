@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::replicas::QueueTask;
-use super::session::SessionState;
+use super::session::SharedState;
 use super::{EnqueueReply, EntryRevision, ReplicaScope, Store, UpdateReply};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::{AttemptId, Mode};
@@ -29,14 +29,20 @@ use crate::contract::queue::{
 };
 
 pub(super) struct StoreQueue<S: Store> {
-    pub(super) session: Arc<SessionState<S>>,
+    pub(super) session: Arc<SharedState<S>>,
     pub(super) path: KeyPath,
 }
 
 impl<S: Store> StoreQueue<S> {
     fn mark_changed(&self, EntryRevision { revision, is_own }: EntryRevision) {
-        let scopes = [ReplicaScope::Whole].into_iter().chain(is_own.then_some(ReplicaScope::Own));
-        for task in scopes.filter_map(|scope| self.session.replicas.find_queue(&self.path, scope)) {
+        self.require_revision(ReplicaScope::Whole, revision);
+        if is_own {
+            self.require_revision(ReplicaScope::Own, revision);
+        }
+    }
+
+    fn require_revision(&self, scope: ReplicaScope, revision: u64) {
+        if let Some(task) = self.session.replicas.find_queue(&self.path, scope) {
             task.replica().require_revision(revision);
             task.poll_soon();
         }
@@ -77,7 +83,9 @@ impl<S: Store> Queue for StoreQueue<S> {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         const WHAT: &str = "creation of an entry";
         self.session.check_change(WHAT, &entry.value)?;
-        match self.session.note_end(self.session.store.enqueue(&self.path, &entry).await)? {
+
+        let reply = self.session.store.enqueue(&self.path, &entry).await;
+        match self.session.note_end(reply)? {
             EnqueueReply::Placed { order, version, len, contenders } => {
                 self.mark_changed(EntryRevision { revision: version, is_own: true });
                 if let Some(len) = len
@@ -85,7 +93,9 @@ impl<S: Store> Queue for StoreQueue<S> {
                 {
                     task.require_len(order, len);
                 }
-                if contenders.as_ref().is_none_or(|all| all.len() > 1) {
+
+                let may_have_others = contenders.as_ref().is_none_or(|all| all.len() > 1);
+                if may_have_others {
                     self.limit_age_of_replicas();
                 }
                 Ok(EnqueueOutcome::Placed { order, contenders })
@@ -101,15 +111,18 @@ impl<S: Store> Queue for StoreQueue<S> {
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let task = self.replica(scope);
         let limit = self.session.request_timeout;
-        timeout(limit, task.handle().visit_contenders(visit)).await.unwrap_or_else(|_| {
+
+        let Ok(visited) = timeout(limit, task.handle().visit_contenders(visit)).await else {
             let server = &self.session.server;
             let message = format!("read of a queue: {server} did not return the queue within {limit:?}");
-            Err(BackendError::new(BackendErrorKind::Unavailable, message))
-        })
+            return Err(BackendError::new(BackendErrorKind::Unavailable, message));
+        };
+        visited
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
-        self.replica(scope).changed(target).await.map(|()| WaitOutcome::ReadAgain)
+        self.replica(scope).changed(target).await?;
+        Ok(WaitOutcome::ReadAgain)
     }
 
     async fn withdraw(
@@ -117,8 +130,8 @@ impl<S: Store> Queue for StoreQueue<S> {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        let removed = self.session.store.withdraw(&self.path, attempt, enqueue_status).await;
-        match self.session.note_end(removed)? {
+        let reply = self.session.store.withdraw(&self.path, attempt, enqueue_status).await;
+        match self.session.note_end(reply)? {
             Some(removal) => {
                 self.mark_changed(removal);
                 Ok(WithdrawOutcome::Removed)
@@ -133,7 +146,9 @@ impl<S: Store> Queue for StoreQueue<S> {
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         const WHAT: &str = "change of an entry";
         self.session.check_change(WHAT, &change.value)?;
-        match self.session.note_end(self.session.store.update_entry(&self.path, &change).await)? {
+
+        let reply = self.session.store.update_entry(&self.path, &change).await;
+        match self.session.note_end(reply)? {
             UpdateReply::Done(update) => {
                 self.mark_changed(update);
                 Ok(UpdateEntryOutcome::Done { version: update.revision })
@@ -147,7 +162,9 @@ impl<S: Store> Queue for StoreQueue<S> {
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let entry = self.session.note_end(self.session.store.entry(&self.path, attempt).await)?;
+        let reply = self.session.store.entry(&self.path, attempt).await;
+        let entry = self.session.note_end(reply)?;
+
         match &entry {
             Some(entry) => self.mark_read(entry),
             None => self.mark_missing(attempt),
@@ -156,7 +173,9 @@ impl<S: Store> Queue for StoreQueue<S> {
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        let entries = self.session.note_end(self.session.store.entries(&self.path).await)?;
+        let reply = self.session.store.entries(&self.path).await;
+        let entries = self.session.note_end(reply)?;
+
         if let Some(newest) = entries.iter().max_by_key(|entry| entry.version) {
             self.mark_read(newest);
         }

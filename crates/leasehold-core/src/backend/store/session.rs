@@ -7,7 +7,7 @@
 //!    so the deadline comes first, unless the store's clock jumps.
 //! 2. [`StoreSession`] owns four [tasks](SessionTasks): renewals, sweeps, the report of
 //!    reconnections, and the backend's task. They end when the session is closed, dropped or lost,
-//!    and each waiter then gets an error. Queues keep only a [`SessionState`], so their handles do
+//!    and each waiter then gets an error. Queues keep only a [`SharedState`], so their handles do
 //!    not keep the session or its tasks alive.
 //! 3. `close` ends the liveness first, so no guard considers a lock held when the store releases
 //!    the lock. If `close` is cancelled, the session expires and a sweep removes its data.
@@ -36,6 +36,11 @@ use crate::contract::session::{
 };
 use crate::contract::session_deadline::{LivenessCell, SessionTasks};
 use crate::util::environment::Backoff;
+
+const NANOS_PER_MILLI: u32 = 1_000_000;
+
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The properties of a session that is about to be opened.
 #[derive(Debug, Clone)]
@@ -79,7 +84,7 @@ where
         return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
     }
     // Stores count whole milliseconds, so round down for the local deadline too.
-    let ttl = Duration::new(options.ttl.as_secs(), options.ttl.subsec_millis() * 1_000_000);
+    let ttl = Duration::new(options.ttl.as_secs(), options.ttl.subsec_millis() * NANOS_PER_MILLI);
     let new = NewSession { id: random_id()?, ttl, renew_now: Arc::default() };
     let begun = Instant::now();
     let limit = options.connect_timeout;
@@ -104,12 +109,12 @@ where
     };
     let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
     let tasks = SessionTasks::new(&liveness);
-    let state = Arc::new(SessionState {
+    let state = Arc::new(SharedState {
         replicas: ReplicaTasks::new(store.clone(), tasks.closing().clone()),
         store,
         server,
         request_timeout: options.request_timeout,
-        max_replica_age: (!capabilities.trusted_notifications).then_some(ttl / 3),
+        max_replica_age: if capabilities.trusted_notifications { None } else { Some(ttl / 3) },
         max_value_bytes: capabilities.max_value_bytes,
         liveness,
     });
@@ -118,11 +123,12 @@ where
     tasks.spawn(state.clone().sweep(ttl));
     tasks.spawn(state.clone().report_reconnections());
     let session = StoreSession { state, id: new.id, ttl, namespace: options.namespace.clone(), tasks };
-    check_format(Arc::new(session), &options.namespace, format, limit.saturating_sub(begun.elapsed())).await
+    let time_left = limit.saturating_sub(begun.elapsed());
+    check_format(Arc::new(session), &options.namespace, format, time_left).await
 }
 
 /// The state that a session shares with its queues and tasks.
-pub(super) struct SessionState<S: Store> {
+pub(super) struct SharedState<S: Store> {
     pub(super) store: Arc<S>,
     pub(super) replicas: ReplicaTasks<S>,
     /// The store's name and address, for error messages.
@@ -134,7 +140,7 @@ pub(super) struct SessionState<S: Store> {
     liveness: Arc<LivenessCell>,
 }
 
-impl<S: Store> SessionState<S> {
+impl<S: Store> SharedState<S> {
     /// Checks that the session may send a change with `value`.
     pub(super) fn check_change(&self, what: &str, value: &[u8]) -> Result<(), BackendError> {
         self.liveness.check_alive(what)?;
@@ -153,17 +159,22 @@ impl<S: Store> SessionState<S> {
         // The loop decides whether a reported end is stale, so this does not use `note_end`.
         let renew = || async {
             match self.store.renew().await {
+                Ok(()) => Ok(Renewal::Granted(ttl)),
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => {
                     Ok(Renewal::Ended(LossReason::SessionEnded))
                 }
-                renewed => renewed.map(|()| Renewal::Granted(ttl)),
+                Err(error) => Err(error),
             }
         };
         keep_renewed(&self.liveness, ttl, renewal_timeout(ttl), &renew_now, renew).await;
     }
 
     async fn sweep(self: Arc<Self>, ttl: Duration) {
-        self.replicas.sweeper().run(ttl, || self.store.sweep(self.replicas.is_any_queue_watched())).await;
+        let sweep = || {
+            let is_awaited = self.replicas.is_any_queue_watched();
+            self.store.sweep(is_awaited)
+        };
+        self.replicas.sweeper().run(ttl, sweep).await;
     }
 
     async fn report_reconnections(self: Arc<Self>) {
@@ -175,7 +186,7 @@ impl<S: Store> SessionState<S> {
 }
 
 struct StoreSession<S: Store> {
-    state: Arc<SessionState<S>>,
+    state: Arc<SharedState<S>>,
     id: String,
     ttl: Duration,
     namespace: Namespace,
@@ -193,7 +204,8 @@ impl<S: Store> Session for StoreSession<S> {
     }
 
     fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
-        Some(watch::channel(self.state.store.warnings()).1)
+        let (_, warnings) = watch::channel(self.state.store.warnings());
+        Some(warnings)
     }
 
     fn is_polling(&self) -> bool {
@@ -209,7 +221,9 @@ impl<S: Store> Session for StoreSession<S> {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let segments = self.state.note_end(self.state.store.queues(kind, prefix).await)?;
+        let reply = self.state.store.queues(kind, prefix).await;
+        let segments = self.state.note_end(reply)?;
+
         let parse = |segment: &String| KeyPath::from_listing(&self.namespace, kind, segment);
         let mut paths: Vec<_> = segments.iter().filter_map(parse).collect();
         paths.sort();
@@ -218,11 +232,13 @@ impl<S: Store> Session for StoreSession<S> {
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
-        self.state.note_end(self.state.store.own_entries().await)
+        let reply = self.state.store.own_entries().await;
+        self.state.note_end(reply)
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        self.state.note_end(self.state.store.read(register).await)
+        let reply = self.state.store.read(register).await;
+        self.state.note_end(reply)
     }
 
     async fn write(
@@ -231,13 +247,17 @@ impl<S: Store> Session for StoreSession<S> {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.state.check_change("write of a register", &write.value)?;
-        self.state.note_end(self.state.store.write(register, write).await)
+
+        let reply = self.state.store.write(register, write).await;
+        self.state.note_end(reply)
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
         check_deletable(register)?;
         self.state.liveness.check_alive("deletion of a register")?;
-        self.state.note_end(self.state.store.delete(register, version).await)
+
+        let reply = self.state.store.delete(register, version).await;
+        self.state.note_end(reply)
     }
 
     async fn registers(
@@ -248,11 +268,14 @@ impl<S: Store> Session for StoreSession<S> {
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
         let read_keys = |page| self.state.store.register_keys(kind, page);
-        self.state.note_end(scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await)
+        let reply = scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await;
+        self.state.note_end(reply)
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
-        self.state.replicas.register(register).handle().changed(seen).await.map(drop)
+        let task = self.state.replicas.register(register);
+        task.handle().changed(seen).await?;
+        Ok(())
     }
 
     async fn reload_register(&self, register: &KeyPath) {
@@ -264,9 +287,14 @@ impl<S: Store> Session for StoreSession<S> {
     async fn close(&self) {
         self.state.liveness.end(LossReason::ShutDown);
         self.tasks.closing().cancel();
-        let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
+
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         let closing = async {
-            while self.state.store.close().await.is_err_and(|error| error.is_transient()) {
+            loop {
+                match self.state.store.close().await {
+                    Err(error) if error.is_transient() => {}
+                    Ok(()) | Err(_) => return,
+                }
                 sleep(backoff.next_delay()).await;
             }
         };
