@@ -162,6 +162,7 @@ impl LockBackend for EtcdBackend {
         let begun = Instant::now();
         let namespace = &options.namespace;
         let clock = &options.clock;
+        let remaining = || limit.saturating_sub(begun.elapsed());
         let replica_limit = match &self.source {
             ClientSource::Config(settings) => settings.config.replica_limit(),
             ClientSource::Provided(..) => DEFAULT_REPLICA_LIMIT,
@@ -175,8 +176,7 @@ impl LockBackend for EtcdBackend {
                 Ok(key) => key,
                 Err(refused) => {
                     // The lease has no keys, and expires if the revocation fails.
-                    let _ =
-                        timeout(limit.saturating_sub(begun.elapsed()) / 2, lease.revoke(&connection)).await;
+                    let _ = timeout(remaining() / 2, lease.revoke(&connection)).await;
                     return Err(refused);
                 }
             };
@@ -206,9 +206,9 @@ impl LockBackend for EtcdBackend {
         let key = context.key.clone();
         let connection = context.connection.clone();
         let session = Arc::new(EtcdSession::start(context));
-        let remaining = || limit.saturating_sub(begun.elapsed());
 
-        if let Err(error) = key.check_range_comparison(&connection, remaining()).await {
+        let checked = key.check_range_comparison(&connection, remaining()).await;
+        if let Err(error) = checked {
             let _ = timeout(remaining(), session.close()).await;
             return Err(self.explain(error, "read and write", &options).await);
         }

@@ -90,8 +90,15 @@ impl EtcdConfig {
     /// Returns the TLS settings if TLS is enabled.
     #[cfg(feature = "tls")]
     pub(crate) fn tls_config(&self) -> Option<Tls> {
-        let by_scheme = || self.endpoints.iter().any(|endpoint| endpoint.starts_with(SECURE));
-        self.tls.clone().or_else(|| by_scheme().then(Tls::new))
+        match &self.tls {
+            Some(tls) => Some(tls.clone()),
+            None if self.has_secure_endpoint() => Some(Tls::new()),
+            None => None,
+        }
+    }
+
+    fn has_secure_endpoint(&self) -> bool {
+        self.endpoints.iter().any(|endpoint| endpoint.starts_with(SECURE))
     }
 
     pub(crate) fn credentials(&self) -> Option<(&str, &Secret)> {
@@ -106,7 +113,8 @@ impl EtcdConfig {
         }
         let hosts = self.endpoints.iter().map(|endpoint| Host::parse("etcd", authority(endpoint)));
         let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
-        if cfg!(not(feature = "tls")) && self.endpoints.iter().any(|endpoint| endpoint.starts_with(SECURE)) {
+
+        if cfg!(not(feature = "tls")) && self.has_secure_endpoint() {
             return invalid(
                 "an endpoint needs TLS, but this build has no TLS: enable the feature etcd-tls".into(),
             );

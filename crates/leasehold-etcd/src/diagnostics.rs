@@ -15,12 +15,17 @@ use crate::unfit_server::{self, FIRST_WITH_RANGES};
 
 const WHAT: &str = "check of the members";
 
+/// The leader's ID in the status of a member that knows no leader.
+const NO_LEADER: u64 = 0;
+
 /// Queries each member separately, or the application's client once.
 pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Vec<ServerReport> {
     let clusters = Mutex::new(Vec::new());
     let report = |endpoint| async {
         let (report, cluster) = server_report(source, endpoint, limit).await;
-        clusters.lock().extend(cluster.map(|cluster| (report.endpoint.clone(), cluster)));
+        if let Some(cluster) = cluster {
+            clusters.lock().push((report.endpoint.clone(), cluster));
+        }
         report
     };
     let mut reports = match source {
@@ -28,7 +33,9 @@ pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Ve
         ClientSource::Provided(..) => vec![report(None).await],
     };
     let clusters = clusters.into_inner();
-    if clusters.iter().any(|(_, cluster)| *cluster != clusters[0].1) {
+    let Some((_, first)) = clusters.first() else { return reports };
+    let are_mixed = clusters.iter().any(|(_, cluster)| cluster != first);
+    if are_mixed {
         for report in &mut reports {
             let Some((_, cluster)) = clusters.iter().find(|(at, _)| *at == report.endpoint) else { continue };
             report.findings.push(Finding::new(
@@ -47,10 +54,14 @@ async fn server_report(
     endpoint: Option<Endpoint>,
     limit: Duration,
 ) -> (ServerReport, Option<u64>) {
-    let label = endpoint.as_ref().map_or_else(|| source.endpoint(), Endpoint::to_string);
+    let label = match &endpoint {
+        Some(endpoint) => endpoint.to_string(),
+        None => source.endpoint(),
+    };
     let mut report = ServerReport::new(label.clone());
     let mut cluster = None;
-    let error = match timeout(limit, status(source, endpoint.clone(), limit, &mut cluster)).await {
+    let reply = timeout(limit, status(source, endpoint.clone(), limit, &mut cluster)).await;
+    let error = match reply {
         Ok(Ok(status)) => {
             read_status(&status, &mut report);
             return (report, status.header().map(ResponseHeader::cluster_id));
@@ -70,9 +81,9 @@ async fn server_report(
             BackendError::new(BackendErrorKind::Unavailable, message)
         }
     };
-    report
-        .findings
-        .push(Finding::from_error(source.diagnose_tls(WHAT, endpoint.as_slice(), error, limit).await));
+
+    let error = source.diagnose_tls(WHAT, endpoint.as_slice(), error, limit).await;
+    report.findings.push(Finding::from_error(error));
     (report, cluster)
 }
 
@@ -83,11 +94,16 @@ async fn status(
     limit: Duration,
     cluster: &mut Option<u64>,
 ) -> Result<StatusResponse, RequestFailure> {
-    let server = source.connect(endpoint, &Settings::new(limit, limit).for_status()).await?;
+    let settings = Settings::new(limit, limit).for_status();
+    let server = source.connect(endpoint, &settings).await?;
+
     // Log in only on demand: a login is costly, and needs a leader.
     match server.status().await.map_err(RequestFailure::from) {
         Err(failed) if failed.class.is_auth_error() => {
-            *cluster = server.ping().await.ok().and_then(|pong| Some(pong.header()?.cluster_id()));
+            *cluster = match server.ping().await {
+                Ok(pong) => pong.header().map(ResponseHeader::cluster_id),
+                Err(_) => None,
+            };
             server.request(ServerConnection::status).await
         }
         status => status,
@@ -104,12 +120,13 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     let member = status.header().map_or(0, etcd_client::ResponseHeader::member_id);
     let role = match status.leader() {
         _ if status.is_learner() => "learner",
-        0 => "follower without a leader",
+        NO_LEADER => "follower without a leader",
         leader if leader == member => "leader",
         _ => "follower",
     };
     report.role = Some(role.to_owned());
-    if status.leader() == 0 {
+
+    if status.leader() == NO_LEADER {
         report.findings.push(Finding::new(
             Severity::Problem,
             "the member knows no leader, so it cannot grant locks or renew sessions",
@@ -126,11 +143,10 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     // A missing leader is reported above.
     let errors = status.errors().iter().filter(|error| !error.ends_with("no leader"));
     report.findings.extend(errors.map(|error| {
-        let remedy = match error.contains("NOSPACE") {
-            true => {
-                "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm"
-            }
-            false => "see etcdctl alarm list and etcd's log",
+        let remedy = if error.contains("NOSPACE") {
+            "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm"
+        } else {
+            "see etcdctl alarm list and etcd's log"
         };
         Finding::new(Severity::Problem, format!("the member reports: {error}"), remedy)
     }));
@@ -143,8 +159,11 @@ fn unfitness(status: &StatusResponse) -> Option<BackendError> {
     if status.header().is_none_or(|header| header.cluster_id() == 0) {
         return Some(unfit_server::has_no_leases(&format!("this server reports version {version}, but")));
     }
-    let is_too_old = parse_version(version)? < FIRST_WITH_RANGES;
-    is_too_old.then(|| unfit_server::ignores_ranges(&format!("version {version}")))
+
+    if parse_version(version)? < FIRST_WITH_RANGES {
+        return Some(unfit_server::ignores_ranges(&format!("version {version}")));
+    }
+    None
 }
 
 /// An etcd bug that breaks a guarantee of this backend.

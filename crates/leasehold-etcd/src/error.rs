@@ -93,7 +93,8 @@ impl ErrorClass {
         if message == "not a primary lessor" {
             return Some(ErrorClass::WrongServer);
         }
-        Some(match message.strip_prefix(ETCD_PREFIX)? {
+
+        let class = match message.strip_prefix(ETCD_PREFIX)? {
             "requested lease not found" => ErrorClass::Refused(Kind::SessionLost),
             "request is too large" => ErrorClass::Refused(Kind::TooLarge),
             // Temporary rejections, before the Raft proposal.
@@ -118,7 +119,8 @@ impl ErrorClass {
             "too large lease TTL" => ErrorClass::Refused(Kind::InvalidConfig),
             "corrupt cluster" => ErrorClass::Refused(Kind::Corrupt),
             _ => return None,
-        })
+        };
+        Some(class)
     }
 
     /// Classifies a rejection by etcd with an unknown text.
@@ -184,7 +186,8 @@ pub(crate) fn is_from_etcd(status: &Status) -> bool {
 
 /// Classifies the reason for a failed watch creation. etcd's text may follow a gRPC prefix.
 pub(crate) fn classify_watch_refusal(reason: &str) -> ErrorClass {
-    let own_words = reason.find(ETCD_PREFIX).map_or(reason, |at| &reason[at..]);
+    let start = reason.find(ETCD_PREFIX).unwrap_or(0);
+    let own_words = &reason[start..];
     ErrorClass::of_message(own_words).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
 }
 

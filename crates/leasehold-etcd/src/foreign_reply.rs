@@ -23,22 +23,26 @@ pub(crate) const REMEDY: &str = "check that the address leads to etcd, and check
 const BEFORE_HTTP_STATUS: [&str; 2] = ["response with status: ", "mapped from HTTP status code "];
 
 /// A reply without any of etcd's texts. `Display` names its HTTP status or its gRPC status.
-pub(crate) struct ForeignReply<'a>(&'a Status);
+pub(crate) struct ForeignReply<'a> {
+    status: &'a Status,
+}
 
 impl<'a> ForeignReply<'a> {
     /// Returns `None` for an error of etcd, of the transport or of the client.
     pub(crate) fn of(error: &'a Error) -> Option<Self> {
         match error {
             Error::GRpcStatus(status) if status.source().is_none() && !is_from_etcd(status) => {
-                Some(Self(status))
+                Some(Self { status })
             }
             _ => None,
         }
     }
 
     fn http_status(&self) -> Option<StatusCode> {
-        let (_, rest) = BEFORE_HTTP_STATUS.iter().find_map(|words| self.0.message().split_once(words))?;
-        rest.get(..3)?.parse().ok()
+        let (_, rest) =
+            BEFORE_HTTP_STATUS.iter().find_map(|words| self.status.message().split_once(words))?;
+        let digits = rest.get(..3)?;
+        digits.parse().ok()
     }
 }
 
@@ -48,9 +52,9 @@ impl fmt::Display for ForeignReply<'_> {
             return write!(f, "a reply with HTTP status {status} is not gRPC");
         }
 
-        let code = self.0.code();
+        let code = self.status.code();
         write!(f, "gRPC status {} ({code:?})", code as i32)?;
-        match self.0.message() {
+        match self.status.message() {
             "" => Ok(()),
             message => write!(f, ": {message}"),
         }
@@ -61,7 +65,7 @@ impl fmt::Display for ForeignReply<'_> {
 /// method. tonic gives an empty 401, 403 or 404 the same codes.
 pub(crate) fn refuse_first_session(error: BackendError) -> BackendError {
     let cause = error.source().and_then(|source| source.downcast_ref::<Error>());
-    let Some(ForeignReply(status)) = cause.and_then(ForeignReply::of) else { return error };
+    let Some(ForeignReply { status }) = cause.and_then(ForeignReply::of) else { return error };
 
     let kind = match status.code() {
         Code::Unauthenticated => BackendErrorKind::Unauthenticated,

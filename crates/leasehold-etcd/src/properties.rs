@@ -18,11 +18,9 @@ fn entry_key(bytes: &[u8]) -> bool {
     let prefix = keys::entry_prefix(&queue);
     let below = [prefix.as_bytes(), bytes].concat();
     [&below[..], bytes].into_iter().any(|key| {
-        let slot = keys::slot_of(&prefix, key);
-        if let Some(slot) = slot {
-            assert_eq!(keys::entry_key(&prefix, slot).as_bytes(), key);
-        }
-        slot.is_some()
+        let Some(slot) = keys::slot_of(&prefix, key) else { return false };
+        assert_eq!(keys::entry_key(&prefix, slot).as_bytes(), key);
+        true
     })
 }
 

@@ -58,10 +58,12 @@ pub(crate) async fn write(
     write: RegisterWrite,
 ) -> Result<RegisterWriteOutcome, BackendError> {
     BackendError::check_size(WRITE, &write.value, MAX_VALUE_BYTES)?;
-    match &write.if_held {
-        Some(held) => write_if_held(context, register, &write, held).await,
-        None => outcome_of(&send(context, register, &write, Vec::new(), Vec::new()).await?),
+    if let Some(held) = &write.if_held {
+        return write_if_held(context, register, &write, held).await;
     }
+
+    let response = send(context, register, &write, Vec::new(), Vec::new()).await?;
+    outcome_of(&response)
 }
 
 async fn write_if_held(
@@ -85,8 +87,9 @@ async fn write_if_held(
         if !layout.is_foreign() {
             conditions.extend(keys::has_attempt_and_mode(&key, held.attempt, mode));
         }
-        let response =
-            send(context, register, write, conditions, vec![TxnOp::get(key.as_slice(), None)]).await?;
+        let otherwise = vec![TxnOp::get(key.as_slice(), None)];
+
+        let response = send(context, register, write, conditions, otherwise).await?;
         if response.succeeded {
             return outcome_of(&response);
         }
@@ -95,9 +98,9 @@ async fn write_if_held(
             None if layout.is_foreign() => find_entry(context, &layout, WRITE, held.attempt).await?,
             found => found.cloned(),
         };
-        let Some((found, entry)) = found.as_ref().and_then(|kv| Some((kv, layout.read(kv)?))) else {
-            return Ok(RegisterWriteOutcome::NotHeld);
-        };
+
+        let Some(found) = found else { return Ok(RegisterWriteOutcome::NotHeld) };
+        let Some(entry) = layout.read(&found) else { return Ok(RegisterWriteOutcome::NotHeld) };
         if entry.attempt != held.attempt || !held.matches(entry.created, entry.mode) {
             return Ok(RegisterWriteOutcome::NotHeld);
         }
@@ -116,9 +119,12 @@ async fn write_if_held(
 /// Returns the conditions of [`write_if_held`] for an own entry.
 pub(crate) fn hold_condition(context: &SessionContext, held: &HeldEntry) -> Option<EtcdCondition> {
     let layout = Layout::of(&context.keyspace, &held.queue);
-    let key = String::from_utf8(own_entry_key(context, &layout, held.attempt)?.key).ok()?;
+    let own = own_entry_key(context, &layout, held.attempt)?;
+
+    let key = String::from_utf8(own.key).ok()?;
     let create_revision = held.order.try_into().ok()?;
-    let value_bounds = (!layout.is_foreign()).then(|| keys::value_bounds(held.attempt, held.mode));
+    let value_bounds =
+        if layout.is_foreign() { None } else { Some(keys::value_bounds(held.attempt, held.mode)) };
     Some(EtcdCondition::new(key, create_revision, value_bounds))
 }
 
@@ -136,7 +142,9 @@ async fn send(
         Some(0) => conditions.push(Compare::create_revision(key, CompareOp::Equal, 0)),
         Some(version) => conditions.push(exists_with_version(key, version)),
     }
-    context.txn(WRITE, None, conditions, vec![TxnOp::put(key, write.value.clone(), None)], otherwise).await
+
+    let then = vec![TxnOp::put(key, write.value.clone(), None)];
+    context.txn(WRITE, None, conditions, then, otherwise).await
 }
 
 /// Returns the outcome of a write that only its version can have prevented.
@@ -150,7 +158,10 @@ fn outcome_of(response: &TxnOutcome) -> Result<RegisterWriteOutcome, BackendErro
 
 fn exists_with_version(key: &str, version: u64) -> Compare {
     // Zero would match an absent register, and -1 never matches.
-    let version = i64::try_from(version).ok().filter(|version| *version > 0).unwrap_or(-1);
+    let version = match i64::try_from(version) {
+        Ok(version) if version > 0 => version,
+        _ => -1,
+    };
     Compare::mod_revision(key, CompareOp::Equal, version)
 }
 
@@ -180,9 +191,14 @@ pub(crate) async fn read_keys(
     const WHAT: &str = "listing of registers";
     let KeyPage { after, before, limit } = page;
     let prefix = keyspace.prefix(kind);
-    let hash = leading_hash(&after).filter(|_| kind.is_hashed());
-    let ends = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash?.checked_add(width));
-    let mut ends: Vec<_> = ends.map(|end| format!("{prefix}{end:08x}")).collect();
+
+    let mut ends = Vec::new();
+    if kind.is_hashed()
+        && let Some(hash) = leading_hash(&after)
+    {
+        let end_hashes = HASH_RANGE_WIDTHS.into_iter().filter_map(|width| hash.checked_add(width));
+        ends.extend(end_hashes.map(|end| format!("{prefix}{end:08x}")));
+    }
     ends.push(format!("{prefix}{before}"));
     let mut found = Vec::new();
     let mut from = [prefix.as_bytes(), &after, b"\0"].concat();
@@ -198,7 +214,8 @@ pub(crate) async fn read_keys(
             })
             .await?;
         for kv in response.kvs() {
-            found.push(kv.key().strip_prefix(prefix.as_bytes()).ok_or_else(|| corrupt(WHAT))?.to_vec());
+            let name = kv.key().strip_prefix(prefix.as_bytes()).ok_or_else(|| corrupt(WHAT))?;
+            found.push(name.to_vec());
         }
         if found.len() >= limit {
             break;

@@ -7,6 +7,8 @@ use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 use crate::backend::EtcdBackend;
 use crate::config::EtcdConfig;
 
+const DEFAULT_PORT: u16 = 2379;
+
 /// The URL scheme `etcd://USER:PASSWORD@HOST:PORT,HOST:PORT`. The feature `tls` adds `etcds`.
 ///
 /// The option `root` sets the [start of all keys](EtcdBackend::root).
@@ -23,7 +25,7 @@ impl Scheme for EtcdScheme {
     }
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
-        let mut config = EtcdConfig::new(url.hosts_with_port(2379)?);
+        let mut config = EtcdConfig::new(url.hosts_with_port(DEFAULT_PORT)?);
         if let Some((user, password)) = url.user_and_password()? {
             config = config.user(user, password);
         }
@@ -31,6 +33,9 @@ impl Scheme for EtcdScheme {
         if url.scheme() == "etcds" {
             config = config.tls(leasehold_tls::Tls::from_url(url)?);
         }
-        Ok(Arc::new(EtcdBackend::new(config)?.root(url.take_option("root").unwrap_or_default())))
+
+        let backend = EtcdBackend::new(config)?;
+        let root = url.take_option("root").unwrap_or_default();
+        Ok(Arc::new(backend.root(root)))
     }
 }

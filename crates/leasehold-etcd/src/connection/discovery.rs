@@ -19,7 +19,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::ResponseHeader;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold_core::backend::{
@@ -34,11 +33,19 @@ use crate::error::ErrorClass;
 /// The time to wait for the remaining endpoints, once enough have replied.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(1);
 
+/// The cluster that an endpoint reports. [`undisputed_cluster`] relies on the order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Cluster {
+    /// The member requires authentication.
+    Untold,
+    /// The ID in the reply.
+    Named(u64),
+}
+
 /// An endpoint's reply.
 struct EndpointStatus {
     index: usize,
-    /// `None` if the member requires authentication.
-    cluster: Option<u64>,
+    cluster: Cluster,
     /// `true` if the member has a leader and is not a learner.
     is_serving: bool,
 }
@@ -67,22 +74,31 @@ pub(crate) async fn choose_endpoint(
     let mut established = FuturesUnordered::new();
     let mut enough_since: Option<Instant> = None;
     let all_known = loop {
-        let until = enough_since.map_or(give_up_at, |since| give_up_at.min(since + DISCOVERY_GRACE));
+        let until = match enough_since {
+            Some(since) => give_up_at.min(since + DISCOVERY_GRACE),
+            None => give_up_at,
+        };
         let next = tokio::select! {
             next = timeout_at(until, asked.next()) => next,
             Some(is_established) = established.next(), if enough_since.is_none() => {
-                enough_since = Some(Instant::now()).filter(|_| is_established);
+                let now = Instant::now();
+                if is_established {
+                    enough_since = Some(now);
+                }
                 continue;
             }
         };
         match next {
             Ok(Some(Some((seen, server)))) => {
-                established.extend(seen.is_serving.then(|| is_established(server)));
+                if seen.is_serving {
+                    established.push(is_established(server));
+                }
                 responses.push(seen);
             }
             // The query failed.
             Ok(Some(None)) => {}
-            over => break over.is_ok(),
+            Ok(None) => break true,
+            Err(_elapsed) => break false,
         }
         if majority_cluster(&responses, endpoints.len()).is_some() {
             break true;
@@ -104,18 +120,30 @@ pub(crate) async fn choose_endpoint(
         };
         return Err(BackendError::new(BackendErrorKind::Unavailable, message));
     }
-    if let Some(Some(ours)) = ours {
-        let _ = settings.cluster.set(ours);
+
+    if let Some(Cluster::Named(id)) = ours {
+        let _ = settings.cluster.set(id);
     }
     responses.retain(|seen| Some(seen.cluster) == ours);
+    Ok(choose_in_cluster(members, &endpoints, &responses))
+}
+
+/// Chooses among the `responses` of a single cluster. Prefers a serving endpoint, and marks it as
+/// good.
+fn choose_in_cluster(members: &Members, endpoints: &[Endpoint], responses: &[EndpointStatus]) -> Endpoint {
     let serving: Vec<_> =
         responses.iter().filter(|seen| seen.is_serving).map(|seen| &endpoints[seen.index]).collect();
-    let last_good = serving.iter().copied().find(|endpoint| members.endpoints.is_last_good(endpoint));
-    let Some(chosen) = last_good.or_else(|| pick_random(serving)) else {
-        return Ok(endpoints[responses.first().map_or(0, |seen| seen.index)].clone());
+    let mut chosen = serving.iter().copied().find(|endpoint| members.endpoints.is_last_good(endpoint));
+    if chosen.is_none() {
+        chosen = pick_random(serving);
+    }
+
+    let Some(chosen) = chosen else {
+        let first_to_reply = responses.first().map_or(0, |seen| seen.index);
+        return endpoints[first_to_reply].clone();
     };
     members.endpoints.mark_good(chosen);
-    Ok(chosen.clone())
+    chosen.clone()
 }
 
 /// Returns `true` if the silent endpoints can be ignored.
@@ -130,17 +158,18 @@ fn are_enough(responses: &[EndpointStatus], endpoints: &[Endpoint]) -> bool {
 }
 
 /// Returns the cluster that more than half of the endpoints report.
-fn majority_cluster(responses: &[EndpointStatus], endpoints: usize) -> Option<Option<u64>> {
-    let says = |cluster| responses.iter().filter(|seen| seen.cluster == cluster).count();
-    responses.iter().map(|seen| seen.cluster).find(|cluster| says(*cluster) * 2 > endpoints)
+fn majority_cluster(responses: &[EndpointStatus], endpoints: usize) -> Option<Cluster> {
+    let votes_for = |cluster| responses.iter().filter(|seen| seen.cluster == cluster).count();
+    responses.iter().map(|seen| seen.cluster).find(|cluster| votes_for(*cluster) * 2 > endpoints)
 }
 
 /// Returns the reported cluster, unless the endpoints disagree. Prefers an endpoint that requires
 /// authentication, because a member that lost its data has no users.
-fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Option<u64>> {
-    let mut named = responses.iter().filter_map(|seen| seen.cluster);
+fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Cluster> {
+    let mut named = responses.iter().map(|seen| seen.cluster).filter(|cluster| *cluster != Cluster::Untold);
     let first = named.next();
-    if named.any(|other| Some(other) != first) {
+    let is_disputed = named.any(|other| Some(other) != first);
+    if is_disputed {
         return None;
     }
     responses.iter().map(|seen| seen.cluster).min()
@@ -154,17 +183,26 @@ async fn query_status(
     settings: &Settings,
 ) -> Option<(EndpointStatus, ServerConnection)> {
     let server = members.connect(endpoint.clone(), settings).await.ok()?;
-    let (cluster, is_serving) = match server.ping().await.map_err(|error| ErrorClass::of(&error)) {
-        Ok(pong) => (pong.header().map(ResponseHeader::cluster_id), true),
-        Err(class) if class.is_auth_error() => (None, true),
+    let reply = server.ping().await.map_err(|error| ErrorClass::of(&error));
+
+    let is_serving = !matches!(reply, Err(ErrorClass::WrongServer));
+    let cluster = match reply {
+        Ok(pong) => match pong.header() {
+            Some(header) => Cluster::Named(header.cluster_id()),
+            None => Cluster::Untold,
+        },
+        Err(class) if class.is_auth_error() => Cluster::Untold,
         // A member without a leader still knows its cluster. A learner tells only its status.
         Err(ErrorClass::WrongServer) => {
             let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
-            let cluster = match server.ping().await {
+            let id = match server.ping().await {
                 Ok(pong) => pong.header()?.cluster_id(),
-                Err(_) => server.anonymous().maintenance_client().status().await.ok()?.header()?.cluster_id(),
+                Err(_) => {
+                    let status = server.anonymous().maintenance_client().status().await.ok()?;
+                    status.header()?.cluster_id()
+                }
             };
-            (Some(cluster), false)
+            Cluster::Named(id)
         }
         Err(_) => return None,
     };
@@ -183,8 +221,9 @@ async fn is_established(server: ServerConnection) -> bool {
 /// Picks at random, to spread the sessions of many processes over the endpoints.
 pub(super) fn pick_random<T>(mut all: Vec<T>) -> Option<T> {
     // On failure, the first is good enough.
-    let any = RandomSource::system().next_u64().unwrap_or_default() as usize;
-    any.checked_rem(all.len()).map(|index| all.swap_remove(index))
+    let random = RandomSource::system().next_u64().unwrap_or_default() as usize;
+    let index = random.checked_rem(all.len())?;
+    Some(all.swap_remove(index))
 }
 
 fn mixed_clusters_error(
@@ -193,7 +232,10 @@ fn mixed_clusters_error(
     all_known: bool,
 ) -> BackendError {
     let seen = responses.iter().map(|seen| {
-        let cluster = seen.cluster.map_or("an unknown cluster".to_owned(), |id| format!("{id:x}"));
+        let cluster = match seen.cluster {
+            Cluster::Untold => "an unknown cluster".to_owned(),
+            Cluster::Named(id) => format!("{id:x}"),
+        };
         format!("{} to {cluster}", endpoints[seen.index])
     });
     let seen: Vec<String> = seen.collect();
@@ -207,8 +249,8 @@ fn mixed_clusters_error(
 mod tests {
     use super::*;
 
-    fn statuses(clusters: &[Option<u64>]) -> Vec<EndpointStatus> {
-        let seen = |(index, cluster): (usize, &Option<u64>)| EndpointStatus {
+    fn statuses(clusters: &[Cluster]) -> Vec<EndpointStatus> {
+        let seen = |(index, cluster): (usize, &Cluster)| EndpointStatus {
             index,
             cluster: *cluster,
             is_serving: true,
@@ -218,9 +260,10 @@ mod tests {
 
     #[test]
     fn cluster_is_chosen_by_majority_or_if_undisputed() {
-        let a = Some(1);
-        let b = Some(2);
-        let untold = None;
+        let a = Cluster::Named(1);
+        let b = Cluster::Named(2);
+        let untold = Cluster::Untold;
+
         for (clusters, endpoints, by_majority, else_by) in [
             (&[a, b, a][..], 3, Some(a), None),
             (&[a, b], 3, None, None),

@@ -142,13 +142,15 @@ impl ServerConnection {
             Some(login) => Some((login, login.current(self).await?)),
             None => None,
         };
-        let mut left = MAX_TOKEN_REFRESHES;
+
+        let mut refreshes_left = MAX_TOKEN_REFRESHES;
         loop {
             match self.check_reply(request(self).await) {
-                Err(failed) if failed.class.needs_token() && token.is_some() && left > 0 => {}
+                Err(failed) if failed.class.needs_token() && token.is_some() && refreshes_left > 0 => {}
                 reply => return reply,
             }
-            left -= 1;
+
+            refreshes_left -= 1;
             if let Some((login, generation)) = &mut token {
                 *generation = login.renew(self, *generation).await?;
             }
@@ -157,11 +159,8 @@ impl ServerConnection {
 
     fn check_reply<T: HasHeader>(&self, reply: Result<T, Error>) -> Result<T, RequestFailure> {
         let reply = reply?;
-        if matches_or_sets_cluster(&self.shared.cluster, reply.header()) {
-            Ok(reply)
-        } else {
-            Err(wrong_cluster_error())
-        }
+        let is_our_cluster = matches_or_sets_cluster(&self.shared.cluster, reply.header());
+        if is_our_cluster { Ok(reply) } else { Err(wrong_cluster_error()) }
     }
 
     /// Returns `true` if the endpoint serves a read, which requires a majority of the members. An
@@ -169,7 +168,11 @@ impl ServerConnection {
     pub(crate) async fn probe(&self) -> bool {
         let read = read_nothing(self.anonymous().kv_client());
         let Ok(reply) = timeout(self.shared.request_timeout, read).await else { return false };
-        self.check_reply(reply).err().is_none_or(|failed| failed.class.is_auth_error())
+
+        match self.check_reply(reply) {
+            Ok(_) => true,
+            Err(failed) => failed.class.is_auth_error(),
+        }
     }
 
     /// Waits until the member reacts in any way, or for the request timeout.
@@ -179,23 +182,24 @@ impl ServerConnection {
 
     /// Logs in again if the member serves reads, but holds back the reads with the token.
     pub(super) async fn replace_stuck_token(&self) {
-        let Some((login, generation)) =
-            self.shared.login.as_ref().and_then(|login| Some((login, login.token_generation()?)))
-        else {
-            return;
-        };
-        let overtaken = async {
+        let Some(login) = &self.shared.login else { return };
+        let Some(generation) = login.token_generation() else { return };
+
+        let probes = async {
             for _ in 0..OVERTAKING_PROBES {
                 sleep(OVERTAKING_PAUSE).await;
-                self.probe().await.then_some(())?;
+                let is_serving = self.probe().await;
+                if !is_serving {
+                    return false;
+                }
             }
-            Some(())
+            true
         };
         tokio::select! {
             biased;
             _ = read_nothing(self.kv.clone()) => {}
             // The login runs in a task, so the caller's check does not wait for it.
-            overtaken = overtaken => if overtaken.is_some() {
+            is_overtaken = probes => if is_overtaken {
                 login.renew(self, generation).now_or_never();
             },
         }
@@ -203,7 +207,11 @@ impl ServerConnection {
 
     pub(crate) async fn wait_until_serving(&self) {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(500));
-        while !self.probe().await {
+        loop {
+            let is_serving = self.probe().await;
+            if is_serving {
+                return;
+            }
             sleep(backoff.next_delay()).await;
         }
     }
@@ -226,8 +234,13 @@ pub(crate) type ClusterId = Arc<OnceLock<u64>>;
 /// Returns `true` if a reply comes from the session's cluster. Records the ID if still unknown.
 pub(crate) fn matches_or_sets_cluster(cluster: &ClusterId, header: Option<&ResponseHeader>) -> bool {
     // etcd's gRPC proxy omits the ID in its own replies.
-    let Some(id) = header.map(ResponseHeader::cluster_id).filter(|id| *id != 0) else { return true };
-    *cluster.get_or_init(|| id) == id
+    let id = header.map_or(0, ResponseHeader::cluster_id);
+    if id == 0 {
+        return true;
+    }
+
+    let ours = *cluster.get_or_init(|| id);
+    ours == id
 }
 
 /// A reply from etcd.
@@ -275,6 +288,7 @@ impl<N, A: HasHeader> HasHeader for (N, A) {
     const NEEDS_QUORUM: bool = A::NEEDS_QUORUM;
 
     fn header(&self) -> Option<&ResponseHeader> {
-        self.1.header()
+        let (_extra, reply) = self;
+        reply.header()
     }
 }

@@ -48,6 +48,15 @@ const FAILOVER_GRACE: Duration = Duration::from_millis(100);
 /// The longest pause between two failovers from overloaded members.
 const MAX_OVERLOAD_PAUSE: Duration = Duration::from_secs(8);
 
+/// The reason to look for another endpoint.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trigger {
+    /// A request to the active endpoint has failed.
+    Failure,
+    /// The active endpoint does not reply.
+    Silence,
+}
+
 /// The results of a session's earlier checks.
 #[derive(Default)]
 pub(super) struct Checks {
@@ -65,9 +74,11 @@ impl Checks {
         if self.overload_pause.as_ref().is_some_and(|(until, _)| *until > Instant::now()) {
             return false;
         }
-        let recent = self.overload_pause.take().filter(|(until, _)| until.elapsed() < MAX_OVERLOAD_PAUSE);
-        let mut backoff =
-            recent.map_or_else(|| Backoff::new(CHECK_DELAY, MAX_OVERLOAD_PAUSE), |(_, next)| next);
+
+        let mut backoff = match self.overload_pause.take() {
+            Some((until, backoff)) if until.elapsed() < MAX_OVERLOAD_PAUSE => backoff,
+            _ => Backoff::new(CHECK_DELAY, MAX_OVERLOAD_PAUSE),
+        };
         self.overload_pause = Some((Instant::now() + backoff.next_delay(), backoff));
         true
     }
@@ -90,12 +101,16 @@ impl Connection {
         let should_leave = match class {
             ErrorClass::Overloaded => checks.may_leave_overloaded(),
             ErrorClass::Unanswered if self.source.known_endpoints().len() > 1 => {
-                timeout(CHECK_DELAY, failed.server.probe()).await == Ok(false)
+                let probed = timeout(CHECK_DELAY, failed.server.probe()).await;
+                probed == Ok(false)
             }
             _ => true,
         };
-        if should_leave && let Some(server) = self.first_serving(&failed.server, false).await {
-            self.set_active(failed, server);
+        if should_leave {
+            let replacement = self.first_serving(&failed.server, Trigger::Failure).await;
+            if let Some(server) = replacement {
+                self.set_active(failed, server);
+            }
         }
         checks.failure_checked = Some(Instant::now());
         !self.is_active(failed)
@@ -115,27 +130,39 @@ impl Connection {
         let mut checks = self.checks.lock().await;
         let is_silent = || *active.patient_until.lock() <= Instant::now();
         let is_due = checks.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY);
-        if self.is_active(active) && is_due && is_silent() {
-            match self.find_faster(&active.server).await {
-                Some(_) if !is_silent() => {}
-                Some(server) => self.set_active(active, server),
-                None => drop(timeout(CHECK_DELAY * 4, active.server.replace_stuck_token()).await),
-            }
-            checks.silence_checked = Some(Instant::now());
+        let needs_check = self.is_active(active) && is_due && is_silent();
+        if !needs_check {
+            return;
         }
+
+        match self.find_faster(&active.server).await {
+            Some(_) if !is_silent() => {}
+            Some(server) => self.set_active(active, server),
+            None => {
+                let _ = timeout(CHECK_DELAY * 4, active.server.replace_stuck_token()).await;
+            }
+        }
+        checks.silence_checked = Some(Instant::now());
     }
 
     /// Returns a connection that serves, or `None` if `active` serves about as soon.
     async fn find_faster(&self, active: &ServerConnection) -> Option<ServerConnection> {
         let mut serves = pin!(active.wait_until_serving());
-        timeout(FAILOVER_GRACE, &mut serves).await.err()?;
+        let serves_at_once = timeout(FAILOVER_GRACE, &mut serves).await.is_ok();
+        if serves_at_once {
+            return None;
+        }
+
         let alternative = async {
             let mut backoff = Backoff::new(FAILOVER_GRACE, CHECK_DELAY);
             loop {
                 let begun = Instant::now();
                 let found = match self.source {
-                    ClientSource::Config(_) => self.first_serving(active, true).await,
-                    ClientSource::Provided(..) => active.probe().await.then(|| active.clone()),
+                    ClientSource::Config(_) => self.first_serving(active, Trigger::Silence).await,
+                    ClientSource::Provided(..) => {
+                        let is_serving = active.probe().await;
+                        if is_serving { Some(active.clone()) } else { None }
+                    }
                 };
                 match found {
                     Some(server) => return (server, begun.elapsed()),
@@ -148,31 +175,42 @@ impl Connection {
             () = &mut serves => return None,
             alternative = alternative => alternative,
         };
-        timeout(needed.max(FAILOVER_GRACE), serves).await.is_err().then_some(server)
+
+        match timeout(needed.max(FAILOVER_GRACE), serves).await {
+            Ok(()) => None,
+            Err(_elapsed) => Some(server),
+        }
     }
 
     /// Opens new connections, and returns the first that passes a probe.
     ///
-    /// The endpoint of `active` comes last. Unless it `is_silent`, it must also wait for a later
+    /// The endpoint of `active` comes last. After a failure, it must also wait for a later
     /// round: a leader with a slow disk serves reads but refuses renewals.
-    async fn first_serving(&self, active: &ServerConnection, is_silent: bool) -> Option<ServerConnection> {
+    async fn first_serving(&self, active: &ServerConnection, trigger: Trigger) -> Option<ServerConnection> {
         let ClientSource::Config(members) = &self.source else { return None };
         members.endpoints.mark_bad(active.endpoint()?);
-        let is_skipped = AtomicBool::new(!is_silent);
+
+        let not_serving = || BackendError::new(BackendErrorKind::Unavailable, "the endpoint does not serve");
+        let skip_active = AtomicBool::new(trigger == Trigger::Failure);
         let connect_and_probe = |endpoint: Endpoint| {
-            let is_candidate =
-                Some(&endpoint) != active.endpoint() || !is_skipped.swap(false, Ordering::Relaxed);
+            let mut is_skipped = false;
+            if Some(&endpoint) == active.endpoint() {
+                is_skipped = skip_active.swap(false, Ordering::Relaxed);
+            }
+
             async move {
-                if is_candidate
-                    && let Ok(server) = members.connect(endpoint, &self.settings).await
-                    && server.probe().await
-                {
-                    return Ok(server);
+                if is_skipped {
+                    return Err(not_serving());
                 }
-                Err(BackendError::new(BackendErrorKind::Unavailable, "the endpoint does not serve"))
+
+                let server = members.connect(endpoint, &self.settings).await.map_err(|_| not_serving())?;
+                let is_serving = server.probe().await;
+                if is_serving { Ok(server) } else { Err(not_serving()) }
             }
         };
-        members.endpoints.connect(connect_and_probe).await.ok().map(|(_, server)| server)
+
+        let (_, server) = members.endpoints.connect(connect_and_probe).await.ok()?;
+        Some(server)
     }
 
     fn is_active(&self, active: &ActiveServer) -> bool {

@@ -45,12 +45,14 @@ struct KeepAliveResponse {
 pub(super) async fn over_channel(channel: Channel, id: i64) -> Result<i64, Error> {
     let (_open, ended) = oneshot::channel::<()>();
     let end = ended.map(|_| stream::empty()).flatten_stream();
-    let mut request = Request::new(stream::iter([KeepAliveRequest { id }]).chain(end).boxed());
+    let messages = stream::iter([KeepAliveRequest { id }]).chain(end).boxed();
+    let mut request = Request::new(messages);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(Status::from_error)?;
     let opened = client.streaming(request, PathAndQuery::from_static(METHOD), ProstCodec::default());
-    let reply: KeepAliveResponse = only_reply(opened.await?.into_inner()).await?;
+    let replies = opened.await?.into_inner();
+    let reply: KeepAliveResponse = only_reply(replies).await?;
     Ok(reply.ttl)
 }
 
@@ -62,14 +64,17 @@ pub(super) async fn over_client(mut client: LeaseClient, id: i64) -> Result<i64,
         opened => opened?,
     };
     requests.keep_alive().await?;
-    Ok(only_reply(replies).await?.ttl())
+    let reply = only_reply(replies).await?;
+    Ok(reply.ttl())
 }
 
 async fn only_reply<T: 'static, E: Into<Error> + 'static>(
     mut replies: impl Stream<Item = Result<T, E>> + Unpin + Send + 'static,
 ) -> Result<T, Error> {
-    let reply =
-        replies.next().await.ok_or_else(|| Error::LeaseKeepAliveError("the stream has ended".into()))?;
+    let Some(reply) = replies.next().await else {
+        return Err(Error::LeaseKeepAliveError("the stream has ended".into()));
+    };
+
     tokio::spawn(timeout(END_TIMEOUT, async move { drop(replies.next().await) }));
     reply.map_err(Into::into)
 }

@@ -56,10 +56,12 @@ async fn list_with(
             // Read the remaining pages at this revision.
             revision = response.header().ok_or_else(|| corrupt(what))?.revision();
         }
-        let more = response.more();
+
+        let has_more = response.more();
         kvs.append(&mut response.take_kvs());
         match kvs.last() {
-            Some(last) if more => {
+            Some(last) if has_more => {
+                // A zero byte gives the smallest key after `last`.
                 from = last.key().to_vec();
                 from.push(0);
             }

@@ -79,6 +79,14 @@ struct Running {
     is_silent: bool,
 }
 
+/// The login that a caller of [`Login::renew`] waits for.
+#[derive(Clone, Copy)]
+struct Awaited {
+    number: u64,
+    /// `true` if the login uses the caller's connection.
+    is_own: bool,
+}
+
 fn new_backoff() -> Backoff {
     Backoff::new(Duration::from_millis(100), Duration::from_secs(2))
 }
@@ -109,13 +117,15 @@ impl Login {
             request.headers_mut().extend(state.borrow().token.clone().map(|token| (TOKEN, token)));
             request
         };
-        Channel::Custom(BoxCloneSyncService::new(channel.map_request(attach).map_err(BoxError::from)))
+
+        let service = channel.map_request(attach).map_err(BoxError::from);
+        Channel::Custom(BoxCloneSyncService::new(service))
     }
 
     /// Returns the generation of the token, if requests carry a token of this login.
     pub(crate) fn token_generation(&self) -> Option<u64> {
         let state = self.state.borrow();
-        state.token.as_ref().map(|_| state.generation)
+        if state.token.is_some() { Some(state.generation) } else { None }
     }
 
     /// Returns the generation of the current token. Logs a configured user in for the first time.
@@ -137,25 +147,22 @@ impl Login {
         rejected: u64,
     ) -> Result<u64, RequestFailure> {
         let mut changes = self.state.subscribe();
-        // The number of the awaited login, and `true` if it uses `server`.
-        let mut awaited: Option<(u64, bool)> = None;
+        let mut awaited = None;
         loop {
             let mut outcome = None;
             let mut task = None;
             changes.mark_unchanged();
             self.state.send_if_modified(|state| {
                 outcome = state.outcome(rejected, awaited);
-                let is_needed = |running: &Running| running.is_silent && !running.server.is_same(server);
-                if outcome.is_none() && state.running.as_ref().is_none_or(is_needed) {
-                    if state.running.is_some() {
-                        state.silence_timeout = LOGIN_TIMEOUT.min(state.silence_timeout * 2);
-                    }
-                    state.started += 1;
-                    state.running = Some(Running { server: server.clone(), is_silent: false });
-                    task = Some(LoginTask { login: self.clone(), number: state.started });
+                if outcome.is_none() && state.needs_login_on(server) {
+                    let number = state.begin_login(server);
+                    task = Some(LoginTask { login: self.clone(), number });
                 }
-                awaited =
-                    state.running.as_ref().map(|running| (state.started, running.server.is_same(server)));
+
+                awaited = state
+                    .running
+                    .as_ref()
+                    .map(|running| Awaited { number: state.started, is_own: running.server.is_same(server) });
                 false
             });
             if let Some(outcome) = outcome {
@@ -172,7 +179,8 @@ impl Login {
     /// Asks `server` for a token.
     async fn request_token(&self, server: &ServerConnection) -> Result<Option<HeaderValue>, RequestFailure> {
         let Some((name, password)) = self.user.as_deref() else {
-            return Ok(server.anonymous().refresh_token().await.map(|()| None)?);
+            server.anonymous().refresh_token().await?;
+            return Ok(None);
         };
         let last_failure = Mutex::new(None);
         let authenticate = async |password| {
@@ -187,16 +195,19 @@ impl Login {
                 }
             }
         };
-        let token = password.log_in(&authenticate).await;
-        token.map_err(|error| {
-            let of_member = last_failure
-                .into_inner()
-                .filter(|failed| failed.class.kind(Idempotency::ReadOnly) == error.kind());
-            of_member.unwrap_or_else(|| RequestFailure {
+
+        let error = match password.log_in(&authenticate).await {
+            Ok(token) => return Ok(token),
+            Err(error) => error,
+        };
+
+        match last_failure.into_inner() {
+            Some(failed) if failed.class.kind(Idempotency::ReadOnly) == error.kind() => Err(failed),
+            _ => Err(RequestFailure {
                 class: ErrorClass::Refused(error.kind()),
                 error: Error::Internal(error.message().into()),
-            })
-        })
+            }),
+        }
     }
 }
 
@@ -206,13 +217,35 @@ fn unanswered() -> RequestFailure {
 
 impl State {
     /// Returns the result for a caller of [`Login::renew`], or `None` if the caller must wait.
-    fn outcome(&self, rejected: u64, awaited: Option<(u64, bool)>) -> Option<Result<u64, RequestFailure>> {
+    fn outcome(&self, rejected: u64, awaited: Option<Awaited>) -> Option<Result<u64, RequestFailure>> {
         if self.generation != rejected {
             return Some(Ok(self.generation));
         }
-        let (number, is_own) = awaited?;
+
+        let awaited = awaited?;
         let (failed_number, failed) = self.failure.as_ref()?;
-        (number <= *failed_number && (is_own || failed.class.is_auth_error())).then(|| Err(failed.clone()))
+        let has_failed = awaited.number <= *failed_number;
+        let concerns_caller = awaited.is_own || failed.class.is_auth_error();
+        if has_failed && concerns_caller { Some(Err(failed.clone())) } else { None }
+    }
+
+    /// Returns `true` if a caller that uses `server` cannot rely on a running login.
+    fn needs_login_on(&self, server: &ServerConnection) -> bool {
+        match &self.running {
+            Some(running) => running.is_silent && !running.server.is_same(server),
+            None => true,
+        }
+    }
+
+    /// Records a new login on `server`, and returns its number.
+    fn begin_login(&mut self, server: &ServerConnection) -> u64 {
+        if self.running.is_some() {
+            self.silence_timeout = LOGIN_TIMEOUT.min(self.silence_timeout * 2);
+        }
+
+        self.started += 1;
+        self.running = Some(Running { server: server.clone(), is_silent: false });
+        self.started
     }
 }
 
@@ -231,17 +264,23 @@ impl LoginTask {
             token = timeout(LOGIN_TIMEOUT, self.login.request_token(&server)) => token,
             never = self.watch_member(&server) => match never {},
         };
+        let token = token.unwrap_or_else(|_| Err(unanswered()));
+
         self.login.state.send_modify(|state| {
-            match token.unwrap_or_else(|_| Err(unanswered())) {
+            let is_newest = state.started == self.number;
+            match token {
                 Ok(mut token) => {
-                    token.iter_mut().for_each(|token| token.set_sensitive(true));
+                    if let Some(token) = &mut token {
+                        token.set_sensitive(true);
+                    }
+
                     state.token = token;
                     state.backoff = new_backoff();
                     state.paused_until = None;
                     state.silence_timeout = SILENCE_TIMEOUT;
                     state.generation += 1;
                 }
-                Err(_) if state.started != self.number => {}
+                Err(_) if !is_newest => {}
                 Err(mut failed) => {
                     // The request that needs the token was not sent.
                     if failed.class == ErrorClass::Unanswered {
@@ -251,7 +290,10 @@ impl LoginTask {
                     state.failure = Some((self.number, failed));
                 }
             }
-            state.running.take_if(|_| state.started == self.number);
+
+            if is_newest {
+                state.running = None;
+            }
         });
     }
 
@@ -259,7 +301,9 @@ impl LoginTask {
     async fn watch_member(&self, server: &ServerConnection) -> Infallible {
         let set_silent = |is_silent| {
             self.login.state.send_modify(|state| {
-                if let Some(running) = state.running.as_mut().filter(|_| state.started == self.number) {
+                if state.started == self.number
+                    && let Some(running) = &mut state.running
+                {
                     running.is_silent = is_silent;
                 }
             });
@@ -268,7 +312,8 @@ impl LoginTask {
             sleep(PROBE_INTERVAL).await;
             let mut serves = pin!(server.wait_until_serving());
             let limit = self.login.state.borrow().silence_timeout;
-            if timeout(limit, &mut serves).await.is_err() {
+            let is_silent = timeout(limit, &mut serves).await.is_err();
+            if is_silent {
                 set_silent(true);
                 serves.await;
                 set_silent(false);
@@ -279,8 +324,12 @@ impl LoginTask {
 
 impl Drop for LoginTask {
     fn drop(&mut self) {
-        self.login
-            .state
-            .send_if_modified(|state| state.running.take_if(|_| state.started == self.number).is_some());
+        self.login.state.send_if_modified(|state| {
+            let is_running = state.started == self.number && state.running.is_some();
+            if is_running {
+                state.running = None;
+            }
+            is_running
+        });
     }
 }

@@ -100,6 +100,14 @@ impl Drop for ListenerGuard<'_> {
     }
 }
 
+/// The reason why a request has no reply.
+enum NoReply {
+    /// The last try has failed.
+    Failed(RequestFailure),
+    /// A failover has abandoned the pending request.
+    Abandoned,
+}
+
 impl Connection {
     /// Creates a connection. With several endpoints, selects a responsive endpoint.
     pub(crate) async fn open(
@@ -155,13 +163,15 @@ impl Connection {
     pub(crate) async fn run_health_checks(&self) -> Infallible {
         loop {
             sleep(HEALTH_CHECK_INTERVAL).await;
+            if self.listeners.load(Ordering::Relaxed) == 0 {
+                continue;
+            }
+
             // The request only serves to trigger a failover.
-            match self.listeners.load(Ordering::Relaxed) {
-                0 => {}
-                _ if self.source.is_anonymous() => {
-                    drop(self.call("status", Idempotency::ReadOnly, ServerConnection::status).await)
-                }
-                _ => drop(self.call("status", Idempotency::ReadOnly, ServerConnection::ping).await),
+            if self.source.is_anonymous() {
+                let _ = self.call("status", Idempotency::ReadOnly, ServerConnection::status).await;
+            } else {
+                let _ = self.call("status", Idempotency::ReadOnly, ServerConnection::ping).await;
             }
         }
     }
@@ -216,7 +226,8 @@ impl Connection {
     {
         let hedge = async {
             sleep(hedge_after).await;
-            Box::pin(self.hedge_server()).await?.request(&request).await.ok()
+            let server = Box::pin(self.hedge_server()).await?;
+            server.request(&request).await.ok()
         };
         tokio::select! {
             response = self.exchange(limit, None, what, Idempotency::ReadOnly, &request) => response,
@@ -235,7 +246,9 @@ impl Connection {
         if let Some(server) = servers.iter().find(|server| server.endpoint() == Some(&chosen)) {
             return Some(server.clone());
         }
-        servers.push(members.connect(chosen, &self.settings).await.ok()?);
+
+        let server = members.connect(chosen, &self.settings).await.ok()?;
+        servers.push(server);
         servers.last().cloned()
     }
 
@@ -255,30 +268,32 @@ impl Connection {
             let message = format!("{what}: etcd at {} {why}", self.endpoint);
             Err(BackendError::new(idempotency.no_response_kind(), message))
         };
-        match timeout(limit, self.request_with_failover(idempotency, resend_after, &request)).await {
+
+        let outcome = timeout(limit, self.request_with_failover(idempotency, resend_after, &request)).await;
+        match outcome {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(Some(failed))) => Err(backend_error(what, &self.endpoint, failed, idempotency)),
-            Ok(Err(None)) => unanswered("did not answer before a failover".to_owned()),
+            Ok(Err(NoReply::Failed(failed))) => Err(backend_error(what, &self.endpoint, failed, idempotency)),
+            Ok(Err(NoReply::Abandoned)) => unanswered("did not answer before a failover".to_owned()),
             Err(_) => unanswered(format!("did not answer within {limit:?}")),
         }
     }
 
-    /// Returns `Err(None)` if a failover abandoned the pending request.
+    /// Sends a request, and repeats it after a failover as far as `idempotency` allows.
     async fn request_with_failover<T, F>(
         &self,
         idempotency: Idempotency,
         resend_after: Option<Duration>,
         request: &impl Fn(&ServerConnection) -> F,
-    ) -> Result<T, Option<RequestFailure>>
+    ) -> Result<T, NoReply>
     where
         T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
-        let mut choices = self.active.subscribe();
+        let mut failovers = self.active.subscribe();
         let mut in_flight = FuturesUnordered::new();
         let mut tries = 0;
         loop {
-            let active = choices.borrow_and_update().clone();
+            let active = failovers.borrow_and_update().clone();
             in_flight.push(request_on(active.clone(), request));
             let failed = {
                 let mut failover = pin!(self.fail_over_when_silent(&active));
@@ -288,10 +303,10 @@ impl Connection {
                 loop {
                     tokio::select! {
                         biased;
-                        Some((by, response)) = in_flight.next() => match response {
+                        Some((sent_on, response)) = in_flight.next() => match response {
                             Ok(response) => return Ok(response),
                             // The request was already resent on the active connection.
-                            Err(_) if by.generation != active.generation => {}
+                            Err(_) if sent_on.generation != active.generation => {}
                             Err(failed) => {
                                 open -= 1;
                                 if open == 0 || failed.class != ErrorClass::Unanswered {
@@ -299,10 +314,12 @@ impl Connection {
                                 }
                             }
                         },
-                        Ok(()) = choices.changed(), if idempotency != Idempotency::AtMostOnce => match idempotency {
-                            Idempotency::ReadOnly => break None,
-                            _ => return Err(None),
-                        },
+                        Ok(()) = failovers.changed(), if idempotency != Idempotency::AtMostOnce => {
+                            if idempotency != Idempotency::ReadOnly {
+                                return Err(NoReply::Abandoned);
+                            }
+                            break None;
+                        }
                         () = &mut due_again, if resend_after.is_some() => {
                             in_flight.push(request_on(active.clone(), request));
                             open += 1;
@@ -318,8 +335,10 @@ impl Connection {
             let endpoints = self.source.known_endpoints().len();
             let may_be_repeated = match failed.class {
                 // A name can have a new address.
-                ErrorClass::NotSent | ErrorClass::WrongServer | ErrorClass::Overloaded => {
-                    tries < endpoints.max(2) && Box::pin(self.fail_over_after(&active, failed.class)).await
+                ErrorClass::NotSent | ErrorClass::WrongServer | ErrorClass::Overloaded
+                    if tries < endpoints.max(2) =>
+                {
+                    Box::pin(self.fail_over_after(&active, failed.class)).await
                 }
                 ErrorClass::Unanswered => {
                     // The caller needs the error even if the check takes long.
@@ -330,7 +349,7 @@ impl Connection {
                 _ => false,
             };
             if !may_be_repeated {
-                return Err(Some(failed));
+                return Err(NoReply::Failed(failed));
             }
         }
     }
@@ -348,7 +367,8 @@ where
     let response = active.server.request(request).await;
     if T::NEEDS_QUORUM && response.is_ok() {
         let now = Instant::now();
-        *active.patient_until.lock() = now + MAX_PATIENCE.min(2 * (now - sent_at));
+        let latency = now - sent_at;
+        *active.patient_until.lock() = now + MAX_PATIENCE.min(2 * latency);
     }
     (active, response)
 }

@@ -69,11 +69,19 @@ impl ClientSource {
     /// # Errors
     /// `InvalidConfig` if the configuration cannot work.
     pub(crate) fn new(config: EtcdConfig) -> Result<Self, BackendError> {
+        let endpoints = config.validate()?;
+        let login = new_login(&config);
+        #[cfg(feature = "tls")]
+        let tls = match config.tls_config() {
+            Some(tls) => Some(TlsClient::new(&tls, &["h2"])?),
+            None => None,
+        };
+
         Ok(Self::Config(Arc::new(Members {
-            endpoints: config.validate()?,
-            login: new_login(&config),
+            endpoints,
+            login,
             #[cfg(feature = "tls")]
-            tls: config.tls_config().map(|tls| TlsClient::new(&tls, &["h2"])).transpose()?,
+            tls,
             config,
         })))
     }
@@ -90,14 +98,13 @@ impl ClientSource {
     ) -> Result<ServerConnection, Error> {
         match self {
             Self::Config(members) => {
-                members.connect(endpoint.ok_or(Error::EndpointsNotManaged)?, settings).await
+                let endpoint = endpoint.ok_or(Error::EndpointsNotManaged)?;
+                members.connect(endpoint, settings).await
             }
-            Self::Provided(client, login) => Ok(ServerConnection::new(
-                ((**client).clone(), (**client).clone()),
-                None,
-                Some(login.clone()),
-                settings,
-            )),
+            Self::Provided(client, login) => {
+                let clients = (Client::clone(client), Client::clone(client));
+                Ok(ServerConnection::new(clients, None, Some(login.clone()), settings))
+            }
         }
     }
 
@@ -124,9 +131,9 @@ impl ClientSource {
         #[cfg(feature = "tls")]
         if let Self::Config(members) = self
             && let Some(tls) = &members.tls
-            && let Some(cause) = tls.diagnose(&format!("{what}: etcd"), endpoints, GREETING, limit).await
         {
-            return cause;
+            let cause = tls.diagnose(&format!("{what}: etcd"), endpoints, GREETING, limit).await;
+            return cause.unwrap_or(error);
         }
         error
     }

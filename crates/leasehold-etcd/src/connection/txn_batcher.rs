@@ -108,26 +108,27 @@ impl TxnBatcher {
 
     fn submit(self: &Arc<Self>, what: &'static str, queue: Option<&str>, txn: Txn) -> Dispatch {
         let mut state = self.state.lock();
-        match queue {
-            Some(queue) if state.in_flight >= MAX_IN_FLIGHT && state.queues.insert(queue.to_owned()) => {
+        if let Some(queue) = queue
+            && state.in_flight >= MAX_IN_FLIGHT
+        {
+            let is_first_of_queue = state.queues.insert(queue.to_owned());
+            if is_first_of_queue {
                 let (response, answered) = oneshot::channel();
                 state.queued.push_back(QueuedTxn { what, queue: queue.to_owned(), txn, response });
-                Dispatch::Queued(answered)
-            }
-            _ => {
-                state.in_flight += 1;
-                Dispatch::Immediate(txn, InFlight(self.clone()))
+                return Dispatch::Queued(answered);
             }
         }
+
+        state.in_flight += 1;
+        Dispatch::Immediate(txn, InFlight { batcher: self.clone() })
     }
 
     /// Records the end of a request and returns the next batch.
     fn on_complete(&self) -> Vec<QueuedTxn> {
         let mut state = self.state.lock();
         let mut next = Vec::new();
-        while next.len() < MAX_BATCH_SIZE
-            && let Some(first) = state.queued.pop_front()
-        {
+        while next.len() < MAX_BATCH_SIZE {
+            let Some(first) = state.queued.pop_front() else { break };
             state.queues.remove(&first.queue);
             if !first.response.is_closed() {
                 next.push(first);
@@ -152,7 +153,9 @@ impl TxnBatcher {
     /// Returns the batch if a single transaction may have caused its rejection.
     async fn send_as_one_txn(&self, batch: Vec<QueuedTxn>) -> Vec<QueuedTxn> {
         let nested: Vec<_> = batch.iter().map(|one| TxnOp::txn(one.txn.clone())).collect();
-        match transact(&self.connection, WHAT, Idempotency::Idempotent, &Txn::new().and_then(nested)).await {
+        let txn = Txn::new().and_then(nested);
+
+        match transact(&self.connection, WHAT, Idempotency::Idempotent, &txn).await {
             Ok(whole) => {
                 let mut responses = whole.responses.iter();
                 for one in batch {
@@ -181,15 +184,17 @@ enum Dispatch {
 }
 
 /// A guard for a pending request. Sends the next batch when dropped.
-struct InFlight(Arc<TxnBatcher>);
+struct InFlight {
+    batcher: Arc<TxnBatcher>,
+}
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        let next = self.0.on_complete();
+        let next = self.batcher.on_complete();
         if !next.is_empty() {
-            let batcher = self.0.clone();
-            let in_flight = InFlight(self.0.clone());
-            self.0.runtime.spawn(async move {
+            let batcher = self.batcher.clone();
+            let in_flight = InFlight { batcher: self.batcher.clone() };
+            self.batcher.runtime.spawn(async move {
                 batcher.send(next).await;
                 drop(in_flight);
             });

@@ -55,6 +55,9 @@ const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 /// of the pacer. The client buffers 100 requests, so sending seldom delays the reading of replies.
 const MAX_PENDING: usize = 96;
 
+/// The watch ID of the first watch on each stream.
+const FIRST_SERVER_ID: i64 = 0;
+
 /// The keys of a watch.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRange {
@@ -116,7 +119,7 @@ impl WatchMux {
             by_server_id: HashMap::new(),
             to_create: VecDeque::new(),
             pending: BTreeMap::new(),
-            next_server_id: 0,
+            next_server_id: FIRST_SERVER_ID,
             last_refused: None,
         };
         (Self { commands, next_id: Arc::default() }, task)
@@ -188,9 +191,11 @@ fn new_backoff() -> Backoff {
 /// A failover shortens the sleep and resets the backoff, because the new endpoint has just passed a
 /// probe. Otherwise each step of a rolling restart would add the longest delay to a handoff.
 async fn wait_before_reopening(connection: &Connection, failed: &ActiveServer, backoff: &mut Backoff) {
-    let mut choices = connection.watch_active();
-    let failover = choices.wait_for(|active| active.generation != failed.generation);
-    if timeout(backoff.next_delay(), failover).await.is_ok() {
+    let mut failovers = connection.watch_active();
+    let failover = failovers.wait_for(|active| active.generation != failed.generation);
+    let has_failed_over = timeout(backoff.next_delay(), failover).await.is_ok();
+
+    if has_failed_over {
         *backoff = new_backoff();
         // Limit the rate, in case all endpoints serve reads but refuse watches.
         sleep(backoff.next_delay()).await;
@@ -200,25 +205,28 @@ async fn wait_before_reopening(connection: &Connection, failed: &ActiveServer, b
 impl WatchTask {
     pub(crate) async fn run(mut self, liveness: Arc<LivenessCell>) {
         let connection = self.connection.clone();
-        let mut choices = connection.watch_active();
+        let mut failovers = connection.watch_active();
         let mut backoff = new_backoff();
         // `None` for the first stream, which is no reconnection.
         let mut reconnected = None;
         loop {
-            while !self.needs_stream() {
-                match self.commands.recv().await {
-                    Some(command) => self.handle_command(command),
-                    None => return,
-                }
+            self.skip_unsubscribed();
+            if self.to_create.is_empty() {
+                let Some(command) = self.commands.recv().await else { return };
+                self.handle_command(command);
+                continue;
             }
-            let active = choices.borrow_and_update().clone();
+
+            let active = failovers.borrow_and_update().clone();
             let opened_at = Instant::now();
             let stream_end = tokio::select! {
-                stream_end = self.open_and_serve(&active, reconnected.replace(&*liveness)) => stream_end,
+                stream_end = self.open_and_serve(&active, reconnected) => stream_end,
                 // Cannot fail: this task keeps the sender, the `Connection`, alive.
-                _ = choices.changed() => StreamEnd::Reopen,
+                _ = failovers.changed() => StreamEnd::Reopen,
                 never = connection.run_health_checks() => match never {},
             };
+
+            reconnected = Some(&*liveness);
             self.on_stream_ended();
             if opened_at.elapsed() >= BACKOFF_RESET_AFTER {
                 backoff = new_backoff();
@@ -229,7 +237,8 @@ impl WatchTask {
                     connection.fail_over(&active).await;
                 }
                 StreamEnd::Refused(id) => {
-                    if self.last_refused.replace(id).is_none() {
+                    let previous = self.last_refused.replace(id);
+                    if previous.is_none() {
                         backoff = new_backoff();
                     }
                 }
@@ -254,7 +263,9 @@ impl WatchTask {
             }
             async move { kv.get(from, Some(options)).await }
         });
-        if let Err(error) = read.await
+
+        let reply = read.await;
+        if let Err(error) = reply
             && !error.is_transient()
         {
             self.end_watch(id, WatchEvent::Denied(error));
@@ -267,14 +278,13 @@ impl WatchTask {
         }
     }
 
-    fn needs_stream(&mut self) -> bool {
-        while let Some(id) = self.to_create.front() {
-            if self.watches.contains_key(id) {
-                return true;
-            }
+    /// Removes the watches without a subscriber from the front of `to_create`.
+    fn skip_unsubscribed(&mut self) {
+        while let Some(id) = self.to_create.front()
+            && !self.watches.contains_key(id)
+        {
             self.to_create.pop_front();
         }
-        false
     }
 
     fn handle_command(&mut self, command: Command) {
@@ -290,7 +300,7 @@ impl WatchTask {
     }
 
     fn on_stream_ended(&mut self) {
-        self.next_server_id = 0;
+        self.next_server_id = FIRST_SERVER_ID;
         for pending in std::mem::take(&mut self.pending).into_values().rev() {
             self.to_create.push_front(pending.id);
         }
@@ -302,15 +312,18 @@ impl WatchTask {
     /// Marks the next queued watch as pending and returns its request, if there is room.
     fn next_create_request(&mut self) -> Option<(u64, String, WatchOptions)> {
         loop {
-            if self.pending.len() >= MAX_PENDING || self.pending.contains_key(&0) {
+            if self.pending.len() >= MAX_PENDING || self.pending.contains_key(&FIRST_SERVER_ID) {
                 return None;
             }
             let id = self.to_create.pop_front()?;
             let Some(watch) = self.watches.get_mut(&id) else { continue };
-            let until = Instant::now().checked_add(self.connection.request_timeout());
-            self.pending.insert(self.next_server_id, PendingWatch { id, deadline: until });
-            let mut options = WatchOptions::new().with_watch_id(self.next_server_id);
+
+            let server_id = self.next_server_id;
+            let deadline = Instant::now().checked_add(self.connection.request_timeout());
+            self.pending.insert(server_id, PendingWatch { id, deadline });
             self.next_server_id += 1;
+
+            let mut options = WatchOptions::new().with_watch_id(server_id);
             if let Some(to) = &watch.range.to {
                 options = options.with_range(to.as_str());
             }
@@ -328,7 +341,9 @@ impl WatchTask {
     ) -> StreamEnd {
         match self.open(active).await {
             Ok((mut requests, mut responses)) => {
-                reconnected.inspect(|liveness| liveness.mark_reconnected());
+                if let Some(liveness) = reconnected {
+                    liveness.mark_reconnected();
+                }
                 self.serve(&mut requests, &mut responses).await
             }
             Err(stream_end) => stream_end,
@@ -368,11 +383,14 @@ impl WatchTask {
                     _ => return StreamEnd::Reopen,
                 }
             }
-            let overdue = self.pending.values().next().and_then(|pending| pending.deadline);
+
+            let deadline = self.pending.values().next().and_then(|oldest| oldest.deadline);
+            let overdue = async { sleep_until(deadline.unwrap_or_else(Instant::now)).await };
             tokio::select! {
                 response = responses.message() => match response {
                     Ok(Some(response)) => {
-                        if let Err(stream_end) = self.handle_response(response, requests).await {
+                        let handled = self.handle_response(response, requests).await;
+                        if let Err(stream_end) = handled {
                             return stream_end;
                         }
                     }
@@ -383,14 +401,17 @@ impl WatchTask {
                     Some(Command::Unsubscribe(id)) => {
                         let server_id = self.watches.remove(&id).and_then(|watch| watch.server_id);
                         // A pending watch is cancelled after its creation.
-                        if let Some(server_id) = server_id && self.cancel(server_id, requests).await.is_err() {
+                        let Some(server_id) = server_id else { continue };
+
+                        let cancelled = self.cancel(server_id, requests).await;
+                        if cancelled.is_err() {
                             return StreamEnd::Reopen;
                         }
                     }
                     Some(command) => self.handle_command(command),
                     None => return StreamEnd::MuxDropped,
                 },
-                () = async { sleep_until(overdue.unwrap_or_else(Instant::now)).await }, if overdue.is_some() => {
+                () = overdue, if deadline.is_some() => {
                     return StreamEnd::Reopen;
                 }
             }
@@ -402,7 +423,8 @@ impl WatchTask {
         response: WatchResponse,
         requests: &mut WatchRequestSender,
     ) -> Result<(), StreamEnd> {
-        if !self.connection.matches_cluster(response.header()) {
+        let is_our_cluster = self.connection.matches_cluster(response.header());
+        if !is_our_cluster {
             return Err(StreamEnd::SwitchServer);
         }
         if response.created() {
@@ -413,10 +435,13 @@ impl WatchTask {
             // An unknown ID means that this task cancelled the watch.
             let Some(id) = self.by_server_id.remove(&server_id) else { return Ok(()) };
             self.end_watch(id, WatchEvent::Interrupted);
-            return if response.compact_revision() == 0 { Err(StreamEnd::Reopen) } else { Ok(()) };
+
+            let is_compacted = response.compact_revision() != 0;
+            return if is_compacted { Ok(()) } else { Err(StreamEnd::Reopen) };
         }
-        let watch = self.by_server_id.get(&server_id).and_then(|id| self.watches.get(id));
-        if let Some(watch) = watch
+
+        if let Some(id) = self.by_server_id.get(&server_id)
+            && let Some(watch) = self.watches.get(id)
             && !response.events().is_empty()
         {
             // If the subscription was just dropped, `Unsubscribe` follows.
@@ -436,7 +461,10 @@ impl WatchTask {
         }
         let server_id = response.watch_id();
         let Some(pending) = self.pending.remove(&server_id) else { return Err(StreamEnd::Reopen) };
-        self.last_refused.take_if(|id| *id == pending.id);
+        if self.last_refused == Some(pending.id) {
+            self.last_refused = None;
+        }
+
         let Some(watch) = self.watches.get_mut(&pending.id) else {
             return self.cancel(server_id, requests).await;
         };

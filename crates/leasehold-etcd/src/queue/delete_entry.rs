@@ -32,8 +32,26 @@ const MAX_ROUNDS: usize = 3;
 /// The maximum number of listed entries, including the entry to delete.
 const HEAD_LISTING_LIMIT: i64 = 18;
 
-/// `true` if the entry existed, and the revision of the deletion.
-pub(crate) type DeleteOutcome = (bool, Option<u64>);
+/// The result of a deletion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Removal {
+    /// The entry existed. The `revision` of its deletion is `None` if etcd reports an invalid one.
+    Removed { revision: Option<u64> },
+    /// The entry did not exist.
+    NotFound,
+}
+
+/// The result of a single transaction with further conditions.
+enum TryOutcome {
+    /// The entry is gone.
+    Done {
+        removal: Removal,
+        /// `true` if the last operation is a nested transaction that succeeded.
+        has_nested_succeeded: bool,
+    },
+    /// The entry exists, but a condition has failed.
+    ConditionFailed,
+}
 
 /// Deletes an entry at any position, and applies `extra_ops` in the same transaction.
 pub(crate) async fn delete_entry(
@@ -41,14 +59,15 @@ pub(crate) async fn delete_entry(
     attempt: AttemptId,
     key: EntryKey,
     extra_ops: &[TxnOp],
-) -> Result<DeleteOutcome, BackendError> {
+) -> Result<Removal, BackendError> {
     let mut deletion = EntryDeletion { queue, attempt, key, extra_ops };
     if queue.layout().is_foreign() {
         return deletion.delete().await;
     }
     // A full database rejects notifications and tombstones, but accepts deletions. So after a
     // failure, only delete the entry. The caller retries for `extra_ops`.
-    if queue.head_waiters.take_delete_failed() {
+    let has_last_failed = queue.head_waiters.take_delete_failed();
+    if has_last_failed {
         deletion.extra_ops = &[];
         let removed = deletion.delete().await?;
         if extra_ops.is_empty() {
@@ -81,22 +100,23 @@ struct HeadListing {
 
 impl EntryDeletion<'_> {
     /// Deletes the entry. The head of a flagged queue also notifies its successor.
-    async fn delete_with_handoff(&self) -> Result<DeleteOutcome, BackendError> {
+    async fn delete_with_handoff(&self) -> Result<Removal, BackendError> {
         match self.queue.head_waiters.position(self.attempt) {
             // The head does not change.
             QueuePosition::Waiting => return self.delete().await,
             QueuePosition::Head(behind) => {
-                if let Some((next, behind)) = behind.split_first()
-                    && let Some(removed) = self.delete_and_notify(*next, behind, None).await?
-                {
-                    return Ok(removed);
+                if let Some((next, behind)) = behind.split_first() {
+                    let outcome = self.delete_and_notify(*next, behind, None).await?;
+                    if let TryOutcome::Done { removal, .. } = outcome {
+                        return Ok(removal);
+                    }
                 }
             }
             QueuePosition::Untracked if !self.queue.head_waiters.is_flagged() => {
-                if let Some(removed) = self.delete_if_unflagged().await? {
-                    return Ok(removed);
+                match self.delete_if_unflagged().await? {
+                    TryOutcome::Done { removal, .. } => return Ok(removal),
+                    TryOutcome::ConditionFailed => self.queue.head_waiters.set_flagged(true),
                 }
-                self.queue.head_waiters.set_flagged(true);
             }
             QueuePosition::Untracked => {}
         }
@@ -104,83 +124,87 @@ impl EntryDeletion<'_> {
     }
 
     /// Deletes the entry without a notification.
-    async fn delete(&self) -> Result<DeleteOutcome, BackendError> {
-        Ok(self.transact(Vec::new(), Vec::new()).await?.map_or((false, None), |(removed, _)| removed))
+    async fn delete(&self) -> Result<Removal, BackendError> {
+        match self.transact(Vec::new(), Vec::new()).await? {
+            TryOutcome::Done { removal, .. } => Ok(removal),
+            TryOutcome::ConditionFailed => Ok(Removal::NotFound),
+        }
     }
 
-    /// Returns `None` if the queue is flagged.
-    async fn delete_if_unflagged(&self) -> Result<Option<DeleteOutcome>, BackendError> {
+    async fn delete_if_unflagged(&self) -> Result<TryOutcome, BackendError> {
         let flag = self.queue.layout().notify_flag_key();
         let unflagged = Compare::create_revision(flag, CompareOp::Equal, 0);
-        Ok(self.transact(vec![unflagged], Vec::new()).await?.map(|(removed, _)| removed))
+        self.transact(vec![unflagged], Vec::new()).await
     }
 
-    /// Returns `None` if `next` no longer exists. With a complete listing, may also clear the flag.
+    /// Requires that `next` still exists. With a complete listing, may also clear the flag.
     async fn delete_and_notify(
         &self,
         next: EntryRef,
         behind: &[EntryRef],
         listing: Option<&HeadListing>,
-    ) -> Result<Option<DeleteOutcome>, BackendError> {
+    ) -> Result<TryOutcome, BackendError> {
         let layout = self.queue.layout();
         let exists = notification::entry_exists(layout, next);
         let mut then = vec![notification::notify_op(layout, next, behind)];
-        let clear_flag =
-            listing.filter(|listing| listing.is_complete).map(|listing| self.clear_flag_op(listing));
-        let clears_flag = clear_flag.is_some();
-        then.extend(clear_flag);
-        Ok(self.transact(vec![exists], then).await?.map(|(removed, unflagged)| {
-            if clears_flag && unflagged {
-                self.queue.head_waiters.set_flagged(false);
-            }
-            removed
-        }))
+        let complete_listing = listing.filter(|listing| listing.is_complete);
+        if let Some(listing) = complete_listing {
+            then.push(self.clear_flag_op(listing));
+        }
+
+        let outcome = self.transact(vec![exists], then).await?;
+
+        let is_flag_cleared = complete_listing.is_some()
+            && matches!(outcome, TryOutcome::Done { has_nested_succeeded: true, .. });
+        if is_flag_cleared {
+            self.queue.head_waiters.set_flagged(false);
+        }
+        Ok(outcome)
     }
 
-    async fn delete_after_listing(&self) -> Result<DeleteOutcome, BackendError> {
+    async fn delete_after_listing(&self) -> Result<Removal, BackendError> {
         for _ in 0..MAX_ROUNDS {
             let listing = self.list_head().await?;
-            let removed = match listing.entries.split_first() {
-                Some((first, behind)) if first.attempt == self.attempt => match behind.split_first() {
-                    Some((next, behind)) => self.delete_and_notify(*next, behind, Some(&listing)).await?,
-                    None => self.delete_and_clear_flag(&listing).await?,
-                },
+            let successors = match listing.entries.split_first() {
+                Some((head, successors)) if head.attempt == self.attempt => successors,
                 // The entry is not the head, or is already deleted.
                 _ => return self.delete().await,
             };
-            if let Some(removed) = removed {
-                return Ok(removed);
+
+            let outcome = match successors.split_first() {
+                Some((next, behind)) => self.delete_and_notify(*next, behind, Some(&listing)).await?,
+                None => self.delete_and_clear_flag(&listing).await?,
+            };
+            if let TryOutcome::Done { removal, .. } = outcome {
+                return Ok(removal);
             }
         }
         self.delete().await
     }
 
-    /// Deletes the only entry and the flag. Returns `None` if an entry was added since the listing.
-    async fn delete_and_clear_flag(
-        &self,
-        listing: &HeadListing,
-    ) -> Result<Option<DeleteOutcome>, BackendError> {
+    /// Deletes the only entry and the flag. Requires that no entry was added since the listing.
+    async fn delete_and_clear_flag(&self, listing: &HeadListing) -> Result<TryOutcome, BackendError> {
         let then = vec![TxnOp::delete(self.queue.layout().notify_flag_key(), None)];
-        let removed = self.transact(vec![self.no_new_entries(listing)], then).await?;
-        if removed.is_some() {
+        let outcome = self.transact(vec![self.no_new_entries(listing)], then).await?;
+
+        if matches!(outcome, TryOutcome::Done { .. }) {
             self.queue.head_waiters.set_flagged(false);
         }
-        Ok(removed.map(|(removed, _)| removed))
+        Ok(outcome)
     }
 
     /// Returns an operation that clears the flag if no remaining waiter expects a notification.
     fn clear_flag_op(&self, listing: &HeadListing) -> TxnOp {
         let layout = self.queue.layout();
         let others = listing.entries.iter().filter(|entry| entry.attempt != self.attempt);
-        let copies = others.map(|other| {
-            Compare::create_revision(
-                layout.notification_key(other.attempt.session_nonce()),
-                CompareOp::Equal,
-                0,
-            )
+        let none_expects_notification = others.map(|other| {
+            let key = layout.notification_key(other.attempt.session_nonce());
+            Compare::create_revision(key, CompareOp::Equal, 0)
         });
-        let conditions: Vec<_> = copies.chain([self.no_new_entries(listing)]).collect();
-        TxnOp::txn(Txn::new().when(conditions).and_then([TxnOp::delete(layout.notify_flag_key(), None)]))
+        let conditions: Vec<_> = none_expects_notification.chain([self.no_new_entries(listing)]).collect();
+
+        let clear_flag = TxnOp::delete(layout.notify_flag_key(), None);
+        TxnOp::txn(Txn::new().when(conditions).and_then([clear_flag]))
     }
 
     fn no_new_entries(&self, listing: &HeadListing) -> Compare {
@@ -209,13 +233,12 @@ impl EntryDeletion<'_> {
         Ok(HeadListing { entries: entries.collect(), revision, is_complete: !response.more() })
     }
 
-    /// Returns `None` if the entry exists, but the conditions fail. The extra `bool` is `true` if
-    /// the last operation is a nested transaction that succeeded.
+    /// Deletes the entry and applies `rest`, if the entry exists and the conditions hold.
     async fn transact(
         &self,
         mut conditions: Vec<Compare>,
         rest: Vec<TxnOp>,
-    ) -> Result<Option<(DeleteOutcome, bool)>, BackendError> {
+    ) -> Result<TryOutcome, BackendError> {
         let context = &self.queue.context;
         conditions.extend(self.key.exists());
         let mut then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
@@ -225,14 +248,18 @@ impl EntryDeletion<'_> {
         let response = self.queue.txn(WHAT, conditions, then, otherwise).await?;
         match &response.responses[..] {
             [TxnOpResponse::Delete(_), rest @ ..] => {
-                let done = matches!(rest.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
-                Ok(Some(((true, keys::revision(response.revision)), done)))
+                let removal = Removal::Removed { revision: keys::revision(response.revision) };
+                let has_nested_succeeded =
+                    matches!(rest.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
+                Ok(TryOutcome::Done { removal, has_nested_succeeded })
             }
-            [TxnOpResponse::Txn(exists), ..] if exists.succeeded() => Ok(None),
+            [TxnOpResponse::Txn(exists), ..] if exists.succeeded() => Ok(TryOutcome::ConditionFailed),
             [_, TxnOpResponse::Get(session), ..] if session.kvs().is_empty() => {
                 context.end_session_if_lost(Err(BackendError::session_ended(WHAT)))
             }
-            [_, TxnOpResponse::Get(_), ..] => Ok(Some(((false, None), false))),
+            [_, TxnOpResponse::Get(_), ..] => {
+                Ok(TryOutcome::Done { removal: Removal::NotFound, has_nested_succeeded: false })
+            }
             _ => Err(corrupt(WHAT)),
         }
     }

@@ -35,6 +35,7 @@ use leasehold_core::backend::{
 use tokio::time::sleep;
 
 use crate::connection::listing;
+use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::corrupt;
 use crate::queue::head_notify::PendingEnqueue;
 use crate::queue::head_notify::notification::{self, EntryRef};
@@ -46,6 +47,9 @@ const WHAT: &str = "creation of an entry";
 
 /// The number of keys read from a non-empty queue to find a valid entry.
 const SAMPLE_SIZE: i64 = 8;
+
+/// The number of keys read after a creation: enough to see one beside the new key.
+const OWN_AND_OTHER_KEY: i64 = 2;
 
 /// The maximum number of tries if the queue changes between the listing and the transaction.
 const MAX_ROUNDS: usize = 16;
@@ -99,10 +103,12 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
 async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueOutcome, BackendError> {
     let layout = queue.layout();
     if entry.mode == Mode::Exclusive {
-        match try_create_entry(queue, entry, QueueCondition::Empty, None).await?.outcome {
+        let response = try_create_entry(queue, entry, QueueCondition::Empty, None).await?;
+        match response.outcome {
             CreateOutcome::Placed(placed) => return Ok(placed),
             CreateOutcome::ConditionFailed(sample) => {
-                if sample.kvs().iter().any(|kv| layout.read(kv).is_some()) {
+                let has_entry = sample.kvs().iter().any(|kv| layout.read(kv).is_some());
+                if has_entry {
                     return Ok(EnqueueOutcome::Busy);
                 }
             }
@@ -119,17 +125,17 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             .filter(|other| other.attempt != entry.attempt)
             .map(|other| Contender { attempt: other.attempt, position: other.created, mode: other.mode })
             .collect();
-        let repeated = listing.kvs.iter().any(|kv| layout.attempt_of(kv) == Some(entry.attempt));
-        if !repeated && !contenders.admits(entry.mode) {
+        let is_retry = listing.kvs.iter().any(|kv| layout.attempt_of(kv) == Some(entry.attempt));
+        if !is_retry && !contenders.admits(entry.mode) {
             return Ok(EnqueueOutcome::Busy);
         }
         let keys = i64::try_from(listing.kvs.len()).unwrap_or(i64::MAX);
         let revision = listing.revision;
         let conditions = entry_class::conditions(layout, entry.mode, (&contenders, revision), last_listed);
         let condition = QueueCondition::Admits { conditions, revision, contenders, keys };
-        if let CreateOutcome::Placed(placed) = try_create_entry(queue, entry, condition, None).await?.outcome
-        {
-            return Ok(placed);
+        match try_create_entry(queue, entry, condition, None).await?.outcome {
+            CreateOutcome::Placed(placed) => return Ok(placed),
+            CreateOutcome::ConditionFailed(_) => {}
         }
         last_listed = keys::revision(revision).unwrap_or_default();
         sleep(backoff.next_delay()).await;
@@ -144,34 +150,37 @@ async fn enqueue_to_wait(
     entry: &NewEntry,
     plan: EnqueuePlan,
 ) -> Result<EnqueueOutcome, BackendError> {
-    let head_waiters = &queue.head_waiters;
     if plan == EnqueuePlan::Replica {
-        return require_placed(try_create_entry(queue, entry, QueueCondition::Nothing, None).await?.outcome);
+        let response = try_create_entry(queue, entry, QueueCondition::Nothing, None).await?;
+        return require_placed(response.outcome);
     }
     let slot = queue.context.key_pool.allocate(entry.attempt, entry.mode);
-    let pending = (plan == EnqueuePlan::Notification).then(|| {
+    let expects_notification = plan == EnqueuePlan::Notification;
+    let pending = if expects_notification {
         queue.replica_task.stop_if_unused();
-        head_waiters.begin_enqueue(entry.attempt, slot)
-    });
-    let waits = pending.is_some();
+        Some(queue.head_waiters.begin_enqueue(entry.attempt, slot))
+    } else {
+        None
+    };
+
     let alone = if plan == EnqueuePlan::FastPath { create_if_empty(queue, entry).await? } else { None };
     let CreateResponse { outcome, keys, is_new } = match alone {
         Some(created) => created,
         None => try_create_entry(queue, entry, QueueCondition::Nothing, pending).await?,
     };
     let enqueued = require_placed(outcome)?;
-    if waits && is_new {
+
+    if expects_notification && is_new {
         queue.chooser.record_keys(keys);
     } else if let EnqueueOutcome::Placed { order, .. } = enqueued {
-        let joined = async {
-            let joins = !is_new || update_is_long(queue, keys).await?;
-            if joins {
-                register_waiter(queue, entry.attempt, order).await?;
-            }
-            Ok::<_, BackendError>(joins)
-        };
-        // The entry exists even if this fails.
-        if !matches!(joined.await, Ok(true)) {
+        // The entry exists even if these requests fail.
+        let should_register = if is_new { update_is_long(queue, keys).await.unwrap_or(false) } else { true };
+        let mut is_registered = false;
+        if should_register {
+            is_registered = register_waiter(queue, entry.attempt, order).await.is_ok();
+        }
+
+        if !is_registered {
             queue.chooser.use_replica();
         }
     }
@@ -193,7 +202,8 @@ async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendE
     let layout = queue.layout();
     if chooser.needs_foreign_count(keys) {
         let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
-        chooser.set_foreign_keys(listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count());
+        let foreign_keys = listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count();
+        chooser.set_foreign_keys(foreign_keys);
     }
     Ok(chooser.record_keys(keys))
 }
@@ -202,12 +212,19 @@ async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendE
 fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> impl Iterator<Item = TxnOp> {
     let layout = queue.layout();
     let lease = PutOptions::new().with_lease(queue.context.lease.id);
-    let mark = layout.notify_flag_key();
-    let unmarked = Compare::create_revision(mark.as_str(), CompareOp::Equal, 0);
-    let put = TxnOp::put(mark, "", Some(lease.clone()));
-    let mark = TxnOp::txn(Txn::new().when([unmarked]).and_then([put]));
-    let key = needs_key.then(|| TxnOp::put(layout.notification_key(entry.session_nonce()), "", Some(lease)));
-    std::iter::once(mark).chain(key)
+
+    let flag = layout.notify_flag_key();
+    let unflagged = Compare::create_revision(flag.as_str(), CompareOp::Equal, 0);
+    let put_flag = TxnOp::put(flag, "", Some(lease.clone()));
+    let set_flag = TxnOp::txn(Txn::new().when([unflagged]).and_then([put_flag]));
+
+    let put_key = if needs_key {
+        let key = layout.notification_key(entry.session_nonce());
+        Some(TxnOp::put(key, "", Some(lease)))
+    } else {
+        None
+    };
+    std::iter::once(set_flag).chain(put_key)
 }
 
 /// Registers an existing entry for a notification.
@@ -218,7 +235,9 @@ async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Res
     let then = notification_ops(queue, entry, pending.needs_key).collect();
     let response = queue.txn(WHAT, vec![exists], then, Vec::new()).await?;
     if response.succeeded {
-        pending.confirm(response.revision, order, false, None);
+        // The transaction has read no other keys, so a listing must find the predecessor.
+        let is_known_alone = false;
+        pending.confirm(response.revision, order, is_known_alone, None);
     }
     // Otherwise the entry is already deleted, which the next read shows.
     Ok(())
@@ -259,7 +278,7 @@ async fn try_create_entry(
     queue: &EtcdQueue,
     entry: &NewEntry,
     condition: QueueCondition,
-    waits: Option<PendingEnqueue<'_>>,
+    pending: Option<PendingEnqueue<'_>>,
 ) -> Result<CreateResponse, BackendError> {
     let layout = queue.layout();
     let prefix = layout.prefix();
@@ -269,83 +288,121 @@ async fn try_create_entry(
         Compare::create_revision(key.as_str(), CompareOp::Equal, 0),
         Compare::create_revision(tombstone.as_str(), CompareOp::Equal, 0),
     ];
-    let some = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
-    let mut then = vec![put_entry(queue, entry), TxnOp::get(prefix, Some(some(2).with_keys_only()))];
+    let first_keys = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
+    let mut then = vec![
+        put_entry(queue, entry),
+        TxnOp::get(prefix, Some(first_keys(OWN_AND_OTHER_KEY).with_keys_only())),
+    ];
+
     match &condition {
         QueueCondition::Nothing => {}
         QueueCondition::Empty => conditions.push(is_empty(queue)),
         QueueCondition::Admits { conditions: admits, revision, .. } => {
             conditions.extend_from_slice(admits);
             // etcd evaluates a nested condition before the write.
-            then.push(TxnOp::txn(Txn::new().when([entry_class::unchanged_since(layout, *revision)])));
+            let unchanged = entry_class::unchanged_since(layout, *revision);
+            then.push(TxnOp::txn(Txn::new().when([unchanged])));
         }
     }
-    if let Some(pending) = &waits {
+    if let Some(pending) = &pending {
         then.extend(notification_ops(queue, entry.attempt, pending.needs_key));
     }
     let otherwise = vec![
         TxnOp::get(key.as_str(), None),
         TxnOp::get(tombstone.as_str(), Some(GetOptions::new().with_keys_only())),
-        TxnOp::get(prefix, Some(some(SAMPLE_SIZE))),
+        TxnOp::get(prefix, Some(first_keys(SAMPLE_SIZE))),
     ];
     let txn = queue.txn(WHAT, conditions, then, otherwise);
     let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
-    let got = |index: usize| match response.responses.get(index) {
-        Some(TxnOpResponse::Get(got)) => Ok(got),
-        _ => Err(corrupt(WHAT)),
-    };
     if response.succeeded {
-        let revision = response.revision;
-        let order = keys::revision(revision).ok_or_else(|| corrupt(WHAT))?;
-        let count = got(1)?.count();
-        let keys = usize::try_from(count).unwrap_or_default();
-        queue.replica_task.require_len(order, keys);
-        queue.replica_task.replica().require_revision(order);
-        let is_unchanged =
-            matches!(response.responses.get(2), Some(TxnOpResponse::Txn(txn)) if txn.succeeded());
-        let contenders = match condition {
-            _ if count == 1 => Some(Contenders::single(entry.attempt, order, entry.mode)),
-            // No key was added, so an unchanged count means that none was deleted. The revision
-            // check excludes a restored server, which may have different keys.
-            QueueCondition::Admits { revision: seen, mut contenders, keys, .. }
-                if is_unchanged && count == keys.saturating_add(1) && revision > seen =>
-            {
-                contenders.insert(Contender { attempt: entry.attempt, position: order, mode: entry.mode });
-                contenders.set_revision(order);
-                Some(contenders)
-            }
-            _ => None,
-        };
-        if let Some(pending) = waits {
-            let other = got(1)?.kvs().iter().find(|kv| kv.key() != key.as_bytes());
-            let other = other.and_then(|kv| contender_from_key(prefix, kv));
-            pending.confirm(revision, order, count == 1, other);
-        }
-        let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
-        return Ok(CreateResponse { outcome, keys, is_new: true });
+        on_created(queue, entry, &key, condition, pending, &response)
+    } else {
+        on_not_created(queue, entry.attempt, &response)
     }
-    let own = got(0)?;
-    let buried = got(1)?;
-    let sample = got(2)?;
-    if !buried.kvs().is_empty() {
-        return Err(withdrawn_error(entry.attempt));
-    }
-    let outcome = match own.kvs().first() {
-        Some(kv) => {
-            let stored = layout.read(kv).filter(|stored| stored.attempt == entry.attempt);
-            let Some(stored) = stored else {
-                // A restore has brought back an earlier entry. The next attempt gets another key.
-                queue.context.key_pool.retire(entry.attempt);
-                return Err(withdrawn_error(entry.attempt));
-            };
-            queue.replica_task.replica().require_revision(stored.modified);
-            let contenders =
-                (sample.count() == 1).then(|| Contenders::single(entry.attempt, stored.created, stored.mode));
-            CreateOutcome::Placed(EnqueueOutcome::Placed { order: stored.created, contenders })
-        }
-        None => CreateOutcome::ConditionFailed(sample.clone()),
+}
+
+/// Handles the reply of [`try_create_entry`] if the transaction has created the entry under `key`.
+fn on_created(
+    queue: &EtcdQueue,
+    entry: &NewEntry,
+    key: &str,
+    condition: QueueCondition,
+    pending: Option<PendingEnqueue<'_>>,
+    response: &TxnOutcome,
+) -> Result<CreateResponse, BackendError> {
+    let revision = response.revision;
+    let order = keys::revision(revision).ok_or_else(|| corrupt(WHAT))?;
+    let [_put, TxnOpResponse::Get(sample), rest @ ..] = &response.responses[..] else {
+        return Err(corrupt(WHAT));
     };
-    Ok(CreateResponse { outcome, keys: usize::try_from(sample.count()).unwrap_or_default(), is_new: false })
+
+    let count = sample.count();
+    let keys = usize::try_from(count).unwrap_or_default();
+    queue.replica_task.require_len(order, keys);
+    queue.replica_task.replica().require_revision(order);
+
+    let is_alone = count == 1;
+    let is_unchanged = matches!(rest.first(), Some(TxnOpResponse::Txn(txn)) if txn.succeeded());
+    let contenders = match condition {
+        _ if is_alone => Some(Contenders::single(entry.attempt, order, entry.mode)),
+        // No key was added, so an unchanged count means that none was deleted. The revision
+        // check excludes a restored server, which may have different keys.
+        QueueCondition::Admits { revision: seen, mut contenders, keys: listed_keys, .. }
+            if is_unchanged && count == listed_keys.saturating_add(1) && revision > seen =>
+        {
+            contenders.insert(Contender { attempt: entry.attempt, position: order, mode: entry.mode });
+            contenders.set_revision(order);
+            Some(contenders)
+        }
+        _ => None,
+    };
+
+    if let Some(pending) = pending {
+        let other_key = sample.kvs().iter().find(|kv| kv.key() != key.as_bytes());
+        let other = other_key.and_then(|kv| contender_from_key(queue.layout().prefix(), kv));
+        pending.confirm(revision, order, is_alone, other);
+    }
+
+    let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
+    Ok(CreateResponse { outcome, keys, is_new: true })
+}
+
+/// Handles the reply of [`try_create_entry`] if a condition has failed.
+fn on_not_created(
+    queue: &EtcdQueue,
+    attempt: AttemptId,
+    response: &TxnOutcome,
+) -> Result<CreateResponse, BackendError> {
+    let [TxnOpResponse::Get(own), TxnOpResponse::Get(tombstone), TxnOpResponse::Get(sample), ..] =
+        &response.responses[..]
+    else {
+        return Err(corrupt(WHAT));
+    };
+    if !tombstone.kvs().is_empty() {
+        return Err(withdrawn_error(attempt));
+    }
+
+    let keys = usize::try_from(sample.count()).unwrap_or_default();
+    let Some(kv) = own.kvs().first() else {
+        let outcome = CreateOutcome::ConditionFailed(sample.clone());
+        return Ok(CreateResponse { outcome, keys, is_new: false });
+    };
+
+    let stored = match queue.layout().read(kv) {
+        Some(stored) if stored.attempt == attempt => stored,
+        _ => {
+            // A restore has brought back an earlier entry. The next attempt gets another key.
+            queue.context.key_pool.retire(attempt);
+            return Err(withdrawn_error(attempt));
+        }
+    };
+    queue.replica_task.replica().require_revision(stored.modified);
+
+    let order = stored.created;
+    let is_alone = sample.count() == 1;
+    let contenders = if is_alone { Some(Contenders::single(attempt, order, stored.mode)) } else { None };
+    let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
+    Ok(CreateResponse { outcome, keys, is_new: false })
 }
 
 /// Returns an exclusive placeholder contender for a key without its value, or `None` if the key is

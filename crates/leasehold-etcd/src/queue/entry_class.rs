@@ -120,9 +120,9 @@ pub(crate) fn conditions(
         range_unchanged(prefix, &from, revision),
         range_unchanged(&to, &keys::prefix_end(prefix), revision),
     ];
-    conditions.extend(room.map(|room| {
-        Compare::create_revision(from, CompareOp::Less, revision.saturating_add_unsigned(room + 1))
-            .with_range(to)
-    }));
+    if let Some(room) = room {
+        let too_new = revision.saturating_add_unsigned(room + 1);
+        conditions.push(Compare::create_revision(from, CompareOp::Less, too_new).with_range(to));
+    }
     conditions
 }

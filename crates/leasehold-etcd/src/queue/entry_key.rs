@@ -30,7 +30,8 @@ impl EntryKey {
         key: impl Into<Vec<u8>>,
         created: Option<u64>,
     ) -> Self {
-        Self { key: key.into(), created, attempt: (!layout.is_foreign()).then_some(attempt) }
+        let attempt = if layout.is_foreign() { None } else { Some(attempt) };
+        Self { key: key.into(), created, attempt }
     }
 
     /// Returns the location of a listed entry.
@@ -40,11 +41,15 @@ impl EntryKey {
 
     /// Returns the conditions that the entry exists.
     pub(crate) fn exists(&self) -> Vec<Compare> {
-        let mut conditions = vec![match self.created {
+        let key_exists = match self.created {
             Some(created) => created_at(self.key.as_slice(), created),
             None => Compare::create_revision(self.key.as_slice(), CompareOp::Greater, 0),
-        }];
-        conditions.extend(self.attempt.into_iter().flat_map(|attempt| keys::has_attempt(&self.key, attempt)));
+        };
+
+        let mut conditions = vec![key_exists];
+        if let Some(attempt) = self.attempt {
+            conditions.extend(keys::has_attempt(&self.key, attempt));
+        }
         conditions
     }
 

@@ -48,14 +48,18 @@ pub(crate) async fn watch(
             match subscription.next().await {
                 Some(WatchEvent::Resync) => {
                     let version = read_version(&replica_context.connection, key, order).await?;
-                    if !version.is_some_and(&mut keeps_waiting) {
+                    let Some(version) = version else { return Ok(()) };
+                    let is_waiting = keeps_waiting(version);
+                    if !is_waiting {
                         return Ok(());
                     }
                     drop(turn.take());
                 }
                 Some(WatchEvent::Changed(response)) => {
                     for kv in response.events().iter().filter_map(|event| event.kv()) {
-                        if !version_of(kv, order).is_some_and(&mut keeps_waiting) {
+                        let Some(version) = version_of(kv, order) else { return Ok(()) };
+                        let is_waiting = keeps_waiting(version);
+                        if !is_waiting {
                             return Ok(());
                         }
                     }
@@ -70,8 +74,8 @@ pub(crate) async fn watch(
 
 /// Returns `None` for a deletion event, which has only the key, or if another entry reuses the key.
 fn version_of(kv: &KeyValue, order: u64) -> Option<u64> {
-    let is_it = kv.version() > 0 && keys::revision(kv.create_revision()) == Some(order);
-    keys::revision(kv.mod_revision()).filter(|_| is_it)
+    let is_same_entry = kv.version() > 0 && keys::revision(kv.create_revision()) == Some(order);
+    if is_same_entry { keys::revision(kv.mod_revision()) } else { None }
 }
 
 /// Reads the entry's version, and retries after transient errors.
@@ -83,8 +87,9 @@ async fn read_version(connection: &Connection, key: &str, order: u64) -> Result<
             async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
         });
         match read.await {
+            Ok(response) => return Ok(response.kvs().first().and_then(|kv| version_of(kv, order))),
             Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
-            response => return Ok(response?.kvs().first().and_then(|kv| version_of(kv, order))),
+            Err(error) => return Err(error),
         }
     }
 }

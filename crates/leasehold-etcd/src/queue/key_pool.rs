@@ -80,6 +80,14 @@ struct Allocation {
     unanswered: usize,
 }
 
+/// The slot of an attempt.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct AllocatedSlot {
+    pub(crate) slot: KeySlot,
+    /// The order of the attempt's entry, once the entry is known to exist.
+    pub(crate) order: Option<u64>,
+}
+
 /// An entry that the pool believes to exist.
 pub(crate) struct PlacedEntry {
     pub(crate) entry: OwnEntry,
@@ -98,26 +106,27 @@ impl KeyPool {
         let mut state = self.state.lock();
         let PoolState { allocated, free, next } = &mut *state;
         let allocated = allocated.entry(attempt).or_insert_with(|| {
-            let number = free.pop().map_or_else(
-                || {
+            let number = match free.pop() {
+                Some(Reverse(lowest)) => lowest,
+                None => {
+                    let unused = *next;
                     *next += 1;
-                    *next - 1
-                },
-                |Reverse(number)| number,
-            );
+                    unused
+                }
+            };
+
             let slot = KeySlot { class: EntryClass::of(mode), session: self.session, number };
             Allocation { slot, placed: None, is_verified: false, is_retired: false, unanswered: 0 }
         });
         allocated.slot
     }
 
-    /// Returns the attempt's slot and, if known, its entry's order.
-    pub(crate) fn get(&self, attempt: AttemptId) -> Option<(KeySlot, Option<u64>)> {
+    /// Returns the attempt's slot, if it has one.
+    pub(crate) fn get(&self, attempt: AttemptId) -> Option<AllocatedSlot> {
         let state = self.state.lock();
-        state
-            .allocated
-            .get(&attempt)
-            .map(|allocated| (allocated.slot, allocated.placed.as_ref().map(|(_, order)| *order)))
+        let allocated = state.allocated.get(&attempt)?;
+        let order = allocated.placed.as_ref().map(|(_, order)| *order);
+        Some(AllocatedSlot { slot: allocated.slot, order })
     }
 
     pub(crate) fn set_placed(&self, attempt: AttemptId, queue: &KeyPath, order: u64) {
@@ -157,10 +166,12 @@ impl KeyPool {
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
         // Count first, so a cancelled request stays unanswered.
-        let slot = self.state.lock().allocated.get_mut(&attempt).map(|allocated| {
+        let mut slot = None;
+        if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
             allocated.unanswered += 1;
-            allocated.slot
-        });
+            slot = Some(allocated.slot);
+        }
+
         let outcome = request.await;
         let is_answered = !matches!(&outcome, Err(error) if error.kind() == BackendErrorKind::Indeterminate);
         // Meanwhile, the attempt may have released its slot and allocated a new slot.
@@ -186,10 +197,9 @@ impl KeyPool {
     /// Releases the slot. The entry must not exist, now or later.
     pub(crate) fn release(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
-        if let Some(allocated) = state.allocated.remove(&attempt)
-            && allocated.unanswered == 0
-            && !allocated.is_retired
-        {
+        let Some(allocated) = state.allocated.remove(&attempt) else { return };
+
+        if allocated.unanswered == 0 && !allocated.is_retired {
             state.free.push(Reverse(allocated.slot.number));
         }
     }

@@ -95,7 +95,8 @@ pub(crate) fn prefix_end(prefix: &str) -> String {
 
 /// Returns the slot if `key` is an entry key under `prefix`.
 pub(crate) fn slot_of(prefix: &str, key: &[u8]) -> Option<KeySlot> {
-    std::str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()?.parse().ok()
+    let name = key.strip_prefix(prefix.as_bytes())?;
+    std::str::from_utf8(name).ok()?.parse().ok()
 }
 
 /// Returns the queue of this kind that contains `key`, if any.
@@ -114,9 +115,12 @@ pub(crate) fn encode(attempt: AttemptId, mode: Mode, value: &[u8]) -> Vec<u8> {
 
 /// Decodes the output of [`encode`].
 pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
-    let end = encoded.iter().position(|b| *b == b'\n')?;
-    let (attempt, mode) = std::str::from_utf8(&encoded[..end]).ok()?.split_once(' ')?;
-    Some((attempt.parse().ok()?, mode.parse().ok()?, &encoded[end + 1..]))
+    let line_end = encoded.iter().position(|byte| *byte == b'\n')?;
+    let first_line = std::str::from_utf8(&encoded[..line_end]).ok()?;
+    let value = &encoded[line_end + 1..];
+
+    let (attempt, mode) = first_line.split_once(' ')?;
+    Some((attempt.parse().ok()?, mode.parse().ok()?, value))
 }
 
 /// Returns the conditions that the value of `key` was [encoded](encode) with `attempt`.
@@ -250,7 +254,8 @@ impl Layout {
             let attempt = self.foreign_attempt(kv.key(), kv.create_revision())?;
             (None, (attempt, Mode::Exclusive, kv.value()))
         } else {
-            (Some(slot_of(&self.prefix, kv.key())?), decode(kv.value())?)
+            let slot = slot_of(&self.prefix, kv.key())?;
+            (Some(slot), decode(kv.value())?)
         };
         Some(StoredEntry {
             attempt,

@@ -23,9 +23,10 @@ use leasehold_core::backend::{
 };
 use tokio::time::timeout;
 
-use self::delete_entry::{DeleteOutcome, WHAT as WITHDRAW};
+use self::delete_entry::{Removal, WHAT as WITHDRAW};
 pub(crate) use self::entry_key::EntryKey;
 use self::head_notify::{HeadWaiters, ObservedEntry};
+use self::key_pool::AllocatedSlot;
 use self::keys::{Layout, MAX_VALUE_BYTES};
 use self::replica_source::QueueReplicaTask;
 use self::wait_mode::{WaitChooser, WaitMode};
@@ -33,6 +34,18 @@ use crate::connection::listing;
 use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
 use crate::session::SessionContext;
+
+const READ_ENTRY: &str = "read of an entry";
+
+/// The session's knowledge of the key of an entry, without a request.
+enum KeyHint {
+    /// An entry that is not under this key counts as missing.
+    Certain(Vec<u8>),
+    /// The entry may also have another key.
+    Likely(Vec<u8>),
+    /// Only a listing can find the entry.
+    Unknown,
+}
 
 pub(crate) struct EtcdQueue {
     pub(crate) context: Arc<SessionContext>,
@@ -61,10 +74,12 @@ impl EtcdQueue {
 
     /// Returns the key for an entry of this session, and allocates a slot for `mode` if necessary.
     pub(crate) fn new_key(&self, attempt: AttemptId, mode: Mode) -> String {
-        match self.layout().is_foreign() {
-            true => self.layout().foreign_entry_key(self.context.lease.id, attempt),
-            false => self.layout().entry_key(self.context.key_pool.allocate(attempt, mode)),
+        if self.layout().is_foreign() {
+            return self.layout().foreign_entry_key(self.context.lease.id, attempt);
         }
+
+        let slot = self.context.key_pool.allocate(attempt, mode);
+        self.layout().entry_key(slot)
     }
 
     /// Waits until a holder's entry differs from `target`.
@@ -75,7 +90,7 @@ impl EtcdQueue {
         let WatchTarget::Entry { attempt, version: Some(seen), .. } = target else {
             return self.replica_task.changed(target).await;
         };
-        let Some((slot, Some(order))) = self.context.key_pool.get(attempt) else {
+        let Some(AllocatedSlot { slot, order: Some(order) }) = self.context.key_pool.get(attempt) else {
             return self.replica_task.changed(target).await;
         };
         tokio::select! {
@@ -85,7 +100,8 @@ impl EtcdQueue {
         }
         let context = self.replica_task.source().context();
         let key = self.layout().entry_key(slot);
-        entry_watch::watch(context, &key, order, false, |version| version == seen).await
+        let is_urgent = false;
+        entry_watch::watch(context, &key, order, is_urgent, |version| version == seen).await
     }
 
     /// See [`SessionContext::txn`].
@@ -108,51 +124,104 @@ impl EtcdQueue {
     /// Applies the request timeout to a read.
     async fn read_with_timeout(
         &self,
-        look: impl Future<Output = Result<(), BackendError>>,
+        read: impl Future<Output = Result<(), BackendError>>,
     ) -> Result<(), BackendError> {
         let limit = self.context.connection.request_timeout();
-        timeout(limit, look).await.unwrap_or_else(|_| {
+        timeout(limit, read).await.unwrap_or_else(|_| {
             let endpoint = self.context.connection.endpoint();
             let message = format!("read of a queue: etcd at {endpoint} did not answer within {limit:?}");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
 
-    async fn delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
-        if let Some(own) = own_entry_key(&self.context, self.layout(), attempt) {
+    /// Reads an attempt's entry. Lists the queue only if a single key does not give the answer.
+    async fn read_entry(&self, attempt: AttemptId) -> Result<Option<KeyValue>, BackendError> {
+        match self.key_hint(attempt) {
+            KeyHint::Certain(key) => return self.read_entry_at(&key, attempt).await,
+            KeyHint::Likely(key) => {
+                let found = self.read_entry_at(&key, attempt).await?;
+                if found.is_some() {
+                    return Ok(found);
+                }
+            }
+            KeyHint::Unknown => {}
+        }
+
+        find_entry(&self.context, self.layout(), READ_ENTRY, attempt).await
+    }
+
+    fn key_hint(&self, attempt: AttemptId) -> KeyHint {
+        let layout = self.layout();
+
+        // A waiter in a long queue reads its predecessor without a listing.
+        let expected = match own_entry_key(&self.context, layout, attempt) {
+            Some(own) => Some(own.key),
+            None => self.head_waiters.slot_of_predecessor(attempt).map(|slot| layout.entry_key(slot).into()),
+        };
+        if !layout.is_foreign()
+            && let Some(key) = expected
+        {
+            return KeyHint::Certain(key);
+        }
+
+        let source = self.replica_task.source();
+        let Some(key) = source.key_of(attempt).or(expected) else { return KeyHint::Unknown };
+
+        // After a restore, an entry can have another key. In a queue that is only observed, no
+        // grant depends on that.
+        if source.is_only_observed { KeyHint::Certain(key) } else { KeyHint::Likely(key) }
+    }
+
+    /// Returns `None` if `key` is missing, or does not belong to `attempt`.
+    async fn read_entry_at(&self, key: &[u8], attempt: AttemptId) -> Result<Option<KeyValue>, BackendError> {
+        let mut response = self
+            .context
+            .connection
+            .call(READ_ENTRY, Idempotency::ReadOnly, |server| {
+                let mut kv = server.kv.clone();
+                async move { kv.get(key, None).await }
+            })
+            .await?;
+
+        Ok(response.take_kvs().into_iter().find(|kv| self.layout().attempt_of(kv) == Some(attempt)))
+    }
+
+    async fn delete(&self, attempt: AttemptId) -> Result<Removal, BackendError> {
+        if let Some(mut own) = own_entry_key(&self.context, self.layout(), attempt) {
             // The create revision identifies an own entry, even if its value was overwritten.
-            let own = EntryKey { attempt: own.attempt.filter(|_| own.created.is_none()), ..own };
-            let removed = delete_entry::delete_entry(self, attempt, own, &[]).await?;
-            if removed.0 || !self.layout().is_foreign() {
-                return Ok(removed);
+            if own.created.is_some() {
+                own.attempt = None;
+            }
+
+            let removal = delete_entry::delete_entry(self, attempt, own, &[]).await?;
+            if removal != Removal::NotFound || !self.layout().is_foreign() {
+                return Ok(removal);
             }
         }
         self.find_and_delete(attempt).await
     }
 
     /// Deletes an entry of another session.
-    async fn find_and_delete(&self, attempt: AttemptId) -> Result<DeleteOutcome, BackendError> {
-        match find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? {
-            Some(other) => {
-                delete_entry::delete_entry(self, attempt, EntryKey::of(self.layout(), attempt, &other), &[])
-                    .await
-            }
-            None => Ok((false, None)),
-        }
+    async fn find_and_delete(&self, attempt: AttemptId) -> Result<Removal, BackendError> {
+        let Some(found) = find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? else {
+            return Ok(Removal::NotFound);
+        };
+
+        let key = EntryKey::of(self.layout(), attempt, &found);
+        delete_entry::delete_entry(self, attempt, key, &[]).await
     }
 
     /// Deletes the entry and writes a tombstone, which blocks a late enqueue. If the lease has
     /// ended, etcd rejects both this transaction and the enqueue.
-    async fn delete_with_tombstone(
-        &self,
-        attempt: AttemptId,
-        is_own: bool,
-    ) -> Result<DeleteOutcome, BackendError> {
+    async fn delete_with_tombstone(&self, attempt: AttemptId, is_own: bool) -> Result<Removal, BackendError> {
         let lease = PutOptions::new().with_lease(self.context.lease.id);
         let tombstone = TxnOp::put(self.layout().tombstone_key(attempt), "", Some(lease));
         let key = EntryKey::new(self.layout(), attempt, self.new_key(attempt, Mode::Exclusive), None);
-        let removed = delete_entry::delete_entry(self, attempt, key, &[tombstone]).await?;
-        if removed.0 || is_own { Ok(removed) } else { self.find_and_delete(attempt).await }
+
+        match delete_entry::delete_entry(self, attempt, key, &[tombstone]).await? {
+            Removal::NotFound if !is_own => self.find_and_delete(attempt).await,
+            removal => Ok(removal),
+        }
     }
 }
 
@@ -164,15 +233,12 @@ pub(crate) fn own_entry_key(
     attempt: AttemptId,
 ) -> Option<EntryKey> {
     if layout.is_foreign() {
-        return Some(EntryKey::new(
-            layout,
-            attempt,
-            layout.foreign_entry_key(context.lease.id, attempt),
-            None,
-        ));
+        let key = layout.foreign_entry_key(context.lease.id, attempt);
+        return Some(EntryKey::new(layout, attempt, key, None));
     }
-    let (slot, created) = context.key_pool.get(attempt)?;
-    Some(EntryKey::new(layout, attempt, layout.entry_key(slot), created))
+
+    let AllocatedSlot { slot, order } = context.key_pool.get(attempt)?;
+    Some(EntryKey::new(layout, attempt, layout.entry_key(slot), order))
 }
 
 /// Lists the queue to find an attempt's entry.
@@ -193,12 +259,12 @@ pub(crate) async fn locate_entry(
     what: &'static str,
     attempt: AttemptId,
 ) -> Result<Option<EntryKey>, BackendError> {
-    match own_entry_key(context, layout, attempt) {
-        Some(own) => Ok(Some(own)),
-        None => {
-            Ok(find_entry(context, layout, what, attempt).await?.map(|kv| EntryKey::of(layout, attempt, &kv)))
-        }
+    if let Some(own) = own_entry_key(context, layout, attempt) {
+        return Ok(Some(own));
     }
+
+    let found = find_entry(context, layout, what, attempt).await?;
+    Ok(found.map(|kv| EntryKey::of(layout, attempt, &kv)))
 }
 
 #[async_trait]
@@ -222,8 +288,10 @@ impl Queue for EtcdQueue {
         // A wait for an own entry tolerates a late event, and needs no health checks.
         let is_own =
             matches!(target, WatchTarget::Entry { attempt, .. } if scope == QueueScope::Own(attempt));
-        let _listening = (!is_own).then(|| self.context.connection.register_listener());
-        match (self.chooser.choose(scope, Some(target)), target) {
+        let _listening = if is_own { None } else { Some(self.context.connection.register_listener()) };
+
+        let wait_mode = self.chooser.choose(scope, Some(target));
+        match (wait_mode, target) {
             (WaitMode::Notification(own), WatchTarget::Entry { attempt, mode, version }) => {
                 self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await?;
             }
@@ -244,20 +312,28 @@ impl Queue for EtcdQueue {
             // The enqueue may still arrive, so make sure that the attempt has a key.
             self.new_key(attempt, Mode::Exclusive);
         }
-        let removed = async {
+
+        let deletion = async {
             match enqueue_status {
                 EnqueueStatus::Confirmed => self.delete(attempt).await,
                 EnqueueStatus::Unknown => self.delete_with_tombstone(attempt, is_own).await,
             }
         };
-        let (deleted, revision) = self.context.key_pool.track_request(attempt, removed).await?;
+        let removal = self.context.key_pool.track_request(attempt, deletion).await?;
+
         self.context.key_pool.release(attempt);
         self.head_waiters.forget(attempt);
-        match (deleted, revision) {
-            (true, Some(revision)) => self.replica_task.replica().require_revision(revision),
+        match removal {
+            Removal::Removed { revision: Some(revision) } => {
+                self.replica_task.replica().require_revision(revision)
+            }
             _ => self.replica_task.replica().remove_entry(attempt),
         }
-        Ok(if deleted { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+
+        match removal {
+            Removal::Removed { .. } => Ok(WithdrawOutcome::Removed),
+            Removal::NotFound => Ok(WithdrawOutcome::NotFound),
+        }
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
@@ -284,57 +360,28 @@ impl Queue for EtcdQueue {
             self.head_waiters.on_entry_updated(change.attempt, version, change.mode);
             return Ok(UpdateEntryOutcome::Done { version });
         }
-        match response.responses.first() {
-            Some(TxnOpResponse::Txn(exists)) => {
-                if exists.succeeded() {
-                    return Ok(UpdateEntryOutcome::VersionDiffers);
-                }
-                if layout.is_foreign()
-                    && find_entry(&self.context, layout, WHAT, change.attempt).await?.is_some()
-                {
-                    let message =
-                        format!("{WHAT}: in another client's layout only the owner can change an entry");
-                    return Err(BackendError::new(BackendErrorKind::Unsupported, message));
-                }
-                Err(self.on_missing_entry(WHAT, change.attempt))
-            }
-            _ => Err(corrupt(WHAT)),
+
+        let Some(TxnOpResponse::Txn(exists)) = response.responses.first() else { return Err(corrupt(WHAT)) };
+        if exists.succeeded() {
+            return Ok(UpdateEntryOutcome::VersionDiffers);
         }
+
+        if layout.is_foreign() {
+            let of_other_session = find_entry(&self.context, layout, WHAT, change.attempt).await?;
+            if of_other_session.is_some() {
+                let message =
+                    format!("{WHAT}: in another client's layout only the owner can change an entry");
+                return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+            }
+        }
+
+        Err(self.on_missing_entry(WHAT, change.attempt))
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        const WHAT: &str = "read of an entry";
-        let context = &self.context;
-        let layout = self.layout();
-        // A waiter in a long queue reads its predecessor without a listing.
-        let key = match own_entry_key(context, layout, attempt) {
-            Some(own) => Some(own.key),
-            None => self.head_waiters.slot_of_predecessor(attempt).map(|slot| layout.entry_key(slot).into()),
-        };
-        let is_certain = key.is_some() && !layout.is_foreign();
-        let source = self.replica_task.source();
-        let key = if is_certain { key } else { source.key_of(attempt).or(key) };
-        // After a restore, an entry can have another key. In a queue that is only observed, no
-        // grant depends on that.
-        let is_certain = is_certain || key.is_some() && source.is_only_observed;
-        let mut found = match key {
-            Some(key) => context
-                .connection
-                .call(WHAT, Idempotency::ReadOnly, |server| {
-                    let mut kv = server.kv.clone();
-                    let key = key.clone();
-                    async move { kv.get(key, None).await }
-                })
-                .await?
-                .take_kvs()
-                .into_iter()
-                .find(|kv| layout.attempt_of(kv) == Some(attempt)),
-            None => None,
-        };
-        if found.is_none() && !is_certain {
-            found = find_entry(context, layout, WHAT, attempt).await?;
-        }
-        let entry = found.as_ref().and_then(|kv| layout.read(kv)).map(Entry::from);
+        let found = self.read_entry(attempt).await?;
+        let entry = found.as_ref().and_then(|kv| self.layout().read(kv)).map(Entry::from);
+
         match &entry {
             Some(entry) => self.replica_task.replica().require_revision(entry.version),
             None => self.replica_task.replica().remove_entry(attempt),
@@ -344,7 +391,8 @@ impl Queue for EtcdQueue {
 
     fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
         let version = self.replica_task.replica().version_of(attempt)?;
-        self.replica_task.source().member(attempt).filter(|entry| entry.version == version)
+        let entry = self.replica_task.source().member(attempt)?;
+        if entry.version == version { Some(entry) } else { None }
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {

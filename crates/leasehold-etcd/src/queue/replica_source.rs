@@ -24,7 +24,7 @@ const LISTING: &str = "listing of a queue";
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
-/// The resources shared by all replicas of a session.
+/// The parts of a session that the replicas of all its queues and registers share.
 #[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) connection: Arc<Connection>,
@@ -86,7 +86,8 @@ impl QueueSource {
     fn record(&self, kv: &KeyValue) -> Option<ListedEntry> {
         let stored = self.layout.read(kv)?;
         let listed = ListedEntry::from(stored);
-        let member = self.is_only_observed.then(|| Box::new(stored.into()));
+        let member = if self.is_only_observed { Some(Box::new(stored.into())) } else { None };
+
         self.known.lock().insert(stored.attempt, KnownEntry { key: kv.key().to_vec(), listed, member });
         Some(listed)
     }
@@ -105,7 +106,12 @@ impl QueueSource {
         let expected: HashSet<_> =
             known.values().map(|known| (&known.key[..], Some(known.listed.version))).collect();
         let is_expected = |kv: &KeyValue| expected.contains(&(kv.key(), keys::revision(kv.mod_revision())));
-        Ok((listing.kvs.len() == known.len() && listing.kvs.iter().all(is_expected)).then(|| QueueSnapshot {
+        let is_unchanged = listing.kvs.len() == known.len() && listing.kvs.iter().all(is_expected);
+        if !is_unchanged {
+            return Ok(None);
+        }
+
+        Ok(Some(QueueSnapshot {
             revision: keys::revision(listing.revision).unwrap_or_default(),
             entries: known.values().map(|known| known.listed).collect(),
         }))
@@ -127,10 +133,11 @@ impl QueueSource {
     /// Returns `None` if the event does not affect an entry.
     fn change(&self, event: &Event) -> Result<Option<EntryChange>, KeyHistoryLost> {
         let Some(kv) = event.kv() else { return Ok(None) };
-        if event.event_type() == EventType::Put
-            && let Some(listed) = self.record(kv)
-        {
-            return Ok(Some(EntryChange::Put(listed)));
+        if event.event_type() == EventType::Put {
+            let recorded = self.record(kv);
+            if let Some(listed) = recorded {
+                return Ok(Some(EntryChange::Put(listed)));
+            }
         }
         // The key was deleted or has an invalid value. Only the previous value names the attempt.
         let gone = match event.prev_kv() {
@@ -139,8 +146,9 @@ impl QueueSource {
             None if kv.version() == 1 => return Ok(None),
             None => return Err(KeyHistoryLost),
         };
-        let removed = self.layout.attempt_of(gone).zip(keys::revision(kv.mod_revision()));
-        let Some((attempt, revision)) = removed else { return Ok(None) };
+        let Some(attempt) = self.layout.attempt_of(gone) else { return Ok(None) };
+        let Some(revision) = keys::revision(kv.mod_revision()) else { return Ok(None) };
+
         self.known.lock().remove(&attempt);
         Ok(Some(EntryChange::Removed { attempt, revision }))
     }
@@ -173,7 +181,12 @@ impl ReplicaSource for QueueSource {
         }
         let listing = listing::list(&self.replica_context.connection, LISTING, self.layout.prefix()).await?;
         self.known.lock().clear();
-        let entries = listing.kvs.iter().filter_map(|kv| self.record(kv)).collect();
+        let mut entries = Vec::new();
+        for kv in &listing.kvs {
+            let Some(listed) = self.record(kv) else { continue };
+            entries.push(listed);
+        }
+
         Ok(QueueSnapshot { revision: keys::revision(listing.revision).unwrap_or_default(), entries })
     }
 }
@@ -219,8 +232,9 @@ impl ReplicaSource for RegisterSource {
                 async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
             })
             .await?;
-        let revision = response.header().and_then(|header| keys::revision(header.revision()));
-        let revision = revision.ok_or_else(|| corrupt(WHAT))?;
+
+        let header = response.header().ok_or_else(|| corrupt(WHAT))?;
+        let revision = keys::revision(header.revision()).ok_or_else(|| corrupt(WHAT))?;
         let version = response.kvs().first().and_then(|kv| keys::revision(kv.mod_revision())).unwrap_or(0);
         Ok(RegisterState { version, revision })
     }

@@ -65,20 +65,23 @@ pub(super) struct WaitChooser {
 impl WaitChooser {
     pub(super) fn new(load: Arc<QueueLoad>, replica_limit: usize, is_foreign: bool) -> Self {
         load.handles.fetch_add(1, Relaxed);
-        Self { load, replica_limit, mode: Mutex::new(is_foreign.then_some(WaitMode::Replica)) }
+        let mode = if is_foreign { Some(WaitMode::Replica) } else { None };
+        Self { load, replica_limit, mode: Mutex::new(mode) }
     }
 
     /// Plans an enqueue. `is_watched` is `true` while the session has a replica of the queue.
     pub(super) fn plan(&self, entry: &NewEntry, is_watched: bool) -> EnqueuePlan {
         let mut mode = self.mode.lock();
         let notification = WaitMode::Notification(entry.attempt);
-        if entry.only_if_free
-            || entry.mode != Mode::Exclusive
-            || *mode.get_or_insert(notification) != notification
-        {
+        let is_exclusive_waiter = !entry.only_if_free && entry.mode == Mode::Exclusive;
+        let has_other_choice = mode.is_some_and(|chosen| chosen != notification);
+        if !is_exclusive_waiter || has_other_choice {
             *mode = Some(WaitMode::Replica);
-            EnqueuePlan::Replica
-        } else if self.is_long() {
+            return EnqueuePlan::Replica;
+        }
+
+        *mode = Some(notification);
+        if self.is_long() {
             EnqueuePlan::Notification
         } else if is_watched || self.load.handles.load(Relaxed) > 1 {
             EnqueuePlan::Count
@@ -111,12 +114,17 @@ impl WaitChooser {
     /// Returns the way of a wait for `target`, or of a view.
     pub(super) fn choose(&self, scope: QueueScope, target: Option<WatchTarget>) -> WaitMode {
         let QueueScope::Own(own) = scope else { return WaitMode::Replica };
-        match (*self.mode.lock(), target) {
-            (_, Some(WatchTarget::Queue { .. })) => WaitMode::Replica,
-            (Some(notification @ WaitMode::Notification(_)), _) => notification,
-            (_, Some(WatchTarget::Entry { attempt, mode, .. }))
-                if attempt == own && mode != Mode::Exclusive =>
-            {
+        let chosen = self.mode.lock();
+
+        let awaits_whole_queue = matches!(target, Some(WatchTarget::Queue { .. }));
+        if let Some(notification @ WaitMode::Notification(_)) = *chosen
+            && !awaits_whole_queue
+        {
+            return notification;
+        }
+
+        match target {
+            Some(WatchTarget::Entry { attempt, mode, .. }) if attempt == own && mode != Mode::Exclusive => {
                 WaitMode::OwnKey
             }
             _ => WaitMode::Replica,
@@ -131,8 +139,11 @@ impl WaitChooser {
         // Foreign keys may have been deleted since they were counted.
         let most = keys.saturating_sub(1);
         let foreign_keys = self.load.foreign_keys.fetch_min(most, Relaxed).min(most);
+        let entries = keys - foreign_keys;
+
         let limit = self.replica_limit.saturating_mul(self.load.handles.load(Relaxed));
-        keys - foreign_keys > if self.is_long() { limit / 2 } else { limit }
+        let threshold = if self.is_long() { limit / 2 } else { limit };
+        entries > threshold
     }
 }
 

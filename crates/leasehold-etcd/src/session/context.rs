@@ -40,7 +40,8 @@ impl SessionContext {
         otherwise: Vec<TxnOp>,
     ) -> Result<TxnOutcome, BackendError> {
         let txn = Txn::new().when(conditions).and_then(then).or_else(otherwise);
-        self.end_session_if_lost(self.batcher.transact(what, queue, txn).await)
+        let outcome = self.batcher.transact(what, queue, txn).await;
+        self.end_session_if_lost(outcome)
     }
 
     /// Ends the liveness if `outcome` is a `SessionLost` error.

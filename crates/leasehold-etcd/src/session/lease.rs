@@ -54,7 +54,8 @@ impl Lease {
         limit: Duration,
         clock: &Clock,
     ) -> Result<(Self, Arc<LivenessCell>), BackendError> {
-        let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)).max(1);
+        let has_fraction = ttl.subsec_nanos() > 0;
+        let seconds = ttl.as_secs().saturating_add(u64::from(has_fraction)).max(1);
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
         // If the reply is lost, the unused lease expires.
         let ((id, sent_at), granted) = connection
@@ -62,7 +63,9 @@ impl Lease {
                 let mut client = server.lease.clone();
                 async move {
                     // Each try needs its own ID, because etcd refuses the ID of an existing lease.
-                    let id = (RandomSource::system().next_u64()? >> 1).max(1) as i64;
+                    let random_63_bits = RandomSource::system().next_u64()? >> 1;
+                    let id = random_63_bits.max(1) as i64;
+
                     let sent_at = clock.now();
                     let granted = client.grant(seconds, Some(LeaseGrantOptions::new().with_id(id))).await?;
                     Ok(((id, sent_at), granted))
@@ -131,11 +134,15 @@ impl Lease {
             async move {
                 let (renewed, found) = tokio::join!(server.keep_alive(self.id), key.read(&server));
                 let found = found?;
-                Ok((if found.kvs().is_empty() { 0 } else { renewed? }, found))
+                let seconds = if found.kvs().is_empty() { 0 } else { renewed? };
+                Ok((seconds, found))
             }
         });
         let (seconds, _) = renewal.await?;
-        Ok(positive_seconds(seconds).map_or(Renewal::Ended(LossReason::SessionEnded), Renewal::Granted))
+        match positive_seconds(seconds) {
+            Some(ttl) => Ok(Renewal::Granted(ttl)),
+            None => Ok(Renewal::Ended(LossReason::SessionEnded)),
+        }
     }
 
     /// Revokes the lease, which deletes its keys. Retries transient errors until cancelled.
@@ -158,7 +165,11 @@ impl Lease {
 }
 
 fn positive_seconds(seconds: i64) -> Option<Duration> {
-    let seconds = u64::try_from(seconds).ok().filter(|seconds| *seconds > 0)?;
+    let seconds = u64::try_from(seconds).ok()?;
+    if seconds == 0 {
+        return None;
+    }
+
     // A shorter TTL only moves the local deadline earlier.
     Some(Duration::from_secs(seconds).min(leasehold_core::backend::MAX_SESSION_TIME))
 }

@@ -82,6 +82,7 @@ impl EtcdSession {
 /// Ends the liveness when the session key is deleted.
 async fn watch_session_key(key: Arc<RegisterReplicaTask>, revision: u64, liveness: Arc<LivenessCell>) {
     match key.handle().changed(revision).await {
+        // The version of a missing key is zero.
         Ok(0) => liveness.end(LossReason::SessionEnded),
         // The key was overwritten manually, or the watch failed. Rely on the renewals.
         _ => std::future::pending().await,

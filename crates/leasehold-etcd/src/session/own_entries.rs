@@ -48,21 +48,26 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
         attached => attached?,
     };
     let witness = placed.iter().filter(|(_, own)| own.is_verified).max_by_key(|(_, own)| own.order);
-    if let Some((key, PlacedEntry { entry, .. })) = witness
-        && read_native_entry(context, entry.queue.clone(), key).await?.as_ref() != Some(entry)
-    {
-        for own in placed.values_mut() {
-            own.is_verified = false;
-            key_pool.set_verified(own.entry.attempt, false);
+    if let Some((key, PlacedEntry { entry, .. })) = witness {
+        let found = read_native_entry(context, entry.queue.clone(), key).await?;
+        let is_lost = found.as_ref() != Some(entry);
+        if is_lost {
+            for own in placed.values_mut() {
+                own.is_verified = false;
+                key_pool.set_verified(own.entry.attempt, false);
+            }
         }
     }
     let mut entries = Vec::with_capacity(placed.len());
     let mut reads = Vec::new();
     for key in attached.keys().iter().filter_map(|key| std::str::from_utf8(key).ok()) {
-        let Some((path, name)) = key.strip_prefix(&keyspace.root).and_then(|key| key.rsplit_once('/')) else {
-            continue;
-        };
-        if let Some(own) = placed.remove(key).filter(|own| own.is_verified) {
+        let Some(below_root) = key.strip_prefix(&keyspace.root) else { continue };
+        let Some((path, name)) = below_root.rsplit_once('/') else { continue };
+
+        let expected = placed.remove(key);
+        if let Some(own) = expected
+            && own.is_verified
+        {
             entries.push(own.entry);
         } else if let Some(queue) = KeyPath::parse_queue(&keyspace.namespace, path) {
             reads.push(read_native_entry(context, queue, key));
@@ -84,10 +89,12 @@ async fn list_namespace(context: &SessionContext) -> Result<Vec<OwnEntry>, Backe
     let mut entries = Vec::new();
     for kind in KeyKind::QUEUES {
         let listing = listing::list(connection, WHAT, &keyspace.prefix(kind)).await?;
-        entries.extend(listing.kvs.iter().filter(|kv| kv.lease() == lease.id).filter_map(|kv| {
-            let queue = keys::queue_of(keyspace, kind, kv.key())?;
-            Some(OwnEntry { attempt: Layout::of(keyspace, &queue).attempt_of(kv)?, queue })
-        }));
+
+        for kv in listing.kvs.iter().filter(|kv| kv.lease() == lease.id) {
+            let Some(queue) = keys::queue_of(keyspace, kind, kv.key()) else { continue };
+            let Some(attempt) = Layout::of(keyspace, &queue).attempt_of(kv) else { continue };
+            entries.push(OwnEntry { queue, attempt });
+        }
     }
     Ok(entries)
 }
@@ -102,8 +109,10 @@ async fn read_native_entry(
         async move { kv.get(key, None).await }
     });
     let layout = Layout::of(&context.keyspace, &queue);
-    let attempt = read.await?.kvs().first().and_then(|kv| layout.attempt_of(kv));
-    Ok(attempt.map(|attempt| OwnEntry { queue, attempt }))
+
+    let response = read.await?;
+    let Some(kv) = response.kvs().first() else { return Ok(None) };
+    Ok(layout.attempt_of(kv).map(|attempt| OwnEntry { queue, attempt }))
 }
 
 /// Returns `None` for the session's other keys, which are all in its namespace.
@@ -111,5 +120,7 @@ fn parse_foreign_entry(context: &SessionContext, path: &str, name: &str) -> Opti
     // Locks and elections have the same keys.
     let layout = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);
     let queue = KeyPath::verbatim(&context.keyspace.namespace, layout, path).ok()?;
-    Some(OwnEntry { queue, attempt: name.split_once('-')?.1.parse().ok()? })
+
+    let (_lease, attempt) = name.split_once('-')?;
+    Some(OwnEntry { queue, attempt: attempt.parse().ok()? })
 }

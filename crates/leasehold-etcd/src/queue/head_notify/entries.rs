@@ -33,6 +33,13 @@ pub(super) struct WaitingEntry {
     pub(super) may_have_missed_notification: bool,
 }
 
+impl WaitingEntry {
+    /// Returns `true` once the enqueue reply has arrived.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.order != 0
+    }
+}
+
 pub(super) enum Predecessor {
     /// A listing is needed.
     Unknown,
@@ -45,6 +52,23 @@ pub(super) enum Predecessor {
 }
 
 impl Predecessor {
+    /// Returns the predecessor of the entry at `index` in a listing of the whole queue.
+    fn in_listing(entries: &[StoredEntry<'_>], index: usize) -> Self {
+        if let Some(ahead) = entries[..index].last()
+            && let Some(slot) = ahead.slot
+        {
+            let contender = Contender { attempt: ahead.attempt, position: ahead.created, mode: ahead.mode };
+            return Self::Exact(contender, slot);
+        }
+
+        let successors = entries[1..].iter().filter_map(EntryRef::of).collect();
+        Self::AtHead(successors)
+    }
+
+    pub(super) fn is_at_head(&self) -> bool {
+        matches!(self, Self::AtHead(_))
+    }
+
     /// Returns `true` if `attempt` is the recorded predecessor.
     pub(super) fn is(&self, attempt: AttemptId) -> bool {
         match self {
@@ -55,6 +79,7 @@ impl Predecessor {
 }
 
 impl WaiterTable {
+    /// Returns `true` if the table had the entry.
     pub(super) fn remove(&mut self, attempt: AttemptId) -> bool {
         let was_here = self.entries.remove(&attempt).is_some();
         if was_here {
@@ -64,7 +89,8 @@ impl WaiterTable {
     }
 
     pub(super) fn remove_and_wake(&mut self, attempt: AttemptId, wake_list: &mut WakeList) {
-        if self.remove(attempt) {
+        let was_here = self.remove(attempt);
+        if was_here {
             self.waiters.mark_changed(&attempt, wake_list);
         }
     }
@@ -81,14 +107,17 @@ impl WaiterTable {
         entries: &[StoredEntry<'_>],
         wake_list: &mut WakeList,
     ) {
-        let there: HashSet<AttemptId> = entries.iter().map(|entry| entry.attempt).collect();
+        let listed: HashSet<AttemptId> = entries.iter().map(|entry| entry.attempt).collect();
         let gone: Vec<AttemptId> = self
             .entries
             .iter()
-            .filter(|(attempt, own)| own.order > 0 && own.order <= revision && !there.contains(attempt))
+            .filter(|(attempt, own)| own.is_confirmed() && own.order <= revision && !listed.contains(attempt))
             .map(|(attempt, _)| *attempt)
             .collect();
-        gone.into_iter().for_each(|attempt| self.remove_and_wake(attempt, wake_list));
+        for attempt in gone {
+            self.remove_and_wake(attempt, wake_list);
+        }
+
         for (index, entry) in entries.iter().enumerate() {
             let Some(own) = self.entries.get_mut(&entry.attempt) else { continue };
             if own.version < entry.modified {
@@ -96,24 +125,20 @@ impl WaiterTable {
                 own.mode = entry.mode;
                 self.waiters.mark_changed(&entry.attempt, wake_list);
             }
-            if !matches!(own.predecessor, Predecessor::Unknown) || own.order == 0 {
-                continue;
+
+            if own.is_confirmed() && matches!(own.predecessor, Predecessor::Unknown) {
+                own.predecessor = Predecessor::in_listing(entries, index);
             }
-            own.predecessor =
-                match index.checked_sub(1).and_then(|ahead| Some((&entries[ahead], entries[ahead].slot?))) {
-                    Some((next, slot)) => Predecessor::Exact(
-                        Contender { attempt: next.attempt, position: next.created, mode: next.mode },
-                        slot,
-                    ),
-                    None => Predecessor::AtHead(entries[1..].iter().filter_map(EntryRef::of).collect()),
-                };
         }
     }
 
     /// Makes all waiters list the queue again, because notifications may have been missed.
     pub(super) fn invalidate_predecessors(&mut self, wake_list: &mut WakeList) {
         for (attempt, own) in &mut self.entries {
-            own.may_have_missed_notification |= own.order == 0;
+            if !own.is_confirmed() {
+                own.may_have_missed_notification = true;
+            }
+
             if let Predecessor::Approximate(_) | Predecessor::Exact(..) = own.predecessor {
                 own.predecessor = Predecessor::Unknown;
                 self.waiters.mark_changed(attempt, wake_list);
@@ -128,7 +153,7 @@ impl WaiterTable {
         wake_list: &mut WakeList,
     ) -> bool {
         let Some(own) = self.entries.get_mut(&notification.head.attempt) else { return false };
-        if own.order != 0 && own.order != notification.head.order {
+        if own.is_confirmed() && own.order != notification.head.order {
             return false;
         }
         own.predecessor = Predecessor::AtHead(notification.successors);

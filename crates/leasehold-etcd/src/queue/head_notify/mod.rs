@@ -172,7 +172,8 @@ impl HeadWaiters {
         if !state.running {
             state.running = true;
             state.failure = None;
-            tokio::spawn(self.clone().run(self.layout.notification_key(attempt.session_nonce())));
+            let key = self.layout.notification_key(attempt.session_nonce());
+            tokio::spawn(self.clone().run(key));
         }
         PendingEnqueue { head_waiters: self, attempt, confirmed: false, needs_key: state.key_revision == 0 }
     }
@@ -246,18 +247,19 @@ impl HeadWaiters {
     fn cached_contenders(&self, attempt: AttemptId) -> Result<Option<Contenders>, BackendError> {
         let state = self.state.lock();
         let mut view = Contenders::default();
-        if let Some(own) = state.entries.get(&attempt) {
-            if let Some(failure) = &state.failure {
-                return Err(failure.duplicate());
-            }
-            match &own.predecessor {
-                Predecessor::Unknown => return Ok(None),
-                Predecessor::Approximate(ahead) | Predecessor::Exact(ahead, _) => view.insert(*ahead),
-                Predecessor::AtHead(_) => {}
-            }
-            view.insert(Contender { attempt, position: own.order, mode: own.mode });
-            view.set_revision(own.version);
+        let Some(own) = state.entries.get(&attempt) else { return Ok(Some(view)) };
+        if let Some(failure) = &state.failure {
+            return Err(failure.duplicate());
         }
+
+        match &own.predecessor {
+            Predecessor::Unknown => return Ok(None),
+            Predecessor::Approximate(ahead) | Predecessor::Exact(ahead, _) => view.insert(*ahead),
+            Predecessor::AtHead(_) => {}
+        }
+
+        view.insert(Contender { attempt, position: own.order, mode: own.mode });
+        view.set_revision(own.version);
         Ok(Some(view))
     }
 
@@ -278,7 +280,8 @@ impl HeadWaiters {
                 return Ok(());
             };
             let key = self.layout.entry_key(slot);
-            entry_watch::watch(&self.replica_context, &key, order, seen.version.is_none(), |version| {
+            let is_urgent = seen.version.is_none();
+            entry_watch::watch(&self.replica_context, &key, order, is_urgent, |version| {
                 self.on_version_seen(seen.attempt, version);
                 true
             })
@@ -319,28 +322,33 @@ impl HeadWaiters {
         if let Some(failure) = &state.failure {
             return Err(failure.duplicate());
         }
-        let is_as_seen = state.entries.get(&attempt).is_some_and(|own| {
-            if seen.attempt == attempt {
+
+        let is_as_seen = match state.entries.get(&attempt) {
+            Some(own) if seen.attempt == attempt => {
                 own.mode == seen.mode && seen.version.is_none_or(|version| own.version == version)
-            } else {
-                own.predecessor.is(seen.attempt)
             }
-        });
-        Ok(is_as_seen.then(|| {
-            let (registration, changed) = state.waiters.register(attempt);
-            (WaiterGuard { head_waiters: self, registration }, changed)
-        }))
+            Some(own) => own.predecessor.is(seen.attempt),
+            None => false,
+        };
+        if !is_as_seen {
+            return Ok(None);
+        }
+
+        let (registration, changed) = state.waiters.register(attempt);
+        Ok(Some((WaiterGuard { head_waiters: self, registration }, changed)))
     }
 
     /// Records a version of this session's entry, if newer.
     fn on_version_seen(&self, attempt: AttemptId, version: u64) {
         self.update_state(|state, wake_list| {
-            let Some(own) = state.entries.get_mut(&attempt).filter(|own| own.version < version) else {
+            let Some(own) = state.entries.get_mut(&attempt) else { return };
+            if version <= own.version {
                 return;
-            };
+            }
+
             own.version = version;
             // Force a listing, to read the changed entry.
-            if !matches!(own.predecessor, Predecessor::AtHead(_)) {
+            if !own.predecessor.is_at_head() {
                 own.predecessor = Predecessor::Unknown;
             }
             state.waiters.mark_changed(&attempt, wake_list);
@@ -393,16 +401,22 @@ impl PendingEnqueue<'_> {
             state.key_revision = state.key_revision.max(revision);
         }
         let Some(own) = state.entries.get_mut(&self.attempt) else { return };
-        let is_new = own.order == 0;
+        let was_confirmed = own.is_confirmed();
         own.order = order;
         own.version = own.version.max(order);
-        own.predecessor = match (std::mem::replace(&mut own.predecessor, Predecessor::Unknown), other) {
-            (known, _) if !is_new || matches!(known, Predecessor::AtHead(_)) => known,
-            _ if is_alone => Predecessor::AtHead(Vec::new()),
-            (_, Some(other)) if !own.may_have_missed_notification && other.position < order => {
-                Predecessor::Approximate(other)
-            }
-            _ => Predecessor::Unknown,
+        if was_confirmed || own.predecessor.is_at_head() {
+            return;
+        }
+
+        own.predecessor = if is_alone {
+            Predecessor::AtHead(Vec::new())
+        } else if let Some(other) = other
+            && !own.may_have_missed_notification
+            && other.position < order
+        {
+            Predecessor::Approximate(other)
+        } else {
+            Predecessor::Unknown
         };
     }
 }

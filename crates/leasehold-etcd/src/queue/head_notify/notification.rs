@@ -64,22 +64,30 @@ pub(crate) fn encode(head: EntryRef, successors: &[EntryRef]) -> Vec<u8> {
 /// Decodes the output of [`encode`].
 pub(crate) fn decode(bytes: &[u8]) -> Option<HeadNotification> {
     let text = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
-    let mut entries = text.split('\n').map(|line| {
-        let (attempt, rest) = line.split_once(' ')?;
-        let (slot, number) = rest.split_once(' ')?;
-        let order: u64 = number.parse().ok()?;
-        // Accept only the canonical form.
-        if order == 0 || order.to_string() != number {
-            return None;
-        }
-        Some(EntryRef { attempt: attempt.parse().ok()?, slot: slot.parse().ok()?, order })
-    });
-    let head = entries.next()??;
-    let successors: Vec<EntryRef> = entries.collect::<Option<_>>()?;
-    let orders = || std::iter::once(head.order).chain(successors.iter().map(|entry| entry.order));
-    let sound =
-        successors.len() <= MAX_SUCCESSORS && orders().zip(orders().skip(1)).all(|(one, next)| one < next);
-    sound.then_some(HeadNotification { head, successors })
+    let mut lines = text.split('\n');
+    let head = decode_line(lines.next()?)?;
+    let successors: Vec<EntryRef> = lines.map(decode_line).collect::<Option<_>>()?;
+
+    let is_ascending =
+        std::iter::once(&head).chain(&successors).is_sorted_by(|one, next| one.order < next.order);
+    if successors.len() > MAX_SUCCESSORS || !is_ascending {
+        return None;
+    }
+
+    Some(HeadNotification { head, successors })
+}
+
+fn decode_line(line: &str) -> Option<EntryRef> {
+    let (attempt, rest) = line.split_once(' ')?;
+    let (slot, number) = rest.split_once(' ')?;
+    let order: u64 = number.parse().ok()?;
+
+    // Accept only the canonical form.
+    if order == 0 || order.to_string() != number {
+        return None;
+    }
+
+    Some(EntryRef { attempt: attempt.parse().ok()?, slot: slot.parse().ok()?, order })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use leasehold_core::backend::replica::WatchEvent;
 use leasehold_core::backend::{AttemptId, BackendError};
 use tokio::time::{Instant, sleep_until};
 
-use super::{HeadWaiters, Predecessor, READ_QUEUE, WaiterTable};
+use super::{HeadWaiters, READ_QUEUE, WaiterTable};
 use crate::connection::listing;
 use crate::connection::watch_mux::KeyRange;
 use crate::error::Idempotency;
@@ -40,7 +40,8 @@ impl HeadWaiters {
     /// Handles notifications until the watch fails permanently.
     async fn watch_notifications(&self, key: &str) -> BackendError {
         loop {
-            if let Err(error) = self.follow_watch(key).await {
+            let followed = self.follow_watch(key).await;
+            if let Err(error) = followed {
                 return error;
             }
         }
@@ -49,7 +50,8 @@ impl HeadWaiters {
     /// Waits until the session has an entry that is not known to be the head.
     async fn wait_for_waiter(&self) {
         let entry_added = self.entry_added.notified();
-        if self.state.lock().entries.values().all(|own| matches!(own.predecessor, Predecessor::AtHead(_))) {
+        let has_waiter = self.state.lock().entries.values().any(|own| !own.predecessor.is_at_head());
+        if !has_waiter {
             entry_added.await;
         }
     }
@@ -92,13 +94,16 @@ impl HeadWaiters {
     }
 
     async fn handle_notification(&self, notification: HeadNotification) {
-        let mut stray = false;
-        let of = notification.head.attempt;
-        self.update_state(|state, wake_list| stray = !state.apply_notification(notification, wake_list));
-        if stray {
+        let addressee = notification.head.attempt;
+        let mut is_delivered = false;
+        self.update_state(|state, wake_list| {
+            is_delivered = state.apply_notification(notification, wake_list)
+        });
+
+        if !is_delivered {
             // The entry was withdrawn without notifying its successor. If forwarding fails, the
             // successors detect the deletion themselves.
-            let _ = self.forward_notification(of).await;
+            let _ = self.forward_notification(addressee).await;
         }
     }
 
@@ -115,11 +120,12 @@ impl HeadWaiters {
         if is_own && !self.state.lock().entries.contains_key(&head.attempt) {
             return Ok(());
         }
-        let Some(of) = EntryRef::of(head) else { return Ok(()) };
+
+        let Some(head) = EntryRef::of(head) else { return Ok(()) };
         let behind: Vec<EntryRef> = behind.iter().filter_map(EntryRef::of).collect();
         let txn = Txn::new()
-            .when([notification::entry_exists(&self.layout, of)])
-            .and_then([notification::notify_op(&self.layout, of, &behind)]);
+            .when([notification::entry_exists(&self.layout, head)])
+            .and_then([notification::notify_op(&self.layout, head, &behind)]);
         self.request(FORWARD_NOTIFICATION, txn).await
     }
 
@@ -130,11 +136,12 @@ impl HeadWaiters {
             return;
         }
         let layout = &self.layout;
-        let unused = Compare::mod_revision(key, CompareOp::Equal, revision);
         let queue_is_empty = Compare::create_revision(layout.prefix(), CompareOp::Equal, 0);
         let queue_is_empty = queue_is_empty.with_range(keys::prefix_end(layout.prefix()));
         let clear_flag =
             Txn::new().when([queue_is_empty]).and_then([TxnOp::delete(layout.notify_flag_key(), None)]);
+
+        let unused = Compare::mod_revision(key, CompareOp::Equal, revision);
         let txn = Txn::new().when([unused]).and_then([TxnOp::delete(key, None), TxnOp::txn(clear_flag)]);
         let _ = self.request(DELETE_KEY, txn).await;
     }
@@ -154,15 +161,18 @@ impl HeadWaiters {
         loop {
             let until = {
                 let mut state = self.state.lock();
-                let until = state.last_used.filter(|_| state.entries.is_empty()).map(|used| used + LINGER);
-                match until {
-                    Some(until) if until <= Instant::now() => {
+                if let Some(last_used) = state.last_used
+                    && state.entries.is_empty()
+                {
+                    let idle_at = last_used + LINGER;
+                    if idle_at <= Instant::now() {
                         state.running = false;
                         // The next enqueue writes the key again.
                         return std::mem::take(&mut state.key_revision);
                     }
-                    Some(until) => until,
-                    None => Instant::now() + LINGER,
+                    idle_at
+                } else {
+                    Instant::now() + LINGER
                 }
             };
             sleep_until(until).await;
