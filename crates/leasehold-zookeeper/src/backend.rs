@@ -20,6 +20,8 @@ use crate::queue::layout;
 use crate::reader::ZooKeeperReader;
 use crate::session::ZooKeeperSession;
 use crate::session::extra_client::Dialer;
+#[cfg(feature = "tls")]
+use crate::session::opening::OPENING;
 use crate::session::opening::{Setup, open_error};
 use crate::session::renewal;
 use crate::session::renewal_window::RenewalWindow;
@@ -104,11 +106,7 @@ impl ZooKeeperBackend {
     }
 
     /// Opens a session within the connect timeout.
-    async fn open(
-        &self,
-        options: &SessionOptions,
-        is_read_only: bool,
-    ) -> Result<ZooKeeperSession, BackendError> {
+    async fn open(&self, options: &SessionOptions, access: Access) -> Result<ZooKeeperSession, BackendError> {
         if options.ttl.is_zero() || i32::try_from(options.ttl.as_millis()).is_err() {
             let message = format!("a ZooKeeper session cannot have a TTL of {:?}", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
@@ -117,20 +115,23 @@ impl ZooKeeperBackend {
             match &self.source {
                 ClientSource::Config(ensemble) => {
                     let password = ensemble.config.login.as_ref().map(|login| login.password.clone());
-                    let connect =
-                        |password| self.connect_new_client(ensemble, password, options, is_read_only);
+                    let connect = |password| self.connect_new_client(ensemble, password, options, access);
                     password.unwrap_or_default().log_in(connect).await
                 }
-                ClientSource::Provided(client) => {
-                    self.use_provided_client(client, options, is_read_only).await
-                }
+                ClientSource::Provided(client) => self.use_provided_client(client, options, access).await,
             }
         };
         let begun = Instant::now();
         let limit = options.connect_timeout;
-        match tokio::time::timeout(limit, connecting).await.unwrap_or_else(|_| Err(self.unavailable())) {
+        let connected =
+            tokio::time::timeout(limit, connecting).await.unwrap_or_else(|_| Err(self.unavailable()));
+
+        match connected {
             Ok(connected) => Ok(connected.start(options)),
-            Err(error) => Err(self.diagnose(error, limit, limit.saturating_sub(begun.elapsed())).await),
+            Err(error) => {
+                let remaining = limit.saturating_sub(begun.elapsed());
+                Err(self.diagnose(error, limit, remaining).await)
+            }
         }
     }
 
@@ -138,14 +139,15 @@ impl ZooKeeperBackend {
         &self,
         client: &Client,
         options: &SessionOptions,
-        is_read_only: bool,
+        access: Access,
     ) -> Result<ConnectedClient, BackendError> {
         connection::wait_connected(client).await.map_err(open_error)?;
-        let ttl = client.session_timeout();
-        let (renewed_at, window) = renewal::prove_alive(client, &options.clock, self.checked_tick(ttl)?)
-            .await
-            .map_err(open_error)?;
-        let setup = if is_read_only {
+
+        let tick = self.checked_tick(client.session_timeout())?;
+        let (renewed_at, window) =
+            renewal::prove_alive(client, &options.clock, tick).await.map_err(open_error)?;
+
+        let setup = if access == Access::ReadOnly {
             Setup::read_only(client, &options.namespace).await?
         } else {
             Setup::for_provided_client(client, &options.namespace).await?
@@ -164,7 +166,7 @@ impl ZooKeeperBackend {
         ensemble: &Ensemble,
         password: String,
         options: &SessionOptions,
-        is_read_only: bool,
+        access: Access,
     ) -> Result<ConnectedClient, BackendError> {
         let settings = ensemble.client_settings(password).await?;
         settings.check_lookup_time(options.ttl)?;
@@ -173,7 +175,8 @@ impl ZooKeeperBackend {
         let connected = ensemble.connect(&settings, options.ttl).await;
         let client = connected.map_err(|error| self.not_connected_error(error))?;
         self.checked_tick(client.session_timeout())?;
-        let setup = if is_read_only {
+
+        let setup = if access == Access::ReadOnly {
             Setup::read_only(&client, &options.namespace).await?
         } else {
             Setup::for_new_client(&client, ensemble, &settings, options).await?
@@ -199,6 +202,15 @@ impl ZooKeeperBackend {
     }
 }
 
+/// The purpose of a new session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// The session only reads, and its opening creates no node.
+    ReadOnly,
+    /// The session can take locks and write registers.
+    ReadWrite,
+}
+
 struct ConnectedClient {
     client: Client,
     ownership: ClientOwnership,
@@ -212,7 +224,9 @@ impl ConnectedClient {
     fn start(self, options: &SessionOptions) -> ZooKeeperSession {
         let Self { client, ownership, setup: Setup { acl, ttl, warnings }, renewed_at, window } = self;
         let liveness = LivenessCell::new(options.clock.clone(), renewed_at, ttl);
-        let liveness = Arc::new(liveness.with_min_remaining(renewal::min_remaining(ttl, window.tick())));
+        let min_remaining = renewal::min_remaining(ttl, window.tick());
+        let liveness = Arc::new(liveness.with_min_remaining(min_remaining));
+
         let connection = Arc::new(Connection::new(client, ownership, acl, liveness, options.request_timeout));
         connection.warnings.send_replace(warnings);
         tokio::spawn(renewal::keep_renewed(connection.clone(), ttl, window, renewed_at));
@@ -249,21 +263,21 @@ impl LockBackend for ZooKeeperBackend {
 
     /// Returns no reports for the application's client, which does not expose its servers.
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        Ok(match &self.source {
-            ClientSource::Config(ensemble) => diagnostics::server_reports(ensemble, limit).await,
-            ClientSource::Provided(_) => Vec::new(),
-        })
+        match &self.source {
+            ClientSource::Config(ensemble) => Ok(diagnostics::server_reports(ensemble, limit).await),
+            ClientSource::Provided(_) => Ok(Vec::new()),
+        }
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let begun = Instant::now();
-        let session = Arc::new(self.open(&options, false).await?);
+        let session = Arc::new(self.open(&options, Access::ReadWrite).await?);
         let remaining = options.connect_timeout.saturating_sub(begun.elapsed());
         check_format(session, &options.namespace, FORMAT, remaining).await
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let connect = async { self.open(&options, true).await.map(ZooKeeperReader) };
+        let connect = async { self.open(&options, Access::ReadOnly).await.map(ZooKeeperReader) };
         read_only::open(self, &options, FORMAT, connect).await
     }
 }
@@ -286,17 +300,17 @@ impl ZooKeeperBackend {
     /// Adds the reason why no server was reached, which the client does not report.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     async fn diagnose(&self, error: BackendError, limit: Duration, remaining: Duration) -> BackendError {
-        let ClientSource::Config(settings) = &self.source else { return error };
+        let ClientSource::Config(ensemble) = &self.source else { return error };
         if error.kind() != BackendErrorKind::Unavailable {
             return error;
         }
         #[cfg(feature = "tls")]
-        if let Some(tls_settings) = &settings.tls_settings
-            && let Some(explained) = tls_settings
-                .diagnose(crate::session::opening::OPENING, &settings.endpoints.known(), limit)
-                .await
-        {
-            return explained;
+        if let Some(tls_settings) = &ensemble.tls_settings {
+            let endpoints = ensemble.endpoints.known();
+            let explained = tls_settings.diagnose(OPENING, &endpoints, limit).await;
+            if let Some(explained) = explained {
+                return explained;
+            }
         }
         let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
         let Some(cause @ (Error::NoHosts | Error::ConnectionLoss)) = cause else { return error };
@@ -304,30 +318,39 @@ impl ZooKeeperBackend {
         let Ok(Ok(reports)) = tokio::time::timeout(limit, self.server_reports(limit / 2)).await else {
             return error;
         };
-        let problem_of = |server: &ServerReport| {
-            server.findings.iter().find(|finding| finding.severity == Severity::Problem).cloned()
-        };
-        // Name each cause once, to keep the line short.
-        let mut causes = BTreeMap::<String, Vec<&str>>::new();
-        for server in &reports {
-            let what = problem_of(server)
-                .map_or("it answers, but opens no session".into(), |found| found.description);
-            causes.entry(what).or_default().push(&server.endpoint);
-        }
-        let found = causes.iter().map(|(what, servers)| format!("{}: {what}", servers.join(",")));
-        let message =
-            format!("no ZooKeeper server opens a session. {}", found.collect::<Vec<_>>().join(", "));
-        let remedy = reports.iter().find_map(problem_of).map(|found| found.remedy).unwrap_or_default();
-        let kind = BackendErrorKind::Unavailable;
-        BackendError::new(kind, message).with_remedy(kind, &remedy).with_source(cause.clone())
+        no_session_error(&reports).with_source(cause.clone())
     }
+}
+
+/// Returns an error that says why each server opens no session.
+fn no_session_error(reports: &[ServerReport]) -> BackendError {
+    let problem_of = |server: &ServerReport| {
+        server.findings.iter().find(|finding| finding.severity == Severity::Problem).cloned()
+    };
+
+    // Name each cause once, to keep the line short.
+    let mut servers_by_cause = BTreeMap::<String, Vec<&str>>::new();
+    for server in reports {
+        let cause = match problem_of(server) {
+            Some(problem) => problem.description,
+            None => "it answers, but opens no session".into(),
+        };
+        servers_by_cause.entry(cause).or_default().push(&server.endpoint);
+    }
+    let causes: Vec<_> =
+        servers_by_cause.iter().map(|(cause, servers)| format!("{}: {cause}", servers.join(","))).collect();
+
+    let kind = BackendErrorKind::Unavailable;
+    let message = format!("no ZooKeeper server opens a session. {}", causes.join(", "));
+    let remedy = reports.iter().find_map(problem_of).map(|problem| problem.remedy).unwrap_or_default();
+    BackendError::new(kind, message).with_remedy(kind, &remedy)
 }
 
 impl fmt::Debug for ZooKeeperBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut debug = f.debug_struct("ZooKeeperBackend");
         match &self.source {
-            ClientSource::Config(settings) => debug.field("config", &settings.config),
+            ClientSource::Config(ensemble) => debug.field("config", &ensemble.config),
             // The client's own `Debug` output might contain secrets.
             ClientSource::Provided(client) => debug.field("client_session", &client.session_id()),
         };

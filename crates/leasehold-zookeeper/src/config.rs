@@ -7,7 +7,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Host, Resolver, Se
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
-const DEFAULT_PORT: u16 = 2181;
+pub(crate) const DEFAULT_PORT: u16 = 2181;
 
 /// The upper bound of the default tick. ZooKeeper's sample configuration uses 2 s, and its
 /// documentation 3 s.
@@ -89,7 +89,8 @@ impl ZooKeeperConfig {
     /// also precedes the [paths of other clients](leasehold_core::Coordinator::at).
     #[must_use]
     pub fn root(mut self, path: impl Into<String>) -> Self {
-        self.root = Some(path.into()).filter(|path| path != "/");
+        let path = path.into();
+        self.root = if path == "/" { None } else { Some(path) };
         self
     }
 
@@ -174,15 +175,12 @@ impl ZooKeeperConfig {
         if self.hosts.is_empty() {
             return bad("a ZooKeeper ensemble needs at least one host".into());
         }
-        if let Some(root) = &self.root {
-            let sound = root.strip_prefix('/').is_some_and(|path| {
-                path.split('/').all(|s| !["", ".", ".."].contains(&s)) && !path.contains(['\0', ','])
-            });
-            if !sound {
-                return bad(format!(
-                    "{root:?} is not a root: expected an absolute path like /apps, without a final slash"
-                ));
-            }
+        if let Some(root) = &self.root
+            && !is_valid_root(root)
+        {
+            return bad(format!(
+                "{root:?} is not a root: expected an absolute path like /apps, without a final slash"
+            ));
         }
         if let Some(login) = &self.login {
             login.validate()?;
@@ -204,17 +202,24 @@ impl ZooKeeperConfig {
 
 impl Login {
     fn validate(&self) -> Result<(), BackendError> {
-        let unsound = match self.method {
+        let has_invalid_character = match self.method {
             AuthMethod::Digest => self.user.contains(':'),
             // The client puts the name between quotation marks.
             #[cfg(feature = "sasl")]
             AuthMethod::Sasl => self.user.contains(['"', '\\', ',']) || self.user.contains(char::is_control),
         };
-        if self.user.is_empty() || unsound {
+
+        if self.user.is_empty() || has_invalid_character {
             return Err(invalid("the ZooKeeper user name is empty or contains an invalid character".into()));
         }
         Ok(())
     }
+}
+
+fn is_valid_root(root: &str) -> bool {
+    let Some(path) = root.strip_prefix('/') else { return false };
+    let has_valid_segments = path.split('/').all(|segment| !["", ".", ".."].contains(&segment));
+    has_valid_segments && !path.contains(['\0', ','])
 }
 
 pub(crate) fn invalid(why: String) -> BackendError {

@@ -2,7 +2,7 @@
 
 pub(crate) use leasehold_core::backend::Idempotency;
 use leasehold_core::backend::{BackendError, BackendErrorKind};
-use zookeeper_client::{Error, MultiWriteError};
+use zookeeper_client::Error;
 
 /// The code of `EphemeralOnLocalSession`, which the client crate does not know.
 const LOCAL_SESSION: i32 = -120;
@@ -94,14 +94,6 @@ pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) 
         _ => format!("{what}: ZooKeeper answered with an error: {error}"),
     };
     BackendError::new(kind, message).with_source(error)
-}
-
-/// Returns the index of the failed operation, if any, and the error.
-pub(crate) fn split_txn_error(error: MultiWriteError) -> (Option<usize>, Error) {
-    match error {
-        MultiWriteError::OperationFailed { index, source } => (Some(index), source),
-        MultiWriteError::RequestFailed { source } => (None, source),
-    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 
 use crate::backend::ZooKeeperBackend;
-use crate::config::{ZooKeeperConfig, invalid};
+use crate::config::{DEFAULT_PORT, ZooKeeperConfig, invalid};
 
 /// The URL scheme `zookeeper://USER:PASSWORD@HOST:PORT,HOST:PORT?tick=2s`. The feature `tls` adds
 /// `zookeepers`.
@@ -29,7 +29,8 @@ impl Scheme for ZooKeeperScheme {
     }
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
-        let mut config = ZooKeeperConfig::new(url.hosts_with_port(2181)?);
+        let mut config = ZooKeeperConfig::new(url.hosts_with_port(DEFAULT_PORT)?);
+
         let auth = url.take_option("auth");
         let user = url.user_and_password()?;
         config = match (auth.as_deref(), user) {

@@ -32,24 +32,28 @@ impl NearestNode {
             let reply = client.get_acl(path).await;
             on_reply();
             let (acl, stat) = match reply {
+                Ok((acl, stat)) => (Some(acl), Some(stat)),
                 Err(Error::NoNode) if path != "/" => {
                     path = parent(path);
                     continue;
                 }
                 Err(Error::NoAuth) => (None, None),
-                reply => Some(reply?).unzip(),
+                Err(error) => return Err(error),
             };
             let (nearest_path, nearest_stat) = *nearest.get_or_insert((path, stat));
-            if path != "/" && acl.as_deref().zip(stat).is_some_and(is_public_ancestor) {
+
+            if path != "/"
+                && let Some(acl) = &acl
+                && let Some(stat) = &stat
+                && is_public_ancestor(acl, stat)
+            {
                 path = parent(path);
                 continue;
             }
             // Without the right `admin`, the server replaces each digest by an `x`.
             let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
-            let hidden = acl
-                .as_ref()
-                .is_none_or(|acl| acl.iter().any(is_masked))
-                .then(|| hidden_acl_warning(client, path));
+            let is_hidden = acl.as_ref().is_none_or(|acl| acl.iter().any(is_masked));
+            let hidden = if is_hidden { Some(hidden_acl_warning(client, path)) } else { None };
             let acl = acl.into_iter().flatten().filter(|entry| !is_masked(entry)).collect();
             return Ok(Self { path: nearest_path.to_owned(), stat: nearest_stat, acl, hidden });
         }
@@ -57,10 +61,14 @@ impl NearestNode {
 }
 
 fn parent(path: &str) -> &str {
-    &path[..path.rfind('/').unwrap_or(0).max(1)]
+    match path.rfind('/') {
+        // The root keeps its slash.
+        None | Some(0) => &path[..1],
+        Some(end) => &path[..end],
+    }
 }
 
-fn is_public_ancestor((acl, stat): (&[Acl], Stat)) -> bool {
+fn is_public_ancestor(acl: &[Acl], stat: &Stat) -> bool {
     stat.aversion == 0
         && usize::try_from(stat.data_length) == Ok(PUBLIC_ANCESTOR.len())
         && acl.iter().any(is_world)
@@ -98,8 +106,9 @@ impl AclPolicy {
         let (ids, inherits) = match sharing {
             // Without a login, only an address can give the session its own rights.
             Sharing::With(others) if has_login || others.iter().any(|(scheme, _)| scheme == "ip") => {
+                let own = if has_login { Some(AuthId::authed()) } else { None };
                 let shared = others.iter().map(|(scheme, id)| AuthId::new(scheme, id));
-                (has_login.then(AuthId::authed).into_iter().chain(shared).collect(), others.is_empty())
+                (own.into_iter().chain(shared).collect(), others.is_empty())
             }
             Sharing::With(_) => (vec![AuthId::anyone()], true),
             Sharing::WithEverybody => (vec![AuthId::anyone()], false),
@@ -117,7 +126,7 @@ impl AclPolicy {
 
     /// Returns a warning if the node's ACL should be inherited, but is hidden.
     pub(crate) fn warning(&self, node: &NearestNode) -> Option<Finding> {
-        node.hidden.clone().filter(|_| self.inherits)
+        if self.inherits { node.hidden.clone() } else { None }
     }
 
     /// Returns the policy for a namespace at or below `node`.
@@ -154,7 +163,9 @@ impl AclPolicy {
     }
 
     fn with_nodes(&self, nodes: Vec<Acl>, above: &NearestNode) -> Self {
-        let world = above.acl.iter().find(|entry| is_world(entry)).filter(|_| !nodes.iter().any(is_world));
+        let are_nodes_open = nodes.iter().any(is_world);
+        let world = if are_nodes_open { None } else { above.acl.iter().find(|entry| is_world(entry)) };
+
         let ancestors = match world {
             Some(world) => {
                 let rights = world.permission() & (Permission::READ | Permission::CREATE);
@@ -172,7 +183,8 @@ impl AclPolicy {
         let applies = |entry: &Acl| is_world(entry) || (!self.has_login && entry.scheme() == "ip");
         let suffices = acl.iter().all(|entry| entry.permission() == Permission::ALL)
             || acl.iter().any(|entry| applies(entry) && entry.permission().has(needed));
-        acl.iter().chain(self.default.iter().filter(|_| !suffices)).cloned().collect()
+
+        if suffices { acl.to_vec() } else { [acl, &self.default].concat() }
     }
 
     pub(crate) fn for_nodes(&self) -> Acls<'_> {
@@ -181,16 +193,14 @@ impl AclPolicy {
 
     pub(crate) fn for_register(&self, path: &str) -> Vec<Acl> {
         let is_public = self.is_public && path.ends_with("/!format");
-        self.nodes
-            .iter()
-            .cloned()
-            .chain(is_public.then(|| Acl::new(Permission::READ, AuthId::anyone())))
-            .collect()
+        let for_world = if is_public { Some(Acl::new(Permission::READ, AuthId::anyone())) } else { None };
+        self.nodes.iter().cloned().chain(for_world).collect()
     }
 
     /// Returns the data and the ACL for missing nodes above the namespace or the foreign directory.
     pub(crate) fn for_ancestors(&self) -> (&'static [u8], Acls<'_>) {
-        (if self.is_public { PUBLIC_ANCESTOR } else { &[] }, Acls::new(&self.ancestors))
+        let data = if self.is_public { PUBLIC_ANCESTOR } else { &[] };
+        (data, Acls::new(&self.ancestors))
     }
 }
 

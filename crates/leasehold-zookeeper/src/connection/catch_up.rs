@@ -12,7 +12,8 @@
 use futures::FutureExt;
 use zookeeper_client::{Client, Error};
 
-use crate::error::split_txn_error;
+use crate::connection::ANY_VERSION;
+use crate::queue::enqueue::commit;
 
 /// The request that precedes a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,13 +39,13 @@ impl CatchUp {
     }
 }
 
-fn check<'a>(client: &'a Client, path: &str) -> impl Future<Output = Result<(), Error>> + Send + use<'a> {
-    let mut transaction = client.new_multi_writer();
-    let reply = transaction.add_check_version(path, -1).map(|()| transaction.commit());
+fn check<'a>(client: &'a Client, path: &'a str) -> impl Future<Output = Result<(), Error>> + Send + use<'a> {
+    let committed = commit(client, move |writer| writer.add_check_version(path, ANY_VERSION));
+
     async move {
-        match reply?.await.map_err(split_txn_error) {
-            Ok(_) | Err((_, Error::NoNode)) => Ok(()),
-            Err((_, error)) => Err(error),
+        match committed.await.map_err(Error::from) {
+            Ok(_) | Err(Error::NoNode) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 }

@@ -26,7 +26,7 @@ use leasehold_core::backend::{
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zookeeper_client::{Client, Connector, Error};
 
-use crate::config::{AuthMethod, ZooKeeperConfig};
+use crate::config::{AuthMethod, Login, ZooKeeperConfig};
 #[cfg(feature = "tls")]
 use crate::connection::tls::{SessionCertificates, TlsSettings};
 use crate::diagnostics;
@@ -46,6 +46,9 @@ const RACE_DELAY: Duration = Duration::from_millis(1_500);
 /// The limit for the racing clients. With a silent server among three, all start with this server
 /// in fewer than one of a million sessions.
 const MAX_CLIENTS: usize = 16;
+
+/// The number of times that a connect string lists a single server.
+const SINGLE_SERVER_LISTINGS: usize = 3;
 
 /// The start of an entry with TLS.
 pub(crate) const TLS_PREFIX: &str = "tcp+tls://";
@@ -89,9 +92,15 @@ impl Ensemble {
     /// `InvalidConfig` if the configuration cannot work.
     pub(crate) fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
         let hosts = config.validate()?;
+        #[cfg(feature = "tls")]
+        let tls_settings = match &config.tls {
+            Some(tls) => Some(TlsSettings::new(tls, &hosts)?),
+            None => None,
+        };
+
         Ok(Self {
             #[cfg(feature = "tls")]
-            tls_settings: config.tls.as_ref().map(|tls| TlsSettings::new(tls, &hosts)).transpose()?,
+            tls_settings,
             endpoints: Endpoints::new(hosts, config.resolver.clone()),
             config,
         })
@@ -99,14 +108,17 @@ impl Ensemble {
 
     /// Resolves the names and reads the certificates. `password` is used if a user is configured.
     pub(crate) async fn client_settings(&self, password: String) -> Result<ClientSettings, BackendError> {
-        let (servers, is_single_server) = self.servers(&self.endpoints.resolve().await?);
-        let connector = match self.config.login.as_ref().map(|login| (login.method, &login.user)) {
+        let resolved = self.endpoints.resolve().await?;
+        let servers = self.servers(&resolved);
+        let is_single_server = self.is_single_server(&resolved);
+
+        let connector = match &self.config.login {
             None => Client::connector(),
-            Some((AuthMethod::Digest, user)) => {
+            Some(Login { method: AuthMethod::Digest, user, .. }) => {
                 Client::connector().with_auth("digest", format!("{user}:{password}").as_bytes())
             }
             #[cfg(feature = "sasl")]
-            Some((AuthMethod::Sasl, user)) => Client::connector()
+            Some(Login { method: AuthMethod::Sasl, user, .. }) => Client::connector()
                 .with_sasl(zookeeper_client::SaslOptions::digest_md5(user.clone(), password)),
         };
         Ok(ClientSettings {
@@ -163,11 +175,11 @@ impl Ensemble {
         }
     }
 
-    /// Returns the servers of a new session, and `true` if they are a single server.
-    fn servers(&self, resolved: &[Endpoint]) -> (Vec<Server>, bool) {
+    /// Returns the servers of a new session.
+    fn servers(&self, resolved: &[Endpoint]) -> Vec<Server> {
         let hosts = self.endpoints.hosts();
         if self.has_tls() {
-            return (hosts.iter().cloned().map(Server::TlsName).collect(), hosts.len() == 1);
+            return hosts.iter().cloned().map(Server::TlsName).collect();
         }
 
         let mut servers = Vec::new();
@@ -179,7 +191,13 @@ impl Ensemble {
                 servers.extend(own.map(|endpoint| Server::Address(endpoint.address())));
             }
         }
-        (servers, hosts.len() == 1 && count_servers(resolved.iter()) == 1)
+        servers
+    }
+
+    /// Returns `true` if a new session has a single server. With TLS, a name counts as one server.
+    fn is_single_server(&self, resolved: &[Endpoint]) -> bool {
+        let is_single_host = self.endpoints.hosts().len() == 1;
+        is_single_host && (self.has_tls() || count_servers(resolved.iter()) == 1)
     }
 
     pub(crate) fn has_tls(&self) -> bool {
@@ -198,8 +216,13 @@ impl Ensemble {
         let known = self.endpoints.known();
         let servers_of = |host| count_servers(known.iter().filter(|endpoint| endpoint.host() == host));
         let host = self.endpoints.hosts().iter().find(|host| servers_of(*host) > 1)?;
-        let (members, _) = client.get_config().await.ok().unzip();
-        let hosts: Vec<_> = match member_names(&String::from_utf8_lossy(&members.unwrap_or_default())) {
+
+        let members = match client.get_config().await {
+            Ok((members, _)) => members,
+            Err(_) => Vec::new(),
+        };
+        let members = String::from_utf8_lossy(&members);
+        let hosts: Vec<_> = match member_names(&members) {
             Some(names) => names.iter().map(|name| format!("{name}:{}", host.port())).collect(),
             None => (0..servers_of(host)).map(|index| format!("zk-{index}.{host}")).collect(),
         };
@@ -231,7 +254,10 @@ fn member_names(config: &str) -> Option<Vec<&str>> {
     let members = config.lines().filter_map(|line| line.strip_prefix("server.")?.split(['=', ':']).nth(1));
     let names: Vec<_> = members.collect();
     let is_address = |name: &&str| name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
-    (!names.is_empty() && !names.iter().any(is_address)).then_some(names)
+    if names.is_empty() || names.iter().any(is_address) {
+        return None;
+    }
+    Some(names)
 }
 
 /// Returns the time after which the client leaves a silent server.
@@ -280,7 +306,7 @@ impl ClientSettings {
     where
         F: Future<Output = Result<Client, Error>>,
     {
-        let attempt = |endpoint: Endpoint| {
+        let try_endpoint = |endpoint: Endpoint| {
             let entry = match self.servers[..] {
                 [Server::TlsName(_), ..] => format!("{TLS_PREFIX}{}", endpoint.host()),
                 _ => endpoint.address().to_string(),
@@ -289,11 +315,13 @@ impl ClientSettings {
             connecting.map_err(|error| backend_error("connection", Idempotency::ReadOnly, error))
         };
 
-        let connected = self.endpoints.connect(attempt).await;
-        connected.map(|(_, client)| client).map_err(|error| {
-            let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
-            cause.cloned().unwrap_or(Error::NoHosts)
-        })
+        match self.endpoints.connect(try_endpoint).await {
+            Ok((_, client)) => Ok(client),
+            Err(error) => {
+                let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
+                Err(cause.cloned().unwrap_or(Error::NoHosts))
+            }
+        }
     }
 
     /// Returns the connect string of a short connection to `server`.
@@ -304,8 +332,9 @@ impl ClientSettings {
     fn connect_string(&self, entries: &[String]) -> String {
         // The client tries each entry, then pauses for about as long as the outage has lasted. A
         // try can fail because a concurrent renewal takes over the session. So a single server is
-        // listed three times.
-        let listed = vec![entries.join(","); if self.is_single_server { 3 } else { 1 }];
+        // listed several times.
+        let listings = if self.is_single_server { SINGLE_SERVER_LISTINGS } else { 1 };
+        let listed = vec![entries.join(","); listings];
         listed.join(",") + &self.root
     }
 
@@ -353,10 +382,11 @@ impl ClientSettings {
         // Like the client, these endpoints remember no address.
         let fresh = Endpoints::new(self.endpoints.hosts().iter().cloned(), Resolver::system());
         let limit = silence_timeout(ttl);
-        let Ok(resolved) = timeout(limit, fresh.resolve()).await else {
-            return Some(slow_lookup_error(limit));
-        };
-        resolved.err().map(|error| error.reworded(error.kind(), format!("DNS: {}", error.message())))
+        match timeout(limit, fresh.resolve()).await {
+            Ok(Ok(_)) => None,
+            Ok(Err(error)) => Some(error.reworded(error.kind(), format!("DNS: {}", error.message()))),
+            Err(_) => Some(slow_lookup_error(limit)),
+        }
     }
 
     /// Returns a connector that asks for the session timeout `ttl`.

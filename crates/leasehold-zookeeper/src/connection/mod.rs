@@ -58,6 +58,17 @@ pub(crate) const MAX_VALUE_BYTES: usize = 0xf_ffff - 8 * 1024;
 /// The maximum number of concurrent requests for a single listing.
 pub(crate) const MAX_IN_FLIGHT: usize = 64;
 
+/// The data version that the server reads as "any version".
+pub(crate) const ANY_VERSION: i32 = -1;
+
+/// The result of inspecting another client's directory.
+pub(crate) struct ForeignDirectory {
+    /// The policy for new nodes in the directory.
+    pub(crate) acl: AclPolicy,
+    /// `true` if the directory is missing or has no children.
+    pub(crate) is_empty: bool,
+}
+
 pub(crate) enum ClientOwnership {
     /// Created by the backend, and closed with the session.
     Owned(Box<Dialer>),
@@ -139,7 +150,10 @@ impl Connection {
     /// Returns the client if the session is alive.
     pub(crate) fn client(&self) -> Result<Arc<Client>, BackendError> {
         let client = self.client.lock().clone();
-        client.filter(|_| self.liveness.is_alive()).ok_or_else(session_lost)
+        match client {
+            Some(client) if self.liveness.is_alive() => Ok(client),
+            _ => Err(session_lost()),
+        }
     }
 
     /// Returns the dialer for extra clients, or `None` for the application's client.
@@ -188,9 +202,12 @@ impl Connection {
                 let unfinished = self.pending_close.clone();
                 runtime.spawn(async move {
                     let _ended = ended;
+                    let closer = end.await;
+
                     // If a foreign server has reported the end, the session still lives. Closing it
                     // would pass the locks on while their work is stopping.
-                    *unfinished.lock() = end.await.filter(|_| reason != LossReason::SessionEnded);
+                    let closer = if reason == LossReason::SessionEnded { None } else { closer };
+                    *unfinished.lock() = closer;
                 });
             }
             ClientOwnership::Provided if !left.is_empty() => {
@@ -206,12 +223,11 @@ impl Connection {
     /// Waits for the cleanup after `shut_down`, and retries a failed close once.
     pub(crate) async fn finish_close(&self) {
         self.closed.cancelled().await;
-        let unfinished = || self.pending_close.lock();
-        let left = unfinished().clone();
-        if let Some(left) = left
-            && left.close().await
-        {
-            *unfinished() = None;
+
+        let Some(closer) = self.pending_close.lock().clone() else { return };
+        let is_closed = closer.close().await;
+        if is_closed {
+            *self.pending_close.lock() = None;
         }
     }
 }
@@ -265,20 +281,31 @@ impl Request<'_> {
             wait_connected(&self.client).await.map_err(|error| self.read_error(error))?;
             work.await
         };
-        let what = self.what;
+
         tokio::select! {
             biased;
             outcome = connected_work => outcome,
-            () = self.connection.wait_shutdown() => Err(if self.persistent && self.is_indeterminate() {
-                BackendError::new(BackendErrorKind::Indeterminate, format!("{what}: the session ended before the reply"))
-            } else {
-                session_lost()
-            }),
-            () = self.wait_timed_out() => Err(if self.is_indeterminate() {
-                BackendError::new(BackendErrorKind::Indeterminate, format!("{what}: no reply in time"))
-            } else {
-                BackendError::new(BackendErrorKind::Unavailable, format!("{what}: no ZooKeeper server answered in time"))
-            }),
+            () = self.connection.wait_shutdown() => Err(self.shutdown_error()),
+            () = self.wait_timed_out() => Err(self.timeout_error()),
+        }
+    }
+
+    fn shutdown_error(&self) -> BackendError {
+        if self.persistent && self.is_indeterminate() {
+            let message = format!("{}: the session ended before the reply", self.what);
+            BackendError::new(BackendErrorKind::Indeterminate, message)
+        } else {
+            session_lost()
+        }
+    }
+
+    fn timeout_error(&self) -> BackendError {
+        if self.is_indeterminate() {
+            let message = format!("{}: no reply in time", self.what);
+            BackendError::new(BackendErrorKind::Indeterminate, message)
+        } else {
+            let message = format!("{}: no ZooKeeper server answered in time", self.what);
+            BackendError::new(BackendErrorKind::Unavailable, message)
         }
     }
 
@@ -309,7 +336,9 @@ impl Request<'_> {
     pub(crate) async fn write<T>(&self, reply: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.set_indeterminate(true);
         let outcome = self.reply(reply).await;
-        self.set_indeterminate(outcome.as_ref().is_err_and(|error| !error::is_definite(error)));
+
+        let is_undecided = outcome.as_ref().is_err_and(|error| !error::is_definite(error));
+        self.set_indeterminate(is_undecided);
         outcome
     }
 
@@ -333,27 +362,31 @@ impl Request<'_> {
         error::backend_error(self.what, Idempotency::AtMostOnce, error)
     }
 
-    /// Returns the policy for the nodes of a foreign directory, and `true` if it has no children.
+    /// Reads the ACL and the stat of a foreign directory, or of its nearest ancestor.
     pub(crate) async fn inspect_foreign_directory(
         &self,
         path: &str,
-    ) -> Result<(AclPolicy, bool), BackendError> {
-        let node =
-            match NearestNode::find(&self.client, path, || *self.replied_at.lock() = Instant::now()).await {
-                Err(Error::NoNode) => return Err(missing_root_error(&self.client)),
-                found => found.map_err(|error| self.read_error(error))?,
-            };
+    ) -> Result<ForeignDirectory, BackendError> {
+        let restart_timeout = || *self.replied_at.lock() = Instant::now();
+        let node = match NearestNode::find(&self.client, path, restart_timeout).await {
+            Ok(node) => node,
+            Err(Error::NoNode) => return Err(missing_root_error(&self.client)),
+            Err(error) => return Err(self.read_error(error)),
+        };
+
         let Connection { acl, warnings, .. } = self.connection;
         if let Some(warning) = acl.warning(&node) {
             // One warning is enough for all directories.
             warnings.send_if_modified(|known| {
                 let is_new = known.iter().all(|known| known.remedy != warning.remedy);
-                known.extend(is_new.then_some(warning));
+                if is_new {
+                    known.push(warning);
+                }
                 is_new
             });
         }
         let is_empty = node.path != path || node.stat.is_some_and(|stat| stat.num_children == 0);
-        Ok((acl.in_foreign_directory(path, &node), is_empty))
+        Ok(ForeignDirectory { acl: acl.in_foreign_directory(path, &node), is_empty })
     }
 
     /// Creates the directory of a queue.
@@ -390,12 +423,12 @@ impl Request<'_> {
             match self.reply(self.client.create(path, data, options)).await {
                 Ok(_) | Err(Error::NodeExists) => _ = missing.pop(),
                 Err(Error::NoNode) => {
-                    // If a top-level node has no parent, the chroot is missing.
-                    let end = path
-                        .rfind('/')
-                        .filter(|end| *end > 0)
-                        .ok_or_else(|| missing_root_error(&self.client))?;
-                    missing.push((&path[..end], above_data, CreateMode::Persistent.with_acls(above)));
+                    let parent = match path.rfind('/') {
+                        // If a top-level node has no parent, the chroot is missing.
+                        None | Some(0) => return Err(missing_root_error(&self.client)),
+                        Some(end) => &path[..end],
+                    };
+                    missing.push((parent, above_data, CreateMode::Persistent.with_acls(above)));
                 }
                 Err(error) => return Err(error::backend_error(self.what, Idempotency::ReadOnly, error)),
             }

@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zookeeper_client::{Client, Error};
 
 use crate::connection::ensemble::{ClientSettings, Server};
-use crate::error::split_txn_error;
 
 /// Asks a server for a session with `ttl`, before the future is polled.
 fn open(
@@ -38,7 +37,8 @@ pub(crate) async fn granted_ttl(settings: &ClientSettings, server: &Server, ttl:
     let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
     loop {
         settings.refresh_addresses().await;
-        if let Some(client) = open(settings, server, ttl).await {
+        let opened = open(settings, server, ttl).await;
+        if let Some(client) = opened {
             return client.session_timeout();
         }
         sleep(backoff.next_delay()).await;
@@ -46,46 +46,59 @@ pub(crate) async fn granted_ttl(settings: &ClientSettings, server: &Server, ttl:
 }
 
 /// The servers that have opened a session.
-pub(crate) struct Survey(Vec<(String, Client)>);
+pub(crate) struct Survey {
+    clients: Vec<(String, Client)>,
+}
 
 /// A survey that waits for the servers.
-pub(crate) struct PendingSurvey(Vec<(String, BoxFuture<'static, Option<Client>>)>);
+pub(crate) struct PendingSurvey {
+    openings: Vec<(String, BoxFuture<'static, Option<Client>>)>,
+}
 
 impl PendingSurvey {
     /// Asks each of several servers for a session with `ttl`.
     pub(crate) fn start(settings: &ClientSettings, ttl: Duration) -> Self {
+        if settings.is_single_server {
+            return Self { openings: Vec::new() };
+        }
+
         let ask = |server: &Server| (server.to_string(), open(settings, server, ttl).boxed());
-        Self(settings.servers.iter().filter(|_| !settings.is_single_server).map(ask).collect())
+        Self { openings: settings.servers.iter().map(ask).collect() }
     }
 
     pub(crate) async fn finish(self, deadline: Instant) -> Survey {
         let mut answered = Vec::new();
-        for (server, opening) in self.0 {
-            answered
-                .extend(timeout_at(deadline, opening).await.ok().flatten().map(|client| (server, client)));
+        for (server, opening) in self.openings {
+            let opened = timeout_at(deadline, opening).await;
+            if let Ok(Some(client)) = opened {
+                answered.push((server, client));
+            }
         }
-        Survey(answered)
+        Survey { clients: answered }
     }
 }
 
 impl Survey {
     /// Returns the shortest of `granted` and the TTLs of the short sessions.
     pub(crate) fn shortest_ttl(&self, granted: Duration) -> Duration {
-        self.0.iter().map(|(_, client)| client.session_timeout()).fold(granted, Duration::min)
+        self.clients.iter().map(|(_, client)| client.session_timeout()).fold(granted, Duration::min)
     }
 
     /// Returns a warning if the servers grant different TTLs.
     pub(crate) fn warning(&self) -> Option<Finding> {
         let shortest = self.shortest_ttl(Duration::MAX);
-        self.0.iter().find(|(_, client)| client.session_timeout() != shortest)?;
-        let grants =
-            self.0.iter().map(|(server, client)| format!("{server}: {:?}", client.session_timeout()));
+        if self.clients.iter().all(|(_, client)| client.session_timeout() == shortest) {
+            return None;
+        }
+
+        let grants: Vec<_> = self
+            .clients
+            .iter()
+            .map(|(server, client)| format!("{server}: {:?}", client.session_timeout()))
+            .collect();
         Some(Finding::new(
             Severity::Warning,
-            format!(
-                "the servers grant different TTLs ({}), so the shortest counts",
-                Vec::from_iter(grants).join(", ")
-            ),
+            format!("the servers grant different TTLs ({}), so the shortest counts", grants.join(", ")),
             "give all servers the same tickTime, minSessionTimeout and maxSessionTimeout",
         ))
     }
@@ -101,13 +114,22 @@ impl Survey {
         node: &str,
         limit: Duration,
     ) -> Result<(), BackendError> {
-        let checks = self.0.iter().map(|(server, client)| async move {
-            (timeout(limit, has_node(client, node)).await == Ok(Some(false))).then_some(server.as_str())
+        let checks = self.clients.iter().map(|(server, client)| async move {
+            match timeout(limit, check_node(client, node)).await {
+                Ok(Presence::Absent) => Some(server.as_str()),
+                Ok(Presence::Present | Presence::Unknown) | Err(_) => None,
+            }
         });
         let apart: Vec<_> = join_all(checks).await.into_iter().flatten().collect();
-        if apart.is_empty() || has_node(creator, node).await != Some(true) {
+        if apart.is_empty() {
             return Ok(());
         }
+
+        let at_creator = check_node(creator, node).await;
+        if at_creator != Presence::Present {
+            return Ok(());
+        }
+
         let kind = BackendErrorKind::InvalidConfig;
         let message = format!(
             "the servers belong to different ensembles, which would each grant the same lock: a new node is missing on {}",
@@ -118,12 +140,24 @@ impl Survey {
     }
 }
 
-/// Returns `None` after an error.
-async fn has_node(client: &Client, node: &str) -> Option<bool> {
+/// A server's answer to the check of a node.
+#[derive(PartialEq, Eq)]
+enum Presence {
+    /// The server has the node.
+    Present,
+    /// A transaction has proven that the server lacks the node.
+    Absent,
+    /// The check has failed.
+    Unknown,
+}
+
+async fn check_node(client: &Client, node: &str) -> Presence {
     let mut transaction = client.new_multi_writer();
-    transaction.add_check_version(node, 0).ok()?;
-    match transaction.commit().await.map_err(split_txn_error) {
-        Ok(_) => Some(true),
-        Err((_, error)) => (error == Error::NoNode).then_some(false),
+    let Ok(()) = transaction.add_check_version(node, 0) else { return Presence::Unknown };
+
+    match transaction.commit().await.map_err(Error::from) {
+        Ok(_) => Presence::Present,
+        Err(Error::NoNode) => Presence::Absent,
+        Err(_) => Presence::Unknown,
     }
 }

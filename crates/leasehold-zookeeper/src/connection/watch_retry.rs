@@ -1,11 +1,12 @@
 //! Watch operations that retry across disconnections.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff};
 use zookeeper_client::Error;
 
-use crate::connection::watches::{NodeEvent, RegisteredWatch, WatchKind};
+use crate::connection::watches::{InitialState, NodeEvent, RegisteredWatch, Watch, WatchKind};
 use crate::connection::{Connection, session_lost, wait_connected};
 use crate::error::{self, Idempotency};
 
@@ -92,7 +93,7 @@ pub(crate) async fn wait_before_retry(
 
 /// A waiter's reference to a registered watch.
 pub(crate) struct WatchHandle {
-    pub(crate) initial: crate::connection::watches::InitialState,
+    pub(crate) initial: InitialState,
     pub(crate) registered: RegisteredWatch,
-    _watch: std::sync::Arc<crate::connection::watches::Watch>,
+    _watch: Arc<Watch>,
 }

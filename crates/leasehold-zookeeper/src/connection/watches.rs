@@ -102,6 +102,20 @@ pub(crate) enum InitialState {
     Children(Arc<Children>),
 }
 
+impl InitialState {
+    fn of_node(stat: &Stat) -> Self {
+        Self::Node {
+            changed: as_unsigned(stat.mzxid),
+            owner: stat.ephemeral_owner,
+            value_bytes: stat.data_length,
+        }
+    }
+
+    fn of_children(layout: Layout, names: &[String], stat: &Stat) -> Self {
+        Self::Children(Arc::new(Children::new(layout, names, stat.pzxid)))
+    }
+}
+
 /// The event that fired a watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeEvent {
@@ -177,7 +191,12 @@ pub(crate) struct Reservation {
 impl Reservation {
     /// Adds `bytes` to `total`. Returns `None` if the sum would exceed `budget`.
     fn new(total: &Arc<AtomicUsize>, bytes: usize, budget: usize) -> Option<Self> {
-        total.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= budget)).ok()?;
+        let add = |used: usize| {
+            let sum = used + bytes;
+            if sum <= budget { Some(sum) } else { None }
+        };
+
+        total.fetch_update(Relaxed, Relaxed, add).ok()?;
         Some(Self { bytes, total: total.clone() })
     }
 }
@@ -219,7 +238,9 @@ impl Watches {
         let key = (kind, path.to_owned());
         let mut table = self.table.lock();
         let shared = table.get(&key).and_then(Weak::upgrade);
-        if let Some(shared) = shared.as_ref().filter(|watch| !watch.is_spent()) {
+        if let Some(shared) = &shared
+            && !shared.is_spent()
+        {
             return shared.clone();
         }
         let reservation = Reservation::new(&self.bytes, path_bytes(client, path), kind.budget());
@@ -227,8 +248,9 @@ impl Watches {
         let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();
         let watch = Arc::new(Watch { key: key.clone(), reservation, watches: self.clone(), registered });
         table.insert(key, Arc::downgrade(&watch));
-        drop(table);
+
         // Unlock first: dropping the last reference to a watch locks the table.
+        drop(table);
         drop(shared);
         watch
     }
@@ -267,7 +289,11 @@ impl Watch {
         let closing = closing.clone();
         runtime.spawn(async move {
             let _shares = (reservation, unused);
-            let fired = async { Some(registered.await.ok()?.wait_fired().await) };
+            let fired = async {
+                if let Ok(registered) = registered.await {
+                    registered.wait_fired().await;
+                }
+            };
             let _ = timeout(REMOVAL_DELAY, closing.run_until_cancelled(fired)).await;
         });
     }
@@ -296,67 +322,77 @@ async fn register_watch(
 ) -> Result<RegisteredWatch, Error> {
     // Subscribe before sending, to see every later disconnection.
     let continuity = Continuity::from_now(&client);
-    let registered = |initial, watcher: Option<OneshotWatcher>| {
-        let fired = watcher.map(|watcher| wait_event(watcher, continuity).boxed().shared());
-        Ok(RegisteredWatch { initial, is_watched, fired, poll_lock: Arc::default() })
+
+    let (initial, fired) = if is_watched {
+        let (initial, watcher) = read_and_watch(&client, kind, &path).await?;
+        (initial, watcher.map(|watcher| wait_event(watcher, continuity).boxed().shared()))
+    } else {
+        let initial = read_without_watch(&client, kind, &path).await?;
+        (initial, Some(wait_next_poll().boxed().shared()))
     };
-    let node = |stat: &Stat| InitialState::Node {
-        changed: as_unsigned(stat.mzxid),
-        owner: stat.ephemeral_owner,
-        value_bytes: stat.data_length,
-    };
-    let children = |layout, children: &[String], stat: &Stat| {
-        InitialState::Children(Arc::new(Children::new(layout, children, stat.pzxid)))
-    };
-    if !is_watched {
-        let initial = match kind {
-            WatchKind::Children(layout) => match client.get_children(&path).await {
-                Ok((names, stat)) => children(layout, &names, &stat),
-                Err(Error::NoNode) => InitialState::Absent,
-                Err(error) => return Err(error),
-            },
-            WatchKind::Data | WatchKind::KnownEntry | WatchKind::Creation => {
-                client.check_stat(&path).await?.map_or(InitialState::Absent, |stat| node(&stat))
-            }
-        };
-        let later = async {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            NodeEvent::Changed
-        };
-        let fired = Some(later.boxed().shared());
-        return Ok(RegisteredWatch { initial, is_watched, fired, poll_lock: Arc::default() });
-    }
+
+    Ok(RegisteredWatch { initial, is_watched, fired, poll_lock: Arc::default() })
+}
+
+/// Reads a node and sets a watch. Returns no watcher if there was no node to watch.
+async fn read_and_watch(
+    client: &Client,
+    kind: WatchKind,
+    path: &str,
+) -> Result<(InitialState, Option<OneshotWatcher>), Error> {
     match kind {
-        WatchKind::Data | WatchKind::KnownEntry => match client.get_and_watch_data(&path).await {
-            Ok((_, stat, watcher)) => registered(node(&stat), Some(watcher)),
-            Err(Error::NoNode) => registered(InitialState::Absent, None),
+        WatchKind::Data | WatchKind::KnownEntry => match client.get_and_watch_data(path).await {
+            Ok((_, stat, watcher)) => Ok((InitialState::of_node(&stat), Some(watcher))),
+            Err(Error::NoNode) => Ok((InitialState::Absent, None)),
             Err(error) => Err(error),
         },
-        WatchKind::Children(layout) => match client.get_and_watch_children(&path).await {
-            Ok((names, stat, watcher)) => registered(children(layout, &names, &stat), Some(watcher)),
-            Err(Error::NoNode) => registered(InitialState::Absent, None),
+        WatchKind::Children(layout) => match client.get_and_watch_children(path).await {
+            Ok((names, stat, watcher)) => {
+                Ok((InitialState::of_children(layout, &names, &stat), Some(watcher)))
+            }
+            Err(Error::NoNode) => Ok((InitialState::Absent, None)),
             Err(error) => Err(error),
         },
-        WatchKind::Creation => match client.check_and_watch_stat(&path).await {
-            Ok((Some(stat), watcher)) => registered(node(&stat), Some(watcher)),
-            Ok((None, watcher)) => registered(InitialState::Absent, Some(watcher)),
-            Err(error) => Err(error),
+        WatchKind::Creation => match client.check_and_watch_stat(path).await? {
+            (Some(stat), watcher) => Ok((InitialState::of_node(&stat), Some(watcher))),
+            (None, watcher) => Ok((InitialState::Absent, Some(watcher))),
         },
     }
+}
+
+async fn read_without_watch(client: &Client, kind: WatchKind, path: &str) -> Result<InitialState, Error> {
+    match kind {
+        WatchKind::Children(layout) => match client.get_children(path).await {
+            Ok((names, stat)) => Ok(InitialState::of_children(layout, &names, &stat)),
+            Err(Error::NoNode) => Ok(InitialState::Absent),
+            Err(error) => Err(error),
+        },
+        WatchKind::Data | WatchKind::KnownEntry | WatchKind::Creation => match client.check_stat(path).await?
+        {
+            Some(stat) => Ok(InitialState::of_node(&stat)),
+            None => Ok(InitialState::Absent),
+        },
+    }
+}
+
+async fn wait_next_poll() -> NodeEvent {
+    tokio::time::sleep(POLL_INTERVAL).await;
+    NodeEvent::Changed
 }
 
 async fn wait_event(watcher: OneshotWatcher, continuity: Continuity) -> NodeEvent {
     // The watcher panics if the client's task is dropped while the session is open. This happens
     // when the client's runtime shuts down.
-    match AssertUnwindSafe(watcher.changed()).catch_unwind().await {
-        Ok(event) => match event.event_type {
-            EventType::NodeDeleted if continuity.is_unbroken() => NodeEvent::Deleted,
-            EventType::NodeDeleted => NodeEvent::DeletedAfterReconnect,
-            EventType::Session => NodeEvent::SessionEnded,
-            EventType::NodeCreated | EventType::NodeDataChanged | EventType::NodeChildrenChanged => {
-                NodeEvent::Changed
-            }
-        },
-        Err(_) => NodeEvent::SessionEnded,
+    let Ok(event) = AssertUnwindSafe(watcher.changed()).catch_unwind().await else {
+        return NodeEvent::SessionEnded;
+    };
+
+    match event.event_type {
+        EventType::NodeDeleted if continuity.is_unbroken() => NodeEvent::Deleted,
+        EventType::NodeDeleted => NodeEvent::DeletedAfterReconnect,
+        EventType::Session => NodeEvent::SessionEnded,
+        EventType::NodeCreated | EventType::NodeDataChanged | EventType::NodeChildrenChanged => {
+            NodeEvent::Changed
+        }
     }
 }

@@ -20,12 +20,16 @@ pub(super) enum Mismatches {
 
 impl Mismatches {
     pub(super) fn of_mntr(response: &str) -> Self {
-        let text = response.lines().find_map(|line| line.strip_prefix(METRIC));
+        let Some(text) = response.lines().find_map(|line| line.strip_prefix(METRIC)) else {
+            return Self::Unknown;
+        };
+
         // The metrics provider for Prometheus prints a fraction.
-        match text.and_then(|text| text.trim().split('.').next()?.parse().ok()) {
-            None => Self::Unknown,
-            Some(0) => Self::Zero,
-            Some(times) => Self::Counted(times),
+        let whole_part = text.trim().split('.').next().unwrap_or_default();
+        match whole_part.parse() {
+            Ok(0) => Self::Zero,
+            Ok(times) => Self::Counted(times),
+            Err(_) => Self::Unknown,
         }
     }
 

@@ -27,10 +27,11 @@ const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 const WHAT: &str = "check of a server";
 
 pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
-    let report = |endpoint| Server::new(ensemble, endpoint).server_report(limit);
+    let report = |endpoint| ServerProbe::new(ensemble, endpoint).server_report(limit);
     let mut reports = ensemble.endpoints.reports(limit, report).await;
     let is_standalone = |report: &ServerReport| report.role.as_deref() == Some("standalone");
-    if reports.iter().any(|report| report.role.is_some() && !is_standalone(report)) {
+    let has_ensemble = reports.iter().any(|report| report.role.is_some() && !is_standalone(report));
+    if has_ensemble {
         for report in reports.iter_mut().filter(|report| is_standalone(report)) {
             report.findings.push(Finding::new(
                 Severity::Problem,
@@ -57,8 +58,9 @@ async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit:
         .iter_mut()
         .filter(|report| report.version.as_deref().is_some_and(|version| !is_too_old(version)));
     let checks = supported.map(|report| async move {
-        let mismatches = match endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint) {
-            Some(endpoint) => Server::new(ensemble, endpoint.clone()).mismatches(limit).await,
+        let endpoint = endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint);
+        let mismatches = match endpoint {
+            Some(endpoint) => ServerProbe::new(ensemble, endpoint.clone()).mismatches(limit).await,
             None => Mismatches::Unknown,
         };
         CheckedServer { report, mismatches }
@@ -70,16 +72,16 @@ async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit:
 
 /// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
 pub(crate) async fn answers(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
-    Server::new(ensemble, endpoint).send_command("srvr").await.is_ok()
+    ServerProbe::new(ensemble, endpoint).send_command("srvr").await.is_ok()
 }
 
-struct Server {
+struct ServerProbe {
     endpoint: Endpoint,
     #[cfg(feature = "tls")]
     tls_settings: Option<TlsSettings>,
 }
 
-impl Server {
+impl ServerProbe {
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     fn new(ensemble: &Ensemble, endpoint: Endpoint) -> Self {
         Self {
@@ -92,7 +94,10 @@ impl Server {
     async fn server_report(self, limit: Duration) -> ServerReport {
         let mut report = ServerReport::new(self.endpoint.to_string());
         let answered = timeout(limit, self.send_command("srvr")).await;
-        match answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}")))) {
+        let response =
+            answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}"))));
+
+        match response {
             Ok(response) => read_srvr(&response, &mut report),
             Err(error) => report.findings.push(Finding::from_error(error)),
         }
@@ -151,7 +156,10 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
     let version = field("Zookeeper version").and_then(|text| text.split(['-', ',', ' ']).next());
     report.version = version.map(str::to_owned);
     report.role = field("Mode").map(str::to_owned);
-    if let Some(version) = version.filter(|version| is_too_old(version)) {
+
+    if let Some(version) = version
+        && is_too_old(version)
+    {
         let what = format!("version {version} is too old, and is refused");
         report.findings.push(Finding::new(Severity::Problem, what, UNFIT_REMEDY));
     } else if field("ClickHouse Keeper version").is_some() {

@@ -65,6 +65,16 @@ pub(crate) enum CreateStatus {
     },
 }
 
+impl CreateStatus {
+    /// Returns the name of the entry's node, if it is known.
+    pub(crate) fn name(self) -> Option<NodeName> {
+        match self {
+            Self::Created { name, .. } => Some(name),
+            Self::Unknown => None,
+        }
+    }
+}
+
 /// Serialises the enqueues of an attempt, so they cannot create two entries.
 pub(crate) type AttemptLock = Arc<tokio::sync::Mutex<()>>;
 
@@ -221,13 +231,15 @@ impl AttemptTable {
     /// Blocks further creations for an attempt.
     pub(crate) fn mark_withdrawn(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
-        if state.withdrawn.insert(attempt) {
-            state.withdrawn_in_order.push_back(attempt);
-            if state.withdrawn_in_order.len() > MAX_WITHDRAWALS
-                && let Some(oldest) = state.withdrawn_in_order.pop_front()
-            {
-                state.withdrawn.remove(&oldest);
-            }
+        let is_new = state.withdrawn.insert(attempt);
+        if !is_new {
+            return;
+        }
+
+        state.withdrawn_in_order.push_back(attempt);
+        if state.withdrawn_in_order.len() > MAX_WITHDRAWALS {
+            let Some(oldest) = state.withdrawn_in_order.pop_front() else { return };
+            state.withdrawn.remove(&oldest);
         }
     }
 
@@ -236,9 +248,10 @@ impl AttemptTable {
         let mut state = self.state.lock();
         state.closed = true;
         let records = std::mem::take(&mut state.records);
-        let traced =
-            |(attempt, record): (_, AttemptRecord)| Some((record.directory, attempt, record.status?));
-        records.into_iter().filter_map(traced).collect()
+        records
+            .into_iter()
+            .filter_map(|(attempt, record)| Some((record.directory, attempt, record.status?)))
+            .collect()
     }
 }
 

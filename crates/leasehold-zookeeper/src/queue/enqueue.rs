@@ -2,23 +2,42 @@
 //!
 //! All functions pass their request to the client when called, before the future is polled.
 
-use zookeeper_client::{Client, CreateOptions, Error, MultiWriteResult, MultiWriter, Stat};
+use zookeeper_client::{Client, CreateOptions, Error, MultiWriteError, MultiWriteResult, MultiWriter, Stat};
 
 use crate::error;
 use crate::queue::layout::{Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
 
-/// The error of a transaction, with the index of the failed operation, if any.
-pub(crate) type TxnFailure = (Option<usize>, Error);
-
 /// Commits a transaction. `fill` must add at least one operation.
 pub(crate) fn commit<'a>(
     client: &'a Client,
     fill: impl FnOnce(&mut MultiWriter<'a>) -> Result<(), Error>,
-) -> impl Future<Output = Result<Vec<MultiWriteResult>, TxnFailure>> + Send + 'a {
+) -> impl Future<Output = Result<Vec<MultiWriteResult>, MultiWriteError>> + Send + 'a {
     let mut writer = client.new_multi_writer();
-    let reply = fill(&mut writer).map(|()| writer.commit());
-    async move { reply.map_err(|error| (None, error))?.await.map_err(error::split_txn_error) }
+    let reply = match fill(&mut writer) {
+        Ok(()) => Ok(writer.commit()),
+        Err(source) => Err(MultiWriteError::RequestFailed { source }),
+    };
+
+    async move { reply?.await }
+}
+
+/// The failure of an entry's creation.
+pub(crate) enum CreationError {
+    /// The session may not write to the directory, which counting the entries needs.
+    CountDenied,
+    /// Any other error, as the client reports it.
+    Other(Error),
+}
+
+impl CreationError {
+    /// Returns `true` if the entry was certainly not created.
+    pub(crate) fn is_definite(&self) -> bool {
+        match self {
+            Self::CountDenied => true,
+            Self::Other(error) => error::is_definite(error),
+        }
+    }
 }
 
 pub(crate) struct CreatedEntry {
@@ -55,7 +74,7 @@ impl CreatedEntry {
     ///
     /// # Errors
     /// `NoNode` if the parent of the first node does not exist. `NodeExists` if a new directory
-    /// exists. `NoAuth` at the last index without write permission on the directory.
+    /// exists. `CountDenied` without write permission on the directory.
     pub(crate) fn create_and_count<'a>(
         client: &'a Client,
         directory: &str,
@@ -63,7 +82,9 @@ impl CreatedEntry {
         prefix: &str,
         value: &[u8],
         options: &CreateOptions<'_>,
-    ) -> impl Future<Output = Result<Self, TxnFailure>> + Send + 'a {
+    ) -> impl Future<Output = Result<Self, CreationError>> + Send + 'a {
+        // The count follows the creations.
+        let index_of_count = if new_directory.is_some() { 2 } else { 1 };
         let committed = commit(client, move |writer| {
             if let Some(options) = new_directory {
                 writer.add_create(directory, &[], options)?;
@@ -72,29 +93,43 @@ impl CreatedEntry {
             writer.add_set_data(directory, &[], None)
         });
         async move {
-            match &committed.await?[..] {
-                [.., MultiWriteResult::Create { path, .. }, MultiWriteResult::SetData { stat }] => {
-                    Self::new(Layout::Native, path, stat.mzxid, Some(*stat)).map_err(|error| (None, error))
+            let results = committed.await.map_err(|error| match error {
+                MultiWriteError::OperationFailed { index, source: Error::NoAuth }
+                    if index == index_of_count =>
+                {
+                    CreationError::CountDenied
                 }
-                _ => Err((None, incomplete_response_error())),
-            }
+                error => CreationError::Other(error.into()),
+            })?;
+
+            let [.., MultiWriteResult::Create { path, .. }, MultiWriteResult::SetData { stat }] =
+                &results[..]
+            else {
+                return Err(CreationError::Other(incomplete_response_error()));
+            };
+            Self::new(Layout::Native, path, stat.mzxid, Some(*stat)).map_err(CreationError::Other)
         }
     }
 
     fn new(layout: Layout, path: &str, zxid: i64, directory: Option<Stat>) -> Result<Self, Error> {
-        let name = path.rsplit('/').next().and_then(|name| layout.parse_entry(name));
-        Ok(Self { name: name.ok_or_else(incomplete_response_error)?, zxid, directory })
+        let child = path.rsplit('/').next().unwrap_or(path);
+        let name = layout.parse_entry(child).ok_or_else(incomplete_response_error)?;
+        Ok(Self { name, zxid, directory })
     }
 
     /// Returns the queue's listing if this is the only entry.
     pub(crate) fn listing_if_only_entry(&self) -> Option<Listing> {
-        let directory = self.directory.filter(|stat| stat.num_children == 1)?;
+        let directory = self.directory?;
+        if directory.num_children != 1 {
+            return None;
+        }
+
         let children = Children::single(self.name, directory.pzxid);
-        Some(if children.is_saturated() {
-            children.by_creation([(self.name, directory.mzxid)].into())
+        if children.is_saturated() {
+            Some(children.by_creation([(self.name, directory.mzxid)].into()))
         } else {
-            children.by_sequence()
-        })
+            Some(children.by_sequence())
+        }
     }
 }
 

@@ -46,7 +46,7 @@ use crate::connection::{Continuity, watch_retry};
 use crate::queue::ZooKeeperQueue;
 use crate::queue::layout::NodeName;
 use crate::queue::listing::Listing;
-use crate::queue::wait::{EntryChange, entry_changed, list_with_retry};
+use crate::queue::wait::{WakeReason, entry_changed, list_with_retry};
 
 /// A waiter's wait for its predecessor.
 pub(super) struct Handoff<'a> {
@@ -66,7 +66,10 @@ struct Place {
 impl Place {
     /// Returns `None` if the listing does not contain the node.
     fn of(own: NodeName, listing: Arc<Listing>) -> Option<Self> {
-        listing.name_of(own.attempt).filter(|name| *name == own)?;
+        if listing.name_of(own.attempt) != Some(own) {
+            return None;
+        }
+
         let mut ahead = listing.contenders.ahead_of(own.attempt);
         Some(Self {
             predecessor: ahead.next(),
@@ -76,57 +79,78 @@ impl Place {
     }
 }
 
+/// A waiter's knowledge of the entries ahead, after its wait.
+#[derive(PartialEq, Eq)]
+enum Ahead {
+    /// All entries ahead have left the queue.
+    Gone,
+    /// Only a read can tell.
+    Unknown,
+}
+
 impl<'a> Handoff<'a> {
     /// Returns `None` if the grant will need a read.
     pub(super) fn begin(queue: &'a ZooKeeperQueue, attempt: AttemptId, target: WatchTarget) -> Option<Self> {
         if queue.is_foreign() || !queue.connection.watches.has_spare_budget() {
             return None;
         }
-        let own = queue.reader.known_name(attempt).filter(|name| name.mode == Mode::Exclusive)?;
+
+        let own = queue.reader.known_name(attempt)?;
+        if own.mode != Mode::Exclusive {
+            return None;
+        }
+
         let place = Place::of(own, queue.reader.last_listing()?)?;
         let predecessor = place.predecessor?;
         let expected =
             WatchTarget::Entry { attempt: predecessor.attempt, mode: predecessor.mode, version: None };
-        (target == expected).then_some(Self { queue, own, predecessor, place })
+        if target != expected {
+            return None;
+        }
+
+        Some(Self { queue, own, predecessor, place })
     }
 
     pub(super) async fn wait(mut self) -> Result<WaitOutcome, BackendError> {
         let connection = &self.queue.connection;
         let path = self.queue.path_of(&self.own);
-        let (own_watch, is_none_ahead) = try_join!(
+        let (own_watch, ahead) = try_join!(
             watch_retry::register_watch(connection, WatchKind::Data, &path),
             self.wait_for_entries_ahead()
         )?;
         let is_first =
-            is_none_ahead && own_watch.registered.is_pending() && self.place.continuity.is_unbroken();
+            ahead == Ahead::Gone && own_watch.registered.is_pending() && self.place.continuity.is_unbroken();
         Ok(if is_first { WaitOutcome::First } else { WaitOutcome::ReadAgain })
     }
 
-    /// Waits until the predecessor has changed. Returns `true` if no entry is ahead any more.
-    async fn wait_for_entries_ahead(&mut self) -> Result<bool, BackendError> {
+    /// Waits until the predecessor has changed.
+    async fn wait_for_entries_ahead(&mut self) -> Result<Ahead, BackendError> {
         let ZooKeeperQueue { connection, reader, .. } = self.queue;
         let changed = |entry: Contender| entry_changed(connection, reader, entry.attempt, entry.mode, None);
         let mut predecessor_changed = pin!(changed(self.predecessor));
         while let Some(two_ahead) = self.place.two_ahead {
             tokio::select! {
                 biased;
-                change = &mut predecessor_changed => return change.map(|_| false),
+                change = &mut predecessor_changed => return change.map(|_| Ahead::Unknown),
                 // This watch only saves time. After an error, the wait for the predecessor goes on.
                 Ok(_) = changed(two_ahead) => {}
             }
-            match Place::of(self.own, list_with_retry(connection, reader).await?) {
-                Some(place) => self.place = place,
-                None => return Ok(false),
-            }
-            if self.place.predecessor != Some(self.predecessor) {
-                return Ok(self.place.predecessor.is_none());
+
+            let listing = list_with_retry(connection, reader).await?;
+            let Some(place) = Place::of(self.own, listing) else { return Ok(Ahead::Unknown) };
+            self.place = place;
+
+            let Some(predecessor) = self.place.predecessor else { return Ok(Ahead::Gone) };
+            if predecessor != self.predecessor {
+                return Ok(Ahead::Unknown);
             }
         }
-        Ok(match predecessor_changed.await? {
-            EntryChange::Deleted { owner } => {
-                owner != connection.session_id() || connection.attempts.is_withdrawn(self.predecessor.attempt)
-            }
-            EntryChange::Unknown => false,
-        })
+
+        let WakeReason::Deleted { owner } = predecessor_changed.await? else { return Ok(Ahead::Unknown) };
+
+        // The end of this session may have deleted the predecessor first; see step 5.
+        let deletion_counts =
+            owner != connection.session_id() || connection.attempts.is_withdrawn(self.predecessor.attempt);
+        Ok(if deletion_counts { Ahead::Gone } else { Ahead::Unknown })
     }
 }

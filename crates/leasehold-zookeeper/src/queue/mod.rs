@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::OptionFuture;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use leasehold_core::backend::replica::{PathCache, ReplicaTask};
 use leasehold_core::backend::{
@@ -71,17 +70,18 @@ impl ZooKeeperQueue {
     pub(crate) fn new(connection: Arc<Connection>, observers: Arc<Observers>, path: &KeyPath) -> Self {
         let directory = Directory::of(path);
         let kind = path.native_kind();
-        let observer = observers.find(path).map(OnceLock::from).unwrap_or_default();
+        let fills_session = kind.is_some_and(KeyKind::fills_session);
+        let observer = match observers.find(path) {
+            Some(observer) => OnceLock::from(observer),
+            None => OnceLock::new(),
+        };
+
         Self {
             reader: Arc::new(QueueReader::new(connection.clone(), directory.clone())),
             connection,
             path: path.clone(),
             directory,
-            reserved_path_bytes: if kind.is_some_and(KeyKind::fills_session) {
-                RESERVED_PATH_BYTES
-            } else {
-                0
-            },
+            reserved_path_bytes: if fills_session { RESERVED_PATH_BYTES } else { 0 },
             modes_change: !kind.is_some_and(KeyKind::has_fixed_modes),
             foreign_acl: OnceLock::new(),
             observers,
@@ -103,10 +103,14 @@ impl ZooKeeperQueue {
         &self,
         read: impl Future<Output = Result<Vec<Entry>, BackendError>>,
     ) -> Result<Vec<Entry>, BackendError> {
-        let observer = self.observer.get().map(|task| (task.source(), task.source().last_stamp()));
+        let Some(task) = self.observer.get() else { return read.await };
+        let observer = task.source();
+
+        let sent_after = observer.last_stamp();
         let entries = read.await?;
-        if let Some((observer, sent_after)) = observer {
-            entries.iter().for_each(|entry| observer.record_read(entry, sent_after));
+
+        for entry in &entries {
+            observer.record_read(entry, sent_after);
         }
         Ok(entries)
     }
@@ -150,45 +154,65 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
-    ) -> Result<bool, BackendError> {
-        let client = request.client();
+    ) -> Result<WithdrawOutcome, BackendError> {
         let status = self.connection.attempts.status(attempt);
-        let removal = async {
-            match (enqueue_status, status) {
-                // If a mode change has replaced the node, the next arm finds the replacement.
-                (EnqueueStatus::Confirmed, Some(CreateStatus::Created { name, .. }))
-                    if cleanup::delete(client, &self.directory, &name).await? =>
-                {
-                    Ok(true)
-                }
-                _ => cleanup::delete_attempt_nodes(client, &self.directory, attempt).await,
+        let known_node = match status {
+            Some(CreateStatus::Created { name, .. }) if enqueue_status == EnqueueStatus::Confirmed => {
+                Some(name)
             }
+            _ => None,
         };
-        let removed = request.write(removal).await.map_err(|error| request.write_error(error))?;
+
+        let deletion = cleanup::delete_entry(request.client(), &self.directory, attempt, known_node);
+        let existed = request.write(deletion).await.map_err(|error| request.write_error(error))?;
         self.connection.attempts.remove(attempt);
-        Ok(removed)
+
+        Ok(if existed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
     async fn entries_within(&self, request: &Request<'_>) -> Result<Vec<Entry>, BackendError> {
-        loop {
+        let nodes = loop {
             let listing = self.list(request).await?;
             let names: Vec<_> = listing.names().collect();
             let reads: Vec<_> =
                 names.chunks(ENTRIES_PER_READ).map(|names| self.read_entries(request, names)).collect();
-            let entries: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_concat().await?;
-            if entries.iter().all(Result::is_ok) {
-                return Ok(entries.into_iter().flatten().collect());
+            let nodes: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_concat().await?;
+            if nodes.iter().all(|node| matches!(node, NodeRead::Found(_))) {
+                break nodes;
             }
             // A node disappeared during the reads. Skip deleted entries, but retry for replaced
             // nodes.
-            let now = self.list(request).await?;
-            let replaced = entries
-                .iter()
-                .filter_map(|entry| entry.as_ref().err())
-                .any(|gone| now.name_of(*gone).is_some());
-            if !replaced {
-                return Ok(entries.into_iter().flatten().collect());
+            let current = self.list(request).await?;
+            let is_any_replaced = nodes.iter().any(|node| match node {
+                NodeRead::Found(_) => false,
+                NodeRead::Gone(attempt) => current.name_of(*attempt).is_some(),
+            });
+            if !is_any_replaced {
+                break nodes;
             }
+        };
+
+        Ok(nodes.into_iter().filter_map(NodeRead::into_entry).collect())
+    }
+
+    /// Returns the name of an attempt's node from the reader or the observer, without a request.
+    fn known_name(&self, attempt: AttemptId) -> Option<NodeName> {
+        if let Some(name) = self.reader.known_name(attempt) {
+            return Some(name);
+        }
+        self.observer.get()?.source().name_of(attempt)
+    }
+
+    /// Returns the node that a mode change has put in the place of the node `gone`, if any.
+    async fn find_replacement(
+        &self,
+        request: &Request<'_>,
+        gone: NodeName,
+    ) -> Result<Option<NodeName>, BackendError> {
+        let listing = self.list(request).await?;
+        match listing.name_of(gone.attempt) {
+            Some(name) if name != gone => Ok(Some(name)),
+            _ => Ok(None),
         }
     }
 
@@ -197,40 +221,60 @@ impl ZooKeeperQueue {
         request: &Request<'_>,
         attempt: AttemptId,
     ) -> Result<Option<Entry>, BackendError> {
-        let observed = || self.observer.get()?.source().name_of(attempt);
-        let mut found = match self.reader.known_name(attempt).or_else(observed) {
-            None => self.list(request).await?.name_of(attempt),
-            known => known,
-        };
-        loop {
-            let Some(name) = found else { return Ok(None) };
-            match request.reply(request.client().get_data(&self.path_of(&name))).await {
+        let mut found = self.known_name(attempt);
+        if found.is_none() {
+            found = self.list(request).await?.name_of(attempt);
+        }
+
+        while let Some(name) = found {
+            let path = self.path_of(&name);
+            let reply = request.reply(request.client().get_data(&path)).await;
+            match reply {
                 Ok((value, stat)) => return Ok(Some(as_entry(&name, value, &stat))),
-                Err(Error::NoNode) => {}
+                // Deleted, or replaced by a mode change.
+                Err(Error::NoNode) => found = self.find_replacement(request, name).await?,
                 Err(error) => return Err(request.read_error(error)),
             }
-            // Deleted, or replaced by a mode change.
-            found = self.list(request).await?.name_of(attempt).filter(|now| *now != name);
         }
+        Ok(None)
     }
 
-    /// Reads entries in a single request. An inner `Err` means that the node no longer exists.
+    /// Reads entries in a single request.
     async fn read_entries(
         &self,
         request: &Request<'_>,
         names: &[NodeName],
-    ) -> Result<Vec<Result<Entry, AttemptId>>, BackendError> {
+    ) -> Result<Vec<NodeRead>, BackendError> {
         let mut reader = request.client().new_multi_reader();
-        let added = names.iter().try_for_each(|name| reader.add_get_data(&self.path_of(name)));
-        added.map_err(|error| request.read_error(error))?;
+        for name in names {
+            reader.add_get_data(&self.path_of(name)).map_err(|error| request.read_error(error))?;
+        }
+
         let mut results = request.read(reader.commit()).await?.into_iter();
         let entries = names.iter().map(|name| match results.next() {
-            Some(MultiReadResult::Data { data, stat }) => Ok(Ok(as_entry(name, data, &stat))),
-            Some(MultiReadResult::Error { err: Error::NoNode }) => Ok(Err(name.attempt)),
+            Some(MultiReadResult::Data { data, stat }) => Ok(NodeRead::Found(as_entry(name, data, &stat))),
+            Some(MultiReadResult::Error { err: Error::NoNode }) => Ok(NodeRead::Gone(name.attempt)),
             Some(MultiReadResult::Error { err }) => Err(request.read_error(err)),
             _ => Err(request.read_error(enqueue::incomplete_response_error())),
         });
         entries.collect()
+    }
+}
+
+/// The result of reading a listed node.
+enum NodeRead {
+    /// The node still exists.
+    Found(Entry),
+    /// The attempt's node was deleted or replaced after the listing.
+    Gone(AttemptId),
+}
+
+impl NodeRead {
+    fn into_entry(self) -> Option<Entry> {
+        match self {
+            Self::Found(entry) => Some(entry),
+            Self::Gone(_) => None,
+        }
     }
 }
 
@@ -247,7 +291,9 @@ impl Queue for ZooKeeperQueue {
         BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
         let request = self.connection.request(WHAT)?;
         // An earlier call may have created the entry, so start as indeterminate.
-        request.set_indeterminate(self.connection.attempts.status(entry.attempt).is_some());
+        let may_exist = self.connection.attempts.status(entry.attempt).is_some();
+        request.set_indeterminate(may_exist);
+
         let outcome = request.run(self.enqueue_within(&request, &entry)).await;
         self.connection.attempts.remove_if_not_created(entry.attempt);
         outcome
@@ -290,8 +336,8 @@ impl Queue for ZooKeeperQueue {
         let request = self.connection.request("leaving the queue")?;
         // Do this first, so no concurrent enqueue can create the entry afterwards.
         self.connection.attempts.mark_withdrawn(attempt);
-        let removed = request.run(self.withdraw_within(&request, attempt, enqueue_status)).await?;
-        Ok(if removed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+
+        request.run(self.withdraw_within(&request, attempt, enqueue_status)).await
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
@@ -314,7 +360,9 @@ impl Queue for ZooKeeperQueue {
 
     async fn reload(&self) {
         self.reader.forget_last_listing();
-        OptionFuture::from(self.observer.get().map(|observer| observer.reload())).await;
+        if let Some(observer) = self.observer.get() {
+            observer.reload().await;
+        }
     }
 
     fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {

@@ -27,8 +27,7 @@ use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-use futures::future::OptionFuture;
-use futures::{FutureExt, Stream, stream, try_join};
+use futures::{FutureExt, Stream, TryFutureExt, future, stream, try_join};
 use leasehold_core::backend::replica::{
     EntryChange, ListedEntry, QueueReplica, QueueSnapshot, ReplicaSource, WatchEvent,
 };
@@ -90,8 +89,15 @@ impl Node {
     }
 }
 
-/// An event that only a listing can place.
-struct NeedsListing;
+/// The effect of an event on the replica.
+enum Effect {
+    /// The event concerns no entry, or tells nothing new.
+    Ignored,
+    /// The event has created, changed or removed an entry.
+    Changed(EntryChange),
+    /// Only a listing can place the event.
+    NeedsListing,
+}
 
 impl Nodes {
     fn next_stamp(&mut self) -> u64 {
@@ -117,32 +123,32 @@ impl Nodes {
         node.listed()
     }
 
-    fn apply(
-        &mut self,
-        event: EventType,
-        name: NodeName,
-        modes_change: bool,
-    ) -> Result<Option<EntryChange>, NeedsListing> {
+    fn apply(&mut self, event: EventType, name: NodeName, modes_change: bool) -> Effect {
         let was_changed = self.last_changed.take() == Some(name);
         let known = self.by_attempt.get(&name.attempt).copied();
         match (event, known) {
-            (_, Some(known)) if known.name != name => Err(NeedsListing),
+            (_, Some(known)) if known.name != name => Effect::NeedsListing,
             (EventType::NodeCreated, None) if self.is_saturated || name.is_sequence_saturated() => {
-                Err(NeedsListing)
+                Effect::NeedsListing
             }
             (EventType::NodeCreated, None) => {
-                Ok(Some(EntryChange::Put(self.put(name, name.sequence.unsigned_abs().into()))))
+                let entry = self.put(name, name.sequence.unsigned_abs().into());
+                Effect::Changed(EntryChange::Put(entry))
             }
             (EventType::NodeDataChanged, Some(known)) => {
-                self.last_changed = modes_change.then_some(name);
-                Ok(Some(EntryChange::Put(self.put(name, known.position))))
+                if modes_change {
+                    self.last_changed = Some(name);
+                }
+                let entry = self.put(name, known.position);
+                Effect::Changed(EntryChange::Put(entry))
             }
-            (EventType::NodeDeleted, Some(_)) if was_changed => Err(NeedsListing),
+            (EventType::NodeDeleted, Some(_)) if was_changed => Effect::NeedsListing,
             (EventType::NodeDeleted, Some(_)) => {
                 self.by_attempt.remove(&name.attempt);
-                Ok(Some(EntryChange::Removed { attempt: name.attempt, revision: self.next_stamp() }))
+                let revision = self.next_stamp();
+                Effect::Changed(EntryChange::Removed { attempt: name.attempt, revision })
             }
-            _ => Ok(None),
+            _ => Effect::Ignored,
         }
     }
 }
@@ -171,8 +177,9 @@ impl Observer {
 
     /// Records an entry from a read that was sent after the stamp `sent_after`.
     pub(crate) fn record_read(&self, entry: &Entry, sent_after: u64) {
-        if let Some(node) =
-            self.nodes.lock().by_attempt.get_mut(&entry.attempt).filter(|node| node.stamp <= sent_after)
+        let mut nodes = self.nodes.lock();
+        if let Some(node) = nodes.by_attempt.get_mut(&entry.attempt)
+            && node.stamp <= sent_after
         {
             node.version = Some(entry.version);
         }
@@ -180,12 +187,9 @@ impl Observer {
 
     /// Returns the stamp of an entry, unless the entry may no longer have `version`.
     pub(crate) fn stamp_of(&self, attempt: AttemptId, version: u64) -> Option<u64> {
-        self.nodes
-            .lock()
-            .by_attempt
-            .get(&attempt)
-            .filter(|node| node.version == Some(version))
-            .map(|node| node.stamp)
+        let nodes = self.nodes.lock();
+        let node = nodes.by_attempt.get(&attempt)?;
+        if node.version == Some(version) { Some(node.stamp) } else { None }
     }
 
     /// Forgets the nodes, which may have changed without an event.
@@ -237,54 +241,61 @@ impl Observer {
             }
         };
 
-        Some(match next {
-            Ok(state) => (WatchEvent::Resync, state),
-            Err(error) => (WatchEvent::Denied(error), WatchState::Closed),
-        })
+        match next {
+            Ok(state) => Some((WatchEvent::Resync, state)),
+            Err(error) => Some((WatchEvent::Denied(error), WatchState::Closed)),
+        }
     }
 
     /// Waits for events, and converts all that have arrived. Returns `None` after the session.
     async fn next_events(&self, watcher: &mut PersistentWatcher) -> Option<WatchEvent<Vec<EntryChange>>> {
         let mut changes = Vec::new();
         let mut needs_listing = false;
-        let mut arrived = Some(next_event(watcher).await);
-        while let Some(event) = arrived {
-            match self.convert(&event?) {
-                Ok(change) => changes.extend(change),
-                Err(NeedsListing) => needs_listing = true,
+        let mut event = next_event(watcher).await?;
+
+        loop {
+            match self.convert(&event) {
+                Effect::Ignored => {}
+                Effect::Changed(change) => changes.push(change),
+                Effect::NeedsListing => needs_listing = true,
             }
-            arrived = next_event(watcher).now_or_never();
+
+            let Some(arrived) = next_event(watcher).now_or_never() else { break };
+            event = arrived?;
         }
         Some(if needs_listing { WatchEvent::Resync } else { WatchEvent::Changed(changes) })
     }
 
-    fn convert(&self, event: &WatchedEvent) -> Result<Option<EntryChange>, NeedsListing> {
-        if event.event_type == EventType::Session && event.session_state == SessionState::SyncConnected {
+    fn convert(&self, event: &WatchedEvent) -> Effect {
+        let has_reconnected =
+            event.event_type == EventType::Session && event.session_state == SessionState::SyncConnected;
+        if has_reconnected {
             let mut nodes = self.nodes.lock();
             nodes.by_attempt.clear();
             nodes.watch = PersistentWatch::Doubtful;
-            return Err(NeedsListing);
+            return Effect::NeedsListing;
         }
         let directory = self.reader.directory();
-        let Some((_, child)) = event.path.rsplit_once('/').filter(|(parent, _)| **parent == *directory.path)
-        else {
-            return Ok(None);
-        };
+        let Some((parent, child)) = event.path.rsplit_once('/') else { return Effect::Ignored };
+        if *parent != *directory.path {
+            return Effect::Ignored;
+        }
+
         match directory.layout.parse_name(child) {
             Child::Entry(name) => self.nodes.lock().apply(event.event_type, name, self.modes_change),
-            Child::Ignored => Ok(None),
-            Child::Foreign => Err(NeedsListing),
+            Child::Ignored => Effect::Ignored,
+            Child::Foreign => Effect::NeedsListing,
         }
     }
 }
 
 /// Returns `None` after the session. The watcher panics if the client's task was dropped.
 async fn next_event(watcher: &mut PersistentWatcher) -> Option<WatchedEvent> {
-    AssertUnwindSafe(watcher.changed())
-        .catch_unwind()
-        .await
-        .ok()
-        .filter(|event| !event.session_state.is_terminated())
+    let event = AssertUnwindSafe(watcher.changed()).catch_unwind().await.ok()?;
+    if event.session_state.is_terminated() {
+        return None;
+    }
+    Some(event)
 }
 
 impl ReplicaSource for Observer {
@@ -299,17 +310,23 @@ impl ReplicaSource for Observer {
         let directory = self.reader.directory();
         // The first watcher gets the events, so the second is dropped.
         let needs_watch = self.nodes.lock().begin_listing();
-        let added = needs_watch.then(|| client.watch(&directory.path, AddWatchMode::PersistentRecursive));
-        let (_, listing) =
-            try_join!(OptionFuture::from(added).map(Option::transpose), self.reader.list(&client))
-                .map_err(|error| error::backend_error("watching the queue", Idempotency::ReadOnly, error))?;
+        let added = if needs_watch {
+            client.watch(&directory.path, AddWatchMode::PersistentRecursive).map_ok(Some).left_future()
+        } else {
+            future::ok(None).right_future()
+        };
+        let (_, listing) = try_join!(added, self.reader.list(&client))
+            .map_err(|error| error::backend_error("watching the queue", Idempotency::ReadOnly, error))?;
         listing.check_no_foreign_node(directory)?;
         let mut nodes = self.nodes.lock();
         let before = std::mem::take(&mut nodes.by_attempt);
         for (name, Contender { attempt, position, .. }) in listing.names().zip(listing.contenders.iter()) {
-            match before.get(&attempt).filter(|node| node.name == name) {
-                Some(node) => drop(nodes.by_attempt.insert(attempt, Node { position, ..*node })),
-                None => drop(nodes.put(name, position)),
+            if let Some(node) = before.get(&attempt)
+                && node.name == name
+            {
+                nodes.by_attempt.insert(attempt, Node { position, ..*node });
+            } else {
+                nodes.put(name, position);
             }
         }
         nodes.listed_revision = listing.revision();

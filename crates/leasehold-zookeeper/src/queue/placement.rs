@@ -21,12 +21,11 @@ use zookeeper_client::{CreateMode, Error};
 
 use super::ZooKeeperQueue;
 use super::attempts::CreateStatus;
-use super::enqueue::CreatedEntry;
+use super::enqueue::{CreatedEntry, CreationError};
 use super::layout::NodeName;
 use super::listing::{Listing, as_unsigned, order};
 use crate::connection::acl::AclPolicy;
 use crate::connection::{CatchUp, Request};
-use crate::error;
 use crate::session::cleanup;
 
 /// An entry that exists.
@@ -45,7 +44,24 @@ enum Admission {
     Busy,
     /// A listing has found no directory.
     NewName,
+    /// The entry may be created.
     Admitted,
+}
+
+/// The result of placing an entry, before the checks are repeated.
+enum Placement {
+    /// This enqueue or an earlier one has created the entry.
+    Placed(PlacedEntry),
+    /// The queue does not admit the try, so nothing was created.
+    Busy,
+}
+
+/// The result of creating a directory together with its first entry.
+enum JointCreation {
+    /// The transaction has created both.
+    Placed(PlacedEntry),
+    /// The directory exists, or the layout or the rights rule out the transaction.
+    NeedsSeparateRequests,
 }
 
 impl ZooKeeperQueue {
@@ -58,54 +74,55 @@ impl ZooKeeperQueue {
         let attempt_lock = attempts.register(entry.attempt, &self.directory, self.reserved_path_bytes)?;
         let _attempt_guard = attempt_lock.lock().await;
 
-        let mut placed = match attempts.status(entry.attempt) {
-            None => None,
-            Some(status) => self.recover_entry(request, entry.attempt, status).await?,
+        let placement = match self.recover_entry(request, entry.attempt).await? {
+            Some(placed) => Placement::Placed(placed),
+            None => {
+                request.set_indeterminate(false);
+                self.place_entry(request, entry).await?
+            }
         };
-        if placed.is_none() {
-            request.set_indeterminate(false);
-            placed = self.place_entry(request, entry).await?;
-        }
 
         if !self.is_foreign() {
-            self.connection.new_names.record(placed.as_ref().is_some_and(|placed| placed.is_new_name));
+            let is_new_name = matches!(&placement, Placement::Placed(placed) if placed.is_new_name);
+            self.connection.new_names.record(is_new_name);
         }
-        match placed {
-            Some(placed) => self.check_placed(request, entry, placed).await,
-            None => Ok(EnqueueOutcome::Busy),
+
+        match placement {
+            Placement::Placed(placed) => self.check_placed(request, entry, placed).await,
+            Placement::Busy => Ok(EnqueueOutcome::Busy),
         }
     }
 
-    /// Creates the entry. Returns `None` if the queue does not admit a try.
-    async fn place_entry(
-        &self,
-        request: &Request<'_>,
-        entry: &NewEntry,
-    ) -> Result<Option<PlacedEntry>, BackendError> {
-        if self.connection.new_names.is_in_run()
-            && let Some(placed) = self.create_with_directory(request, entry).await?
-        {
-            return Ok(Some(placed));
+    /// Creates the entry if the queue admits it.
+    async fn place_entry(&self, request: &Request<'_>, entry: &NewEntry) -> Result<Placement, BackendError> {
+        if self.connection.new_names.is_in_run() {
+            let creation = self.create_with_directory(request, entry).await?;
+            if let JointCreation::Placed(placed) = creation {
+                return Ok(Placement::Placed(placed));
+            }
         }
 
         match self.admit(request, entry).await? {
-            Admission::Busy => return Ok(None),
+            Admission::Busy => return Ok(Placement::Busy),
             Admission::NewName => {
-                if let Some(placed) = self.create_with_directory(request, entry).await? {
-                    return Ok(Some(placed));
+                let creation = self.create_with_directory(request, entry).await?;
+                if let JointCreation::Placed(placed) = creation {
+                    return Ok(Placement::Placed(placed));
                 }
             }
             Admission::Admitted => {}
         }
-        self.create_entry(request, entry).await.map(Some)
+
+        let placed = self.create_entry(request, entry).await?;
+        Ok(Placement::Placed(placed))
     }
 
     /// Makes the checks that precede a try, and an entry in a foreign layout.
     async fn admit(&self, request: &Request<'_>, entry: &NewEntry) -> Result<Admission, BackendError> {
         if self.is_foreign() && self.foreign_acl.get().is_none() {
-            let (acl, is_empty) = request.inspect_foreign_directory(&self.directory.path).await?;
-            self.foreign_acl.get_or_init(|| acl);
-            if is_empty {
+            let inspected = request.inspect_foreign_directory(&self.directory.path).await?;
+            self.foreign_acl.get_or_init(|| inspected.acl);
+            if inspected.is_empty {
                 return Ok(Admission::Admitted);
             }
         }
@@ -121,13 +138,14 @@ impl ZooKeeperQueue {
 
         let listing = self.list(request).await?;
         listing.check_no_foreign_node(&self.directory)?;
-        Ok(if !listing.has_directory() {
-            Admission::NewName
-        } else if entry.only_if_free && !listing.contenders.admits(entry.mode) {
-            Admission::Busy
-        } else {
-            Admission::Admitted
-        })
+
+        if !listing.has_directory() {
+            return Ok(Admission::NewName);
+        }
+        if entry.only_if_free && !listing.contenders.admits(entry.mode) {
+            return Ok(Admission::Busy);
+        }
+        Ok(Admission::Admitted)
     }
 
     /// Repeats the checks of [`Self::admit`] with the entry in place. Deletes the entry if they
@@ -146,11 +164,11 @@ impl ZooKeeperQueue {
         };
 
         if let Err(error) = self.check_entry(&name, &listing) {
-            self.roll_back_entry(request, &name).await?;
+            self.discard_node(request, &name).await?;
             return Err(error);
         }
         if entry.only_if_free && !listing.ahead_of(entry.attempt).admits(entry.mode) {
-            self.roll_back_entry(request, &name).await?;
+            self.discard_node(request, &name).await?;
             return Ok(EnqueueOutcome::Busy);
         }
         Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
@@ -168,10 +186,11 @@ impl ZooKeeperQueue {
         listing.check_no_foreign_node(&self.directory)
     }
 
-    /// Deletes a new entry after a failed check.
-    async fn roll_back_entry(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
-        let removed = request.write(cleanup::delete(request.client(), &self.directory, name)).await;
-        removed.map_err(|error| request.write_error(error))?;
+    /// Deletes a node that must not stay, and records that its attempt has no entry.
+    async fn discard_node(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
+        let deletion = cleanup::delete(request.client(), &self.directory, name);
+        request.write(deletion).await.map_err(|error| request.write_error(error))?;
+
         self.connection.attempts.clear_status(name.attempt);
         Ok(())
     }
@@ -182,8 +201,9 @@ impl ZooKeeperQueue {
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
-        status: CreateStatus,
     ) -> Result<Option<PlacedEntry>, BackendError> {
+        let Some(status) = self.connection.attempts.status(attempt) else { return Ok(None) };
+
         let client = request.client();
         if status == CreateStatus::Unknown {
             request.read(CatchUp::Quorum.send(client, &self.directory.path)).await?;
@@ -194,24 +214,20 @@ impl ZooKeeperQueue {
             return Ok(None);
         };
         let path = self.path_of(&name);
-        match request.read(client.check_stat(&path)).await? {
-            Some(stat) if stat.ephemeral_owner == self.connection.session_id() => {
-                let order = order(&name, stat.czxid);
-                self.connection.attempts.set_created(name, order)?;
-                Ok(Some(PlacedEntry { name, order, listing: Some(listing), is_new_name: false }))
-            }
-            // The node belongs to another session, and would be deleted when that session ends.
-            Some(_) => {
-                let removed = request.write(cleanup::delete(request.client(), &self.directory, &name)).await;
-                removed.map_err(|error| request.write_error(error))?;
-                self.connection.attempts.clear_status(attempt);
-                Ok(None)
-            }
-            None => {
-                self.connection.attempts.clear_status(attempt);
-                Ok(None)
-            }
+        let Some(stat) = request.read(client.check_stat(&path)).await? else {
+            self.connection.attempts.clear_status(attempt);
+            return Ok(None);
+        };
+
+        // The node of another session would be deleted when that session ends.
+        if stat.ephemeral_owner != self.connection.session_id() {
+            self.discard_node(request, &name).await?;
+            return Ok(None);
         }
+
+        let order = order(&name, stat.czxid);
+        self.connection.attempts.set_created(name, order)?;
+        Ok(Some(PlacedEntry { name, order, listing: Some(listing), is_new_name: false }))
     }
 
     /// Creates the entry and reads the queue. In a native directory, the transaction also counts
@@ -222,61 +238,69 @@ impl ZooKeeperQueue {
         entry: &NewEntry,
     ) -> Result<PlacedEntry, BackendError> {
         let client = request.client();
+        let path = &self.directory.path;
         let layout = self.directory.layout;
         let prefix = self.path_prefix(entry)?;
         let options = CreateMode::EphemeralSequential.with_acls(self.acl().for_nodes());
         loop {
-            let counts = self.reader.can_count();
+            let can_count = self.reader.can_count();
             // The client gets all requests here, before they are polled.
             let (created, listed) = self.connection.attempts.send_create(entry.attempt, || {
                 request.set_indeterminate(true);
-                let path = &self.directory.path;
-                let value = &entry.value;
-                let created = if counts {
-                    CreatedEntry::create_and_count(client, path, None, &prefix, value, &options).left_future()
+
+                if can_count {
+                    let created =
+                        CreatedEntry::create_and_count(client, path, None, &prefix, &entry.value, &options);
+                    (created.left_future(), None)
                 } else {
-                    let created = CreatedEntry::create(client, layout, &prefix, value, &options);
-                    created.map_err(|error| (None, error)).right_future()
-                };
-                (created, OptionFuture::from((!counts).then(|| self.reader.list(client))))
+                    let created = CreatedEntry::create(client, layout, &prefix, &entry.value, &options);
+                    let listed = self.reader.list(client);
+                    (created.map_err(CreationError::Other).right_future(), Some(listed))
+                }
             })?;
 
-            let (created, listed) = join!(request.reply(created), listed);
-            let (index, error) = match created {
+            let (created, listed) = join!(request.reply(created), OptionFuture::from(listed));
+            let error = match created {
                 Ok(created) => return self.record_creation(created, listed).await,
-                Err(failure) => failure,
+                Err(error) => error,
             };
 
-            match self.record_refusal(request, entry, error)? {
+            if error.is_definite() {
+                self.record_refusal(request, entry);
+            }
+
+            match error {
                 // The directory was never created, or the server deleted the empty container.
-                Error::NoNode if counts => {
-                    if let Some(placed) = self.create_with_directory(request, entry).await? {
+                CreationError::Other(Error::NoNode) if can_count => {
+                    let creation = self.create_with_directory(request, entry).await?;
+                    if let JointCreation::Placed(placed) = creation {
                         return Ok(placed);
                     }
                 }
-                Error::NoNode => request.create_queue_directory(&self.directory, self.acl()).await?,
-                // No write permission on the directory.
-                Error::NoAuth if counts && index == Some(1) => self.reader.disable_counting(),
-                error => return Err(request.write_error(error)),
+                CreationError::Other(Error::NoNode) => {
+                    request.create_queue_directory(&self.directory, self.acl()).await?;
+                }
+                CreationError::CountDenied => self.reader.disable_counting(),
+                CreationError::Other(error) => return Err(request.write_error(error)),
             }
         }
     }
 
-    /// Creates a native directory and its first entry in a single transaction. Returns `None` if
-    /// the entry needs a request of its own.
+    /// Creates a native directory and its first entry in a single transaction.
     async fn create_with_directory(
         &self,
         request: &Request<'_>,
         entry: &NewEntry,
-    ) -> Result<Option<PlacedEntry>, BackendError> {
+    ) -> Result<JointCreation, BackendError> {
         if !self.reader.can_count() {
-            return Ok(None);
+            return Ok(JointCreation::NeedsSeparateRequests);
         }
 
         let path = &self.directory.path;
         let prefix = self.path_prefix(entry)?;
-        let of_directory = self.connection.create_options(self.directory.layout.directory_mode());
-        let of_entry = self.connection.create_options(CreateMode::EphemeralSequential);
+        let directory_options = self.connection.create_options(self.directory.layout.directory_mode());
+        let entry_options = self.connection.create_options(CreateMode::EphemeralSequential);
+
         loop {
             let created = self.connection.attempts.send_create(entry.attempt, || {
                 request.set_indeterminate(true);
@@ -284,30 +308,36 @@ impl ZooKeeperQueue {
                 CreatedEntry::create_and_count(
                     client,
                     path,
-                    Some(&of_directory),
+                    Some(&directory_options),
                     &prefix,
                     &entry.value,
-                    &of_entry,
+                    &entry_options,
                 )
             })?;
 
             let error = match request.reply(created).await {
                 Ok(created) => {
                     let placed = self.record_creation(created, None).await?;
-                    return Ok(Some(PlacedEntry { is_new_name: true, ..placed }));
+                    return Ok(JointCreation::Placed(PlacedEntry { is_new_name: true, ..placed }));
                 }
-                Err((_, error)) => error,
+                Err(error) => error,
             };
 
-            match self.record_refusal(request, entry, error)? {
-                Error::NoNode => request.create_parents(path, CreateMode::Persistent).await?,
-                Error::NodeExists => return Ok(None),
-                // The server checks the rights first, so the directory may exist nonetheless.
-                Error::NoAuth => {
-                    self.reader.disable_counting();
-                    return Ok(None);
+            if error.is_definite() {
+                self.record_refusal(request, entry);
+            }
+
+            match error {
+                CreationError::Other(Error::NoNode) => {
+                    request.create_parents(path, CreateMode::Persistent).await?;
                 }
-                error => return Err(request.write_error(error)),
+                CreationError::Other(Error::NodeExists) => return Ok(JointCreation::NeedsSeparateRequests),
+                // The server checks the rights first, so the directory may exist nonetheless.
+                CreationError::CountDenied | CreationError::Other(Error::NoAuth) => {
+                    self.reader.disable_counting();
+                    return Ok(JointCreation::NeedsSeparateRequests);
+                }
+                CreationError::Other(error) => return Err(request.write_error(error)),
             }
         }
     }
@@ -323,32 +353,21 @@ impl ZooKeeperQueue {
         let order = as_unsigned(created.zxid);
         self.connection.attempts.set_created(created.name, order)?;
 
-        let listing = match (listed, created.listing_if_only_entry()) {
-            (Some(listed), _) => listed,
-            (None, Some(alone)) => Ok(Arc::new(alone)),
+        let listing = if let Some(listed) = listed {
+            listed
+        } else if let Some(alone) = created.listing_if_only_entry() {
+            Ok(Arc::new(alone))
+        } else {
             // Concurrent enqueues share this listing.
-            (None, None) => self.reader.list_shared().await,
+            self.reader.list_shared().await
         };
         Ok(PlacedEntry { name: created.name, order, listing: listing.ok(), is_new_name: false })
     }
 
-    /// Records that a creation has had no effect, and returns the server's reason.
-    ///
-    /// # Errors
-    /// `Indeterminate` if the entry may have been created.
-    fn record_refusal(
-        &self,
-        request: &Request<'_>,
-        entry: &NewEntry,
-        error: Error,
-    ) -> Result<Error, BackendError> {
-        if !error::is_definite(&error) {
-            return Err(request.write_error(error));
-        }
-
+    /// Records that a creation has had no effect.
+    fn record_refusal(&self, request: &Request<'_>, entry: &NewEntry) {
         self.connection.attempts.clear_status(entry.attempt);
         request.set_indeterminate(false);
-        Ok(error)
     }
 
     /// Returns the path of the entry's node, without the sequence.

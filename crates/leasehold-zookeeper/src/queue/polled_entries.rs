@@ -38,7 +38,9 @@ pub(super) const MAX_VALUE_BYTES: i32 = 2 * 1024;
 
 /// The polled waits of a session.
 #[derive(Default)]
-pub(crate) struct PolledEntries(Mutex<Waits>);
+pub(crate) struct PolledEntries {
+    waits: Mutex<Waits>,
+}
 
 #[derive(Default)]
 struct Waits {
@@ -61,9 +63,10 @@ struct Wait {
 pub(super) async fn wait_changed(connection: &Arc<Connection>, kind: WatchKind, path: String, seen: u64) {
     let (wake, woken) = oneshot::channel();
     {
-        let mut waits = connection.polled_entries.0.lock();
+        let mut waits = connection.polled_entries.waits.lock();
         waits.pending.push(Wait { kind, path, seen, wake });
-        if !mem::replace(&mut waits.task_running, true) {
+        if !waits.task_running {
+            waits.task_running = true;
             tokio::spawn(poll(connection.clone()));
         }
     }
@@ -80,7 +83,7 @@ async fn poll(connection: Arc<Connection>) {
 
             let Some(waits) = connection.polled_entries.take() else { return };
             let remaining = run_round(&connection, waits).await;
-            connection.polled_entries.0.lock().pending.extend(remaining);
+            connection.polled_entries.waits.lock().pending.extend(remaining);
         }
     };
     connection.closing.run_until_cancelled(rounds).await;
@@ -89,10 +92,13 @@ async fn poll(connection: Arc<Connection>) {
 impl PolledEntries {
     /// Returns the waits for a round, or `None` if there are none and the task must end.
     fn take(&self) -> Option<Vec<Wait>> {
-        let mut waits = self.0.lock();
+        let mut waits = self.waits.lock();
         waits.pending.retain(|wait| !wait.wake.is_closed());
         waits.task_running = !waits.pending.is_empty();
-        waits.task_running.then(|| mem::take(&mut waits.pending))
+        if !waits.task_running {
+            return None;
+        }
+        Some(mem::take(&mut waits.pending))
     }
 }
 

@@ -21,7 +21,6 @@ use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 
 use crate::connection::{Connection, Continuity, MAX_IN_FLIGHT};
-use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
 
@@ -47,8 +46,8 @@ struct PendingReaders {
 
 impl QueueReader {
     pub(crate) fn new(connection: Arc<Connection>, directory: Directory) -> Self {
-        let counts = AtomicBool::new(directory.layout == Layout::Native);
-        Self { connection, directory, last: Mutex::default(), pending: Mutex::default(), can_count: counts }
+        let can_count = AtomicBool::new(directory.layout == Layout::Native);
+        Self { connection, directory, last: Mutex::default(), pending: Mutex::default(), can_count }
     }
 
     /// Returns `true` if a creation can also count the entries.
@@ -82,8 +81,7 @@ impl QueueReader {
     /// Returns the last known name of an attempt's node, without a request.
     pub(crate) fn known_name(&self, attempt: AttemptId) -> Option<NodeName> {
         match self.connection.attempts.status(attempt) {
-            Some(CreateStatus::Created { name, .. }) => Some(name),
-            Some(CreateStatus::Unknown) => None,
+            Some(status) => status.name(),
             None => self.last_listing()?.name_of(attempt),
         }
     }
@@ -121,7 +119,10 @@ impl QueueReader {
                 listing.contenders.set_revision(listing.revision().saturating_sub(1));
             }
             listing.continuity = Some(continuity);
-            Ok(self.last.lock().insert(Arc::new(listing)).clone())
+
+            let listing = Arc::new(listing);
+            *self.last.lock() = Some(listing.clone());
+            Ok(listing)
         }
     }
 
@@ -136,9 +137,11 @@ impl QueueReader {
         let mut created = HashMap::with_capacity(children.names.len());
         let mut unknown = Vec::new();
         for name in &children.names {
-            match known.get(name).copied().or_else(|| last.creation_zxid(name)) {
-                Some(zxid) => drop(created.insert(*name, zxid)),
-                None => unknown.push(self.read_creation_zxid(client, *name)),
+            let known_zxid = known.get(name).copied().or_else(|| last.creation_zxid(name));
+            if let Some(zxid) = known_zxid {
+                created.insert(*name, zxid);
+            } else {
+                unknown.push(self.read_creation_zxid(client, *name));
             }
         }
         let asked: Vec<_> = stream::iter(unknown).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
@@ -190,6 +193,9 @@ impl QueueReader {
         let mut pending = self.pending.lock();
         pending.waiting.retain(|waiter| !waiter.is_closed());
         pending.task_running = !pending.waiting.is_empty();
-        pending.task_running.then(|| std::mem::take(&mut pending.waiting))
+        if !pending.task_running {
+            return None;
+        }
+        Some(std::mem::take(&mut pending.waiting))
     }
 }

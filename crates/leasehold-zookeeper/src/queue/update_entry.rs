@@ -8,6 +8,7 @@
 //! watcher's first event is a deletion, the entry has left the queue. A version is the zxid of the
 //! last change, so versions keep increasing across a replacement.
 
+use futures::TryFutureExt;
 use leasehold_core::backend::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};
 use zookeeper_client::{CreateMode, Error, MultiWriteResult, Stat};
 
@@ -31,49 +32,79 @@ pub(crate) async fn update_entry(
         return Err(BackendError::new(BackendErrorKind::Unsupported, message));
     }
     let mut found = queue.locate_entry(request, change.attempt).await?;
-    loop {
-        let Some(name) = found else {
-            let message = format!("the attempt {} has no entry", change.attempt);
-            return Err(BackendError::new(BackendErrorKind::NoEntry, message));
-        };
-        if name.mode != change.mode && layout != Layout::Native {
-            let message = format!("in {} an entry keeps its mode", layout.display_name());
-            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
-        }
-        let stat = if change.if_version.is_some() || name.mode != change.mode {
-            request.read(request.client().check_stat(&queue.path_of(&name))).await?
-        } else {
-            None
-        };
-        let data_version = match (change.if_version, stat) {
-            (Some(expected), Some(stat)) if as_unsigned(stat.mzxid) != expected => {
-                return Ok(UpdateEntryOutcome::VersionDiffers);
-            }
-            (Some(_), Some(stat)) => Some(stat.version),
-            (Some(_), None) => None,
-            (None, _) => None,
-        };
-        let outcome = match (name.mode == change.mode, stat) {
-            (true, None) if change.if_version.is_some() => Err(Error::NoNode),
-            (true, _) => set_value(queue, request, change, &name, data_version).await,
-            (false, None) => Err(Error::NoNode),
-            (false, Some(stat)) if stat.ephemeral_owner != queue.connection.session_id() => {
-                let message = "the mode of another session's entry cannot be changed";
-                return Err(BackendError::new(BackendErrorKind::Unsupported, message));
-            }
-            (false, Some(stat)) => replace_node(queue, request, change, &name, &stat, data_version).await,
-        };
-        match outcome {
-            Ok(changed) => return Ok(UpdateEntryOutcome::Done { version: as_unsigned(changed.mzxid) }),
-            Err(Error::BadVersion) => return Ok(UpdateEntryOutcome::VersionDiffers),
-            // Deleted, or replaced by another mode change.
-            Err(Error::NoNode) => {
-                let now = queue.list(request).await?.name_of(change.attempt);
-                found = now.filter(|now| *now != name);
-            }
-            Err(error) => return Err(request.write_error(error)),
+    while let Some(name) = found {
+        match update_node(queue, request, change, &name).await? {
+            NodeUpdate::Done { version } => return Ok(UpdateEntryOutcome::Done { version }),
+            NodeUpdate::VersionDiffers => return Ok(UpdateEntryOutcome::VersionDiffers),
+            NodeUpdate::Gone => found = queue.find_replacement(request, name).await?,
         }
     }
+
+    let message = format!("the attempt {} has no entry", change.attempt);
+    Err(BackendError::new(BackendErrorKind::NoEntry, message))
+}
+
+/// The outcome of changing a single node.
+enum NodeUpdate {
+    /// The entry was changed, and now has this version.
+    Done { version: u64 },
+    /// The node does not have the expected version.
+    VersionDiffers,
+    /// The node was deleted, or replaced by another mode change.
+    Gone,
+}
+
+impl NodeUpdate {
+    fn of_reply(request: &Request<'_>, reply: Result<Stat, Error>) -> Result<Self, BackendError> {
+        match reply {
+            Ok(stat) => Ok(Self::Done { version: as_unsigned(stat.mzxid) }),
+            Err(Error::BadVersion) => Ok(Self::VersionDiffers),
+            Err(Error::NoNode) => Ok(Self::Gone),
+            Err(error) => Err(request.write_error(error)),
+        }
+    }
+}
+
+async fn update_node(
+    queue: &ZooKeeperQueue,
+    request: &Request<'_>,
+    change: &UpdateEntry,
+    name: &NodeName,
+) -> Result<NodeUpdate, BackendError> {
+    let layout = queue.directory.layout;
+    let changes_mode = name.mode != change.mode;
+    if changes_mode && layout != Layout::Native {
+        let message = format!("in {} an entry keeps its mode", layout.display_name());
+        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+    }
+
+    // A new value without a condition needs no read.
+    if !changes_mode && change.if_version.is_none() {
+        let reply = set_value(queue, request, change, name, None).await;
+        return NodeUpdate::of_reply(request, reply);
+    }
+
+    let path = queue.path_of(name);
+    let Some(stat) = request.read(request.client().check_stat(&path)).await? else {
+        return Ok(NodeUpdate::Gone);
+    };
+
+    let data_version = match change.if_version {
+        Some(expected) if as_unsigned(stat.mzxid) != expected => return Ok(NodeUpdate::VersionDiffers),
+        Some(_) => Some(stat.version),
+        None => None,
+    };
+    if changes_mode && stat.ephemeral_owner != queue.connection.session_id() {
+        let message = "the mode of another session's entry cannot be changed";
+        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+    }
+
+    let reply = if changes_mode {
+        replace_node(queue, request, change, name, &stat, data_version).await
+    } else {
+        set_value(queue, request, change, name, data_version).await
+    };
+    NodeUpdate::of_reply(request, reply)
 }
 
 async fn set_value(
@@ -109,7 +140,8 @@ async fn replace_node(
         // omit the stat of a creation in a transaction.
         writer.add_set_data(&new_path, &change.value, None)
     });
-    let results = request.write(async { committed.await.map_err(|(_, error)| error) }).await?;
+    let results = request.write(committed.map_err(Error::from)).await?;
+
     queue.connection.attempts.set_replaced(new, as_unsigned(origin));
     match results.last() {
         Some(MultiWriteResult::SetData { stat }) => Ok(*stat),

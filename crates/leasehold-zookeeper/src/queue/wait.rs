@@ -14,7 +14,7 @@ use crate::queue::reader::QueueReader;
 
 /// The reason why a wait for an entry has ended.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum EntryChange {
+pub(crate) enum WakeReason {
     /// An event has reported that the entry left the queue. `owner` is the entry's session.
     Deleted { owner: i64 },
     /// The entry was changed, replaced or deleted.
@@ -28,38 +28,53 @@ pub(crate) async fn entry_changed(
     attempt: AttemptId,
     mode: Mode,
     version: Option<u64>,
-) -> Result<EntryChange, BackendError> {
-    let has_mode = |name: &NodeName| name.mode == mode;
-    let name = match reader.known_name(attempt).filter(has_mode) {
-        None => list_with_retry(connection, reader).await?.name_of(attempt).filter(has_mode),
-        known => known,
+) -> Result<WakeReason, BackendError> {
+    let Some(name) = find_node(connection, reader, attempt, mode).await? else {
+        return Ok(WakeReason::Unknown);
     };
-    let Some(name) = name else { return Ok(EntryChange::Unknown) };
+
     let kind = if version.is_some() { WatchKind::KnownEntry } else { WatchKind::Data };
     let path = reader.path_of(&name);
     loop {
         let watch = watch_retry::register_watch(connection, kind, &path).await?;
         let InitialState::Node { changed, owner, value_bytes } = watch.initial else {
-            return Ok(EntryChange::Unknown);
+            return Ok(WakeReason::Unknown);
         };
         if version.is_some_and(|version| version != changed) {
-            return Ok(EntryChange::Unknown);
+            return Ok(WakeReason::Unknown);
         }
 
         if !watch.registered.is_watched && value_bytes <= polled_entries::MAX_VALUE_BYTES {
             drop(watch);
             polled_entries::wait_changed(connection, kind, path, changed).await;
-            return Ok(EntryChange::Unknown);
+            return Ok(WakeReason::Unknown);
         }
 
         match watch_retry::wait_fired(connection, watch).await? {
-            NodeEvent::Deleted => return Ok(EntryChange::Deleted { owner }),
-            NodeEvent::DeletedAfterReconnect => return Ok(EntryChange::Unknown),
+            NodeEvent::Deleted => return Ok(WakeReason::Deleted { owner }),
+            NodeEvent::DeletedAfterReconnect => return Ok(WakeReason::Unknown),
             // The node was replaced or its value changed. A new value matters only if `version` is
             // set. The next iteration decides.
             NodeEvent::Changed | NodeEvent::SessionEnded => {}
         }
     }
+}
+
+/// Returns an attempt's node if it has `mode`. Lists the queue unless such a node is known.
+async fn find_node(
+    connection: &Connection,
+    reader: &Arc<QueueReader>,
+    attempt: AttemptId,
+    mode: Mode,
+) -> Result<Option<NodeName>, BackendError> {
+    if let Some(name) = reader.known_name(attempt)
+        && name.mode == mode
+    {
+        return Ok(Some(name));
+    }
+
+    let listing = list_with_retry(connection, reader).await?;
+    Ok(listing.name_of(attempt).filter(|name| name.mode == mode))
 }
 
 /// Waits until the queue's revision differs from `revision`.
@@ -69,9 +84,9 @@ pub(crate) async fn queue_changed(
     revision: u64,
 ) -> Result<(), BackendError> {
     let directory = reader.directory();
-    let watch =
-        watch_retry::register_watch(connection, WatchKind::Children(directory.layout), &directory.path)
-            .await?;
+    let kind = WatchKind::Children(directory.layout);
+    let watch = watch_retry::register_watch(connection, kind, &directory.path).await?;
+
     let InitialState::Children(children) = &watch.initial else {
         // There is no directory. Revision 0 stands for this state, and any other means a change.
         if revision == 0 {
@@ -82,16 +97,22 @@ pub(crate) async fn queue_changed(
         }
         return Ok(());
     };
-    let saturated = children.is_saturated();
-    let now =
-        if saturated { list_with_retry(connection, reader).await?.revision() } else { children.revision() };
-    if now == revision {
-        tokio::select! {
-            biased;
-            fired = watch_retry::wait_fired(connection, watch) => drop(fired?),
-            // The server detects missed events by `pzxid`, which is stuck in a saturated directory.
-            () = wait_reconnected(connection), if saturated => {}
-        }
+
+    let is_saturated = children.is_saturated();
+    let current = if is_saturated {
+        list_with_retry(connection, reader).await?.revision()
+    } else {
+        children.revision()
+    };
+    if current != revision {
+        return Ok(());
+    }
+
+    tokio::select! {
+        biased;
+        fired = watch_retry::wait_fired(connection, watch) => drop(fired?),
+        // The server detects missed events by `pzxid`, which is stuck in a saturated directory.
+        () = wait_reconnected(connection), if is_saturated => {}
     }
     Ok(())
 }
@@ -99,8 +120,15 @@ pub(crate) async fn queue_changed(
 /// Waits until the client has disconnected and reconnected.
 async fn wait_reconnected(connection: &Connection) {
     let mut states = connection.states();
+    // Marks the current state as seen, so that only later changes count.
     states.state();
-    while states.changed().await != SessionState::SyncConnected {}
+
+    loop {
+        let state = states.changed().await;
+        if state == SessionState::SyncConnected {
+            return;
+        }
+    }
 }
 
 /// Lists the queue, and retries without a timeout.

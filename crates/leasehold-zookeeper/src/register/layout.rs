@@ -31,22 +31,20 @@ pub(super) struct RegisterNode {
 
 impl RegisterNode {
     pub(super) fn of(register: &KeyPath) -> Self {
-        let in_directory = |path| Self { path, parent_mode: CreateMode::Persistent };
         let mut parts = register.as_str().rsplitn(3, '/');
-        match (parts.next(), parts.next(), parts.next()) {
+        let (name, directory) = match (parts.next(), parts.next(), parts.next()) {
             (Some(name), Some(kind), Some(namespace)) if !name.starts_with('!') => {
-                let directory = kind_directory(namespace, kind);
-                let has_shards = register.native_kind().is_some_and(KeyKind::is_hashed);
-                match name.get(..SHARD_DIGITS).filter(|_| has_shards) {
-                    Some(shard) => Self {
-                        path: format!("{directory}/{shard}/{name}"),
-                        parent_mode: CreateMode::Container,
-                    },
-                    None => in_directory(format!("{directory}/{name}")),
-                }
+                (name, kind_directory(namespace, kind))
             }
             // A register of the namespace itself, such as the format version.
-            _ => in_directory(format!("/{register}")),
+            _ => return Self { path: format!("/{register}"), parent_mode: CreateMode::Persistent },
+        };
+
+        let has_shards = register.native_kind().is_some_and(KeyKind::is_hashed);
+        if has_shards && let Some(shard) = name.get(..SHARD_DIGITS) {
+            Self { path: format!("{directory}/{shard}/{name}"), parent_mode: CreateMode::Container }
+        } else {
+            Self { path: format!("{directory}/{name}"), parent_mode: CreateMode::Persistent }
         }
     }
 

@@ -27,13 +27,14 @@ pub(crate) async fn list(
 ) -> Result<Vec<KeyPath>, BackendError> {
     let request = connection.request("listing the registers")?;
     let directory = kind_directory(namespace.as_str(), kind.segment());
-    let listing = Listing { request: &request, directory, namespace, kind, prefix, after };
+    let listing = RegisterListing { request: &request, directory, namespace, kind, prefix, after };
+
     let mut found = request.run(listing.run(count)).await?;
     found.sort_unstable();
     Ok(found)
 }
 
-struct Listing<'a> {
+struct RegisterListing<'a> {
     request: &'a Request<'a>,
     directory: String,
     namespace: &'a Namespace,
@@ -42,7 +43,7 @@ struct Listing<'a> {
     after: &'a str,
 }
 
-impl Listing<'_> {
+impl RegisterListing<'_> {
     async fn run(&self, count: usize) -> Result<Vec<KeyPath>, BackendError> {
         let synced = self.request.read(self.request.client().sync(&self.directory));
         let top = self.children(self.directory.clone());
@@ -60,12 +61,15 @@ impl Listing<'_> {
         let mut listed_shards = 1_usize;
         let mut listed_names = names.len();
         while found.len() < count {
-            let needed = (count - found.len()).saturating_mul(listed_shards).div_ceil(listed_names.max(1));
+            let missing = count - found.len();
+            let needed = missing.saturating_mul(listed_shards).div_ceil(listed_names.max(1));
             let batch: Vec<_> = unread.by_ref().take(needed).collect();
             if batch.is_empty() {
                 break;
             }
-            for names in try_join_all(batch.iter().map(|shard| self.shard(shard))).await? {
+
+            let listed = try_join_all(batch.iter().map(|shard| self.shard(shard))).await?;
+            for names in listed {
                 found.extend(self.registers(&names));
                 listed_names += names.len();
             }

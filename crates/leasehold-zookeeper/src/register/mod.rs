@@ -26,6 +26,7 @@ mod writer;
 
 use std::sync::Arc;
 
+use futures::TryFutureExt;
 use leasehold_core::backend::{
     BackendError, BackendErrorKind, DeleteOutcome, KeyPath, RegisterWrite, RegisterWriteOutcome,
     VersionedValue, check_deletable,
@@ -33,7 +34,7 @@ use leasehold_core::backend::{
 use zookeeper_client::Error;
 
 use crate::connection::watches::{InitialState, NodeEvent, WatchKind};
-use crate::connection::{CatchUp, Connection, MAX_VALUE_BYTES, Request, watch_retry};
+use crate::connection::{ANY_VERSION, CatchUp, Connection, MAX_VALUE_BYTES, Request, watch_retry};
 use crate::queue::enqueue::commit;
 use crate::queue::listing::as_unsigned;
 use layout::RegisterNode;
@@ -58,22 +59,27 @@ impl Registers {
         catch_up: CatchUp,
     ) -> Result<Option<VersionedValue>, BackendError> {
         let request = self.connection.request("reading a register")?;
-        let client = request.client();
         let path = RegisterNode::of(register).path;
-        request
-            .run(async {
-                let stamp = self.load_stamp(&request, &path, catch_up);
-                let data = client.get_data(&path);
-                stamp.await?;
-                match data.await {
-                    Ok((value, stat)) => {
-                        Ok(Some(VersionedValue { value: value.into(), version: as_unsigned(stat.mzxid) }))
-                    }
-                    Err(Error::NoNode) => Ok(None),
-                    Err(error) => Err(request.read_error(error)),
-                }
-            })
-            .await
+        request.run(self.read_within(&request, &path, catch_up)).await
+    }
+
+    async fn read_within(
+        &self,
+        request: &Request<'_>,
+        path: &str,
+        catch_up: CatchUp,
+    ) -> Result<Option<VersionedValue>, BackendError> {
+        let stamp = self.load_stamp(request, path, catch_up);
+        let data = request.client().get_data(path);
+
+        stamp.await?;
+        match data.await {
+            Ok((value, stat)) => {
+                Ok(Some(VersionedValue { value: value.into(), version: as_unsigned(stat.mzxid) }))
+            }
+            Err(Error::NoNode) => Ok(None),
+            Err(error) => Err(request.read_error(error)),
+        }
     }
 
     pub(crate) async fn write(
@@ -97,28 +103,35 @@ impl Registers {
         check_deletable(register)?;
         let request = self.connection.persistent_request("deleting a register")?;
         let node = RegisterNode::of(register);
-        request
-            .run(async {
-                let Some(stamp) = self.stamp_of(&request, &node.path, version).await? else {
-                    return Ok(DeleteOutcome::VersionDiffers);
-                };
-                let committed = commit(request.client(), |writer| {
-                    if let Some(marker) = stamp.marker {
-                        writer.add_delete(&node.marker_path(marker), None)?;
-                    }
-                    writer.add_delete(&node.path, Some(stamp.data_version))
-                });
-                match request.write(async { committed.await.map_err(|(_, error)| error) }).await {
-                    Ok(_) => Ok(DeleteOutcome::Deleted),
-                    Err(Error::NoNode | Error::BadVersion) => Ok(DeleteOutcome::VersionDiffers),
-                    Err(Error::NotEmpty) => {
-                        let message = format!("{} has foreign children; delete them first", node.path);
-                        Err(BackendError::new(BackendErrorKind::Corrupt, message))
-                    }
-                    Err(error) => Err(request.write_error(error)),
-                }
-            })
-            .await
+        request.run(self.delete_within(&request, &node, version)).await
+    }
+
+    async fn delete_within(
+        &self,
+        request: &Request<'_>,
+        node: &RegisterNode,
+        version: u64,
+    ) -> Result<DeleteOutcome, BackendError> {
+        let Some(stamp) = self.stamp_of(request, &node.path, version).await? else {
+            return Ok(DeleteOutcome::VersionDiffers);
+        };
+
+        let committed = commit(request.client(), |writer| {
+            if let Some(marker) = stamp.marker {
+                writer.add_delete(&node.marker_path(marker), None)?;
+            }
+            writer.add_delete(&node.path, Some(stamp.data_version))
+        });
+
+        match request.write(committed.map_err(Error::from)).await {
+            Ok(_) => Ok(DeleteOutcome::Deleted),
+            Err(Error::NoNode | Error::BadVersion) => Ok(DeleteOutcome::VersionDiffers),
+            Err(Error::NotEmpty) => {
+                let message = format!("{} has foreign children; delete them first", node.path);
+                Err(BackendError::new(BackendErrorKind::Corrupt, message))
+            }
+            Err(error) => Err(request.write_error(error)),
+        }
     }
 
     pub(crate) async fn changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
@@ -129,18 +142,18 @@ impl Registers {
             if matches!(watch.initial, InitialState::Absent) && seen == 0 {
                 watch = watch_retry::register_watch(connection, WatchKind::Creation, &path).await?;
             }
-            let now = match watch.initial {
+
+            let current = match watch.initial {
                 InitialState::Node { changed, .. } => changed,
                 InitialState::Absent | InitialState::Children(_) => 0,
             };
-            if now != seen {
+            if current != seen {
                 return Ok(());
             }
-            if matches!(
-                watch_retry::wait_fired(connection, watch).await?,
-                NodeEvent::Deleted | NodeEvent::DeletedAfterReconnect
-            ) && seen != 0
-            {
+
+            let event = watch_retry::wait_fired(connection, watch).await?;
+            let is_deleted = matches!(event, NodeEvent::Deleted | NodeEvent::DeletedAfterReconnect);
+            if is_deleted && seen != 0 {
                 return Ok(());
             }
         }
@@ -153,17 +166,19 @@ impl Registers {
         path: &str,
         version: u64,
     ) -> Result<Option<Stamp>, BackendError> {
-        let is_expected = |stamp: &Stamp| stamp.version == version;
-        let stamp = match self.stamps.take(path).filter(is_expected) {
-            None => self.load_stamp_since(request, path, version).await?.filter(is_expected),
-            cached => cached,
+        let stamp = match self.stamps.take(path) {
+            Some(cached) if cached.version == version => cached,
+            _ => match self.load_stamp_since(request, path, version).await? {
+                Some(loaded) if loaded.version == version => loaded,
+                _ => return Ok(None),
+            },
         };
         // The data version is −1 after 2³² − 1 writes, and the server reads −1 as "any version".
-        if stamp.is_some_and(|stamp| stamp.data_version == -1) {
+        if stamp.data_version == ANY_VERSION {
             let message = format!("the data version of {path} has run out; write once without a condition");
             return Err(BackendError::new(BackendErrorKind::Unsupported, message));
         }
-        Ok(stamp)
+        Ok(Some(stamp))
     }
 
     /// Reads a stamp that has at least `version`, or else is confirmed.

@@ -47,21 +47,24 @@ impl StampCache {
 
     /// Keeps a stamp, unless the stamp has no marker and could thus match a later node.
     pub(super) fn insert(&self, path: &str, stamp: Stamp) {
-        if stamp.marker.is_some() {
-            self.with_stamps(|stamps| {
-                if stamps.len() >= MAX_STAMPS {
-                    stamps.clear();
-                }
-                stamps.insert(path.to_owned(), stamp);
-            });
+        if stamp.marker.is_none() {
+            return;
         }
+
+        self.with_stamps(|stamps| {
+            if stamps.len() >= MAX_STAMPS {
+                stamps.clear();
+            }
+            stamps.insert(path.to_owned(), stamp);
+        });
     }
 
     fn with_stamps<T>(&self, action: impl FnOnce(&mut HashMap<String, Stamp>) -> T) -> T {
         let (stamps, states) = &mut *self.0.lock();
         // After a reconnection the server may run on a backup, and repeat its data versions. An
         // exhausted task budget would hide the change of state.
-        if tokio::task::unconstrained(states.changed()).now_or_never().is_some() {
+        let new_state = tokio::task::unconstrained(states.changed()).now_or_never();
+        if new_state.is_some() {
             stamps.clear();
         }
         action(stamps)

@@ -16,16 +16,19 @@
 use leasehold_core::backend::{
     AttemptId, AttemptIds, BackendError, BackendErrorKind, HeldEntry, RegisterWrite, RegisterWriteOutcome,
 };
-use zookeeper_client::{Acls, CreateMode, Error, MultiWriteResult, MultiWriter};
+use zookeeper_client::{Acls, CreateMode, Error, MultiWriteError, MultiWriteResult, MultiWriter};
 
 use super::Registers;
 use super::layout::RegisterNode;
 use super::stamp::Stamp;
-use crate::connection::Request;
+use crate::connection::{ANY_VERSION, Request};
 use crate::queue::attempts::CreateStatus;
 use crate::queue::enqueue::{commit, incomplete_response_error};
 use crate::queue::layout::Directory;
 use crate::queue::listing::order;
+
+/// The index of the holder's check in the transaction of a guarded write.
+const HOLDER_CHECK_INDEX: usize = 0;
 
 /// The operation to try, depending on the expected state of the node.
 #[derive(Clone, Copy)]
@@ -40,6 +43,20 @@ impl WriteMode {
             BackendError::new(BackendErrorKind::Unavailable, format!("naming a new register: {error}"))
         })?;
         Ok(Self::Create { marker: ids.next() })
+    }
+
+    /// Returns the stamp of the write, from the results of its transaction.
+    fn stamp(self, results: &[MultiWriteResult]) -> Result<Stamp, Error> {
+        let Some(MultiWriteResult::SetData { stat }) = results.last() else {
+            return Err(incomplete_response_error());
+        };
+
+        match self {
+            // The stat is the marker's, so its data version is not the register's.
+            Self::Create { marker } => Ok(Stamp { data_version: 0, ..Stamp::new(Some(marker), stat) }),
+            Self::Set { expected: Some(expected) } => Ok(Stamp::new(expected.marker, stat)),
+            Self::Set { expected: None } => Ok(Stamp::new(None, stat)),
+        }
     }
 }
 
@@ -78,34 +95,35 @@ impl RegisterWriter<'_> {
                     found => found,
                 },
             };
-            match (self.try_write(mode, holder.as_deref()).await?, mode) {
-                (TryOutcome::Written { version }, _) => return Ok(RegisterWriteOutcome::Written { version }),
+
+            match self.try_write(mode, holder.as_deref()).await? {
+                TryOutcome::Written { version } => return Ok(RegisterWriteOutcome::Written { version }),
                 // The entry was deleted, or replaced by a mode change.
-                (TryOutcome::NotHeld, _) => stale_path = holder,
-                (TryOutcome::VersionDiffers, _)
-                | (TryOutcome::Absent, WriteMode::Set { expected: Some(_) }) => {
+                TryOutcome::NotHeld => stale_path = holder,
+                TryOutcome::VersionDiffers => return Ok(RegisterWriteOutcome::VersionDiffers),
+                TryOutcome::Exists if self.write.if_version.is_some() => {
                     return Ok(RegisterWriteOutcome::VersionDiffers);
                 }
-                (TryOutcome::Exists, _) if self.write.if_version.is_some() => {
-                    return Ok(RegisterWriteOutcome::VersionDiffers);
-                }
-                (TryOutcome::Exists, _) => mode = WriteMode::Set { expected: None },
-                (TryOutcome::Absent, WriteMode::Set { expected: None }) => mode = WriteMode::create()?,
-                (TryOutcome::Absent, WriteMode::Create { .. }) => {
-                    self.request.create_parents(&self.node.path, self.node.parent_mode).await?;
-                }
+                TryOutcome::Exists => mode = WriteMode::Set { expected: None },
+                TryOutcome::Absent => match mode {
+                    WriteMode::Set { expected: Some(_) } => return Ok(RegisterWriteOutcome::VersionDiffers),
+                    WriteMode::Set { expected: None } => mode = WriteMode::create()?,
+                    WriteMode::Create { .. } => {
+                        self.request.create_parents(&self.node.path, self.node.parent_mode).await?;
+                    }
+                },
             }
         }
     }
 
     /// Returns the outcome for a differing version, which depends only on `if_held`.
     async fn differs_unless_not_held(&self) -> Result<RegisterWriteOutcome, BackendError> {
-        if let Some(held) = &self.write.if_held
-            && self.listed_entry(held, None).await?.is_none()
-        {
-            return Ok(RegisterWriteOutcome::NotHeld);
+        let Some(held) = &self.write.if_held else { return Ok(RegisterWriteOutcome::VersionDiffers) };
+
+        match self.listed_entry(held, None).await? {
+            Some(_) => Ok(RegisterWriteOutcome::VersionDiffers),
+            None => Ok(RegisterWriteOutcome::NotHeld),
         }
-        Ok(RegisterWriteOutcome::VersionDiffers)
     }
 
     /// Returns the last known path of a node that matches `held`, but never `stale_path`.
@@ -114,13 +132,16 @@ impl RegisterWriter<'_> {
         held: &HeldEntry,
         stale_path: Option<String>,
     ) -> Result<Option<String>, BackendError> {
-        match (self.registers.connection.attempts.status(held.attempt), &stale_path) {
-            (Some(CreateStatus::Created { name, order }), None) if held.matches(order, name.mode) => {
-                Ok(Some(Directory::of(&held.queue).path_of(&name)))
-            }
-            // The table misses a mode change if the reply was lost.
-            _ => self.listed_entry(held, stale_path).await,
+        let status = self.registers.connection.attempts.status(held.attempt);
+        if stale_path.is_none()
+            && let Some(CreateStatus::Created { name, order }) = status
+            && held.matches(order, name.mode)
+        {
+            return Ok(Some(Directory::of(&held.queue).path_of(&name)));
         }
+
+        // The table misses a mode change if the reply was lost.
+        self.listed_entry(held, stale_path).await
     }
 
     /// Works like `find_entry`, but always asks the server.
@@ -143,7 +164,8 @@ impl RegisterWriter<'_> {
                 return Ok(None);
             }
             match self.request.read(client.check_stat(&path)).await? {
-                Some(stat) => return Ok(held.matches(order(&name, stat.czxid), name.mode).then_some(path)),
+                Some(stat) if held.matches(order(&name, stat.czxid), name.mode) => return Ok(Some(path)),
+                Some(_) => return Ok(None),
                 // The entry was deleted, or replaced by a mode change.
                 None => stale_path = Some(path),
             }
@@ -153,32 +175,25 @@ impl RegisterWriter<'_> {
     async fn try_write(&self, mode: WriteMode, holder: Option<&str>) -> Result<TryOutcome, BackendError> {
         let committed = commit(self.request.client(), |writer| {
             if let Some(holder) = holder {
-                writer.add_check_version(holder, -1)?;
+                writer.add_check_version(holder, ANY_VERSION)?;
             }
             self.add_operations(writer, mode)
         });
-        let mut failed_at = None;
+
+        let mut has_holder_check_failed = false;
         let written = self.request.write(async {
-            let results = committed.await.map_err(|(index, error)| {
-                failed_at = index;
-                error
-            })?;
-            match (results.last(), mode) {
-                (Some(MultiWriteResult::SetData { stat }), WriteMode::Create { marker }) => {
-                    Ok(Stamp { data_version: 0, ..Stamp::new(Some(marker), stat) })
-                }
-                (Some(MultiWriteResult::SetData { stat }), WriteMode::Set { expected }) => {
-                    Ok(Stamp::new(expected.and_then(|expected| expected.marker), stat))
-                }
-                _ => Err(incomplete_response_error()),
+            let reply = committed.await;
+            if let Err(MultiWriteError::OperationFailed { index, .. }) = reply {
+                has_holder_check_failed = holder.is_some() && index == HOLDER_CHECK_INDEX;
             }
+            mode.stamp(&reply?)
         });
         match written.await {
             Ok(stamp) => {
                 self.registers.stamps.insert(&self.node.path, stamp);
                 Ok(TryOutcome::Written { version: stamp.version })
             }
-            Err(Error::NoNode) if holder.is_some() && failed_at == Some(0) => Ok(TryOutcome::NotHeld),
+            Err(Error::NoNode) if has_holder_check_failed => Ok(TryOutcome::NotHeld),
             Err(Error::NoNode) => Ok(TryOutcome::Absent),
             Err(Error::NodeExists) => Ok(TryOutcome::Exists),
             Err(Error::BadVersion) => Ok(TryOutcome::VersionDiffers),
@@ -200,12 +215,13 @@ impl RegisterWriter<'_> {
                 // Many servers return no zxid for a creation in a transaction (ZOOKEEPER-4026).
                 writer.add_set_data(&marker, &[], None)
             }
-            WriteMode::Set { expected } => {
-                if let Some(marker) = expected.and_then(|expected| expected.marker) {
-                    writer.add_check_version(&self.node.marker_path(marker), -1)?;
+            WriteMode::Set { expected: Some(expected) } => {
+                if let Some(marker) = expected.marker {
+                    writer.add_check_version(&self.node.marker_path(marker), ANY_VERSION)?;
                 }
-                writer.add_set_data(path, value, expected.map(|expected| expected.data_version))
+                writer.add_set_data(path, value, Some(expected.data_version))
             }
+            WriteMode::Set { expected: None } => writer.add_set_data(path, value, None),
         }
     }
 }

@@ -24,10 +24,12 @@ pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, At
     for (directory, attempt, status) in left {
         let mut unexpected = 0;
         loop {
-            if unexpected == MAX_UNEXPECTED_ERRORS || wait_connected(&client).await.is_err() {
+            if unexpected == MAX_UNEXPECTED_ERRORS {
                 return;
             }
-            match remove_entry(&client, &directory, attempt, status).await {
+            let Ok(()) = wait_connected(&client).await else { return };
+
+            match delete_entry(&client, &directory, attempt, status.name()).await {
                 Err(Error::UnexpectedError(_)) => unexpected += 1,
                 // Deletion is idempotent, so retry on the next connection.
                 Err(error) if !error::is_definite(&error) => unexpected = 0,
@@ -38,21 +40,28 @@ pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, At
     }
 }
 
-async fn remove_entry(
+/// Deletes an attempt's entry. Searches for it unless `known_node` exists. Returns `true` if the
+/// entry existed.
+pub(crate) async fn delete_entry(
     client: &Client,
     directory: &Directory,
     attempt: AttemptId,
-    status: CreateStatus,
-) -> Result<(), Error> {
-    match status {
-        CreateStatus::Created { name, .. } if delete(client, directory, &name).await? => Ok(()),
-        _ => delete_attempt_nodes(client, directory, attempt).await.map(|_| ()),
+    known_node: Option<NodeName>,
+) -> Result<bool, Error> {
+    if let Some(name) = known_node {
+        let existed = delete(client, directory, &name).await?;
+        if existed {
+            return Ok(true);
+        }
     }
+
+    // If a mode change has replaced the known node, the search finds the replacement.
+    delete_attempt_nodes(client, directory, attempt).await
 }
 
 /// Deletes all nodes of an attempt, including nodes from pending creations. Returns `true` if any
 /// existed.
-pub(crate) async fn delete_attempt_nodes(
+async fn delete_attempt_nodes(
     client: &Client,
     directory: &Directory,
     attempt: AttemptId,
@@ -62,13 +71,14 @@ pub(crate) async fn delete_attempt_nodes(
         Err(Error::NoNode) => return Ok(false),
         children => children?,
     };
-    let mut any = false;
+
+    let mut any_existed = false;
     for name in children.iter().filter_map(|child| directory.layout.parse_entry(child)) {
         if name.attempt == attempt {
-            any |= delete(client, directory, &name).await?;
+            any_existed |= delete(client, directory, &name).await?;
         }
     }
-    Ok(any)
+    Ok(any_existed)
 }
 
 /// Deletes a node. Returns `true` if the node existed.

@@ -17,6 +17,14 @@ use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
 use crate::connection::ensemble::{ClientSettings, TLS_PREFIX, silence_timeout};
 
+/// The effect of dropping an extra client.
+enum OnDrop {
+    /// The client only disconnects.
+    KeepSession,
+    /// The client closes the session at the service.
+    CloseSession,
+}
+
 /// The settings for connecting an extra client to a session.
 #[derive(Clone)]
 pub(crate) struct Dialer {
@@ -30,10 +38,14 @@ impl Dialer {
         silence_timeout(self.ttl)
     }
 
-    async fn connect(&self, session: SessionInfo, is_detached: bool) -> Result<Client, Error> {
+    async fn connect(&self, session: SessionInfo, on_drop: OnDrop) -> Result<Client, Error> {
         self.settings.refresh_certificates().await;
         let connector = self.settings.connector(self.ttl).with_session(session);
-        let connector = if is_detached { connector.with_detached() } else { connector };
+        let connector = match on_drop {
+            OnDrop::KeepSession => connector.with_detached(),
+            OnDrop::CloseSession => connector,
+        };
+
         let connect = |connect_string: String| {
             let connector = connector.clone();
             async move { connector.connect(&connect_string).await }
@@ -43,8 +55,9 @@ impl Dialer {
 
     /// Renews the session by connecting and disconnecting at once. Returns the granted TTL.
     pub(crate) async fn touch(&self, session: SessionInfo) -> Result<Duration, Error> {
-        let connecting = timeout(3 * self.silence_timeout(), self.connect(session, true));
-        Ok(connecting.await.unwrap_or(Err(Error::Timeout))?.session_timeout())
+        let connecting = timeout(3 * self.silence_timeout(), self.connect(session, OnDrop::KeepSession));
+        let client = connecting.await.unwrap_or(Err(Error::Timeout))?;
+        Ok(client.session_timeout())
     }
 
     /// Returns the cause of a failed connection, which the client hides.
@@ -69,9 +82,15 @@ impl Dialer {
         let addresses = entries.iter().map(|entry| entry.trim_start_matches(TLS_PREFIX));
         let tries =
             timeout(self.silence_timeout(), join_all(addresses.map(TcpStream::connect))).await.ok()?;
-        let refusal =
-            |tried: io::Result<_>| tried.err().filter(|it| it.kind() == io::ErrorKind::ConnectionRefused);
-        let refusal = tries.into_iter().map(refusal).collect::<Option<Vec<_>>>()?.pop()?;
+
+        let mut last_refusal = None;
+        for tried in tries {
+            match tried {
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => last_refusal = Some(error),
+                _ => return None,
+            }
+        }
+        let refusal = last_refusal?;
 
         let names: Vec<_> = servers.iter().map(ToString::to_string).collect();
         let message = format!("renewal: ZooKeeper at {}: {refusal}", names.join(","));
@@ -91,14 +110,21 @@ pub(crate) async fn close_session(client: Arc<Client>, dialer: Dialer) -> Option
     // If its runtime was shut down, the client never reports its end.
     let limit = client.session_timeout() * 2;
     let closer = SessionCloser { session: client.session().clone(), dialer };
-    (timeout(limit, drop_and_wait_terminated(client)).await != Ok(SessionState::Closed)).then_some(closer)
+
+    match timeout(limit, drop_and_wait_terminated(client)).await {
+        Ok(SessionState::Closed) => None,
+        _ => Some(closer),
+    }
 }
 
 impl SessionCloser {
     /// Closes the session with a new client. Returns `false` if the service was unreachable.
     pub(crate) async fn close(&self) -> bool {
-        match self.dialer.connect(self.session.clone(), false).await {
-            Ok(client) => drop_and_wait_terminated(Arc::new(client)).await == SessionState::Closed,
+        match self.dialer.connect(self.session.clone(), OnDrop::CloseSession).await {
+            Ok(client) => {
+                let final_state = drop_and_wait_terminated(Arc::new(client)).await;
+                final_state == SessionState::Closed
+            }
             Err(error) => error == Error::SessionExpired,
         }
     }

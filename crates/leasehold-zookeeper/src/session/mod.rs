@@ -22,7 +22,6 @@ use zookeeper_client::{Error, MultiReadResult};
 use crate::connection::{CatchUp, Connection, Request};
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, parse_node};
-use crate::queue::listing::Children;
 use crate::queue::{Observers, ZooKeeperQueue};
 use crate::register::{self, Registers};
 
@@ -48,6 +47,33 @@ impl ZooKeeperSession {
             queues: PathCache::default(),
             observers: Arc::default(),
         }
+    }
+
+    async fn queues_within(
+        &self,
+        request: &Request<'_>,
+        directory: &str,
+        kind: KeyKind,
+        prefix: &str,
+    ) -> Result<Vec<KeyPath>, BackendError> {
+        let mut segments = match request.reply(request.client().list_children(directory)).await {
+            Ok(segments) => segments,
+            Err(Error::NoNode) => return Ok(Vec::new()),
+            Err(error) => return Err(request.read_error(error)),
+        };
+
+        segments.retain(|segment| segment.starts_with(prefix));
+        let paths: Vec<_> = segments
+            .iter()
+            .filter_map(|segment| KeyPath::from_listing(&self.namespace, kind, segment))
+            .collect();
+
+        let mut queues = Vec::new();
+        for page in paths.chunks(QUEUES_PER_READ) {
+            queues.extend(occupied(request, page).await?);
+        }
+        queues.sort();
+        Ok(queues)
     }
 }
 
@@ -93,29 +119,15 @@ impl Session for ZooKeeperSession {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let directory = format!("/{}", KeyPath::prefix(&self.namespace, kind).trim_end_matches('/'));
         let request = self.connection.request("listing the queues")?;
-        request
-            .run(async {
-                let mut segments = match request.reply(request.client().list_children(&directory)).await {
-                    Err(Error::NoNode) => return Ok(Vec::new()),
-                    segments => segments.map_err(|error| request.read_error(error))?,
-                };
-                segments.retain(|segment| segment.starts_with(prefix));
-                let paths: Vec<_> =
-                    segments.iter().filter_map(|s| KeyPath::from_listing(&self.namespace, kind, s)).collect();
-                let mut queues = Vec::new();
-                for page in paths.chunks(QUEUES_PER_READ) {
-                    queues.extend(occupied(&request, page).await?);
-                }
-                queues.sort();
-                Ok(queues)
-            })
-            .await
+        request.run(self.queues_within(&request, &directory, kind, prefix)).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let request = self.connection.request("listing the session's entries")?;
-        let nodes = request.run(async { request.read(request.client().list_ephemerals("/")).await }).await;
-        Ok(nodes?.iter().filter_map(|node| parse_node(&self.namespace, node)).collect())
+        let list = async { request.read(request.client().list_ephemerals("/")).await };
+        let nodes = request.run(list).await?;
+
+        Ok(nodes.iter().filter_map(|node| parse_node(&self.namespace, node)).collect())
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
@@ -165,16 +177,20 @@ impl Session for ZooKeeperSession {
 /// Returns the paths of the queues with contenders. Normally needs a single request.
 async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPath>, BackendError> {
     let mut reader = request.client().new_multi_reader();
+    for path in paths {
+        reader.add_get_children(&Directory::of(path).path).map_err(|error| request.read_error(error))?;
+    }
+    let results = request.read(reader.commit()).await?;
+
     let mut found = Vec::new();
-    let added = paths.iter().try_for_each(|path| reader.add_get_children(&Directory::of(path).path));
-    added.map_err(|error| request.read_error(error))?;
-    for (path, result) in paths.iter().zip(request.read(reader.commit()).await?) {
+    for (path, result) in paths.iter().zip(results) {
         let Directory { path: directory, layout } = Directory::of(path);
         match result {
-            MultiReadResult::Children { children }
-                if !Children::new(layout, &children, 0).names.is_empty() =>
-            {
-                found.push(path.clone());
+            MultiReadResult::Children { children } => {
+                let has_entries = children.iter().any(|child| layout.parse_entry(child).is_some());
+                if has_entries {
+                    found.push(path.clone());
+                }
             }
             // An empty directory of another user must not fail the listing.
             MultiReadResult::Error { err } if err != Error::NoNode => {

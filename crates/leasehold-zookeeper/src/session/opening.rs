@@ -31,16 +31,22 @@ impl Setup {
         let nearest = find_namespace(client, namespace).await?;
         // With the format version of a private namespace, a reader can look at foreign paths.
         let format = format!("/{}", KeyPath::format_version(namespace));
-        if nearest.stat.is_none()
-            && matches!(client.get_data(&format).await, Err(Error::NoNode | Error::NoAuth))
-        {
-            let remedy = format!(
-                "check the password, or give this user the right read on {}",
-                full_path(client, &nearest.path)
-            );
-            return Err(open_error(Error::NoAuth).with_remedy(BackendErrorKind::PermissionDenied, &remedy));
+        if nearest.stat.is_none() {
+            let read = client.get_data(&format).await;
+            if matches!(read, Err(Error::NoNode | Error::NoAuth)) {
+                let remedy = format!(
+                    "check the password, or give this user the right read on {}",
+                    full_path(client, &nearest.path)
+                );
+                return Err(
+                    open_error(Error::NoAuth).with_remedy(BackendErrorKind::PermissionDenied, &remedy)
+                );
+            }
         }
-        let acl = AclPolicy::new(&Sharing::With(Vec::new()), true);
+
+        // A reader creates no node, so it need not ask the server about its login.
+        let assumes_login = true;
+        let acl = AclPolicy::new(&Sharing::With(Vec::new()), assumes_login);
         Ok(Self { acl, ttl: client.session_timeout(), warnings: Vec::new() })
     }
 
@@ -48,7 +54,8 @@ impl Setup {
         client: &Client,
         namespace: &Namespace,
     ) -> Result<Self, BackendError> {
-        let acl = AclPolicy::new(&Sharing::With(Vec::new()), has_login(client).await.map_err(open_error)?);
+        let has_login = has_login(client).await.map_err(open_error)?;
+        let acl = AclPolicy::new(&Sharing::With(Vec::new()), has_login);
         let (acl, warning) = create_namespace(client, namespace, &acl).await?;
         Ok(Self { acl, ttl: client.session_timeout(), warnings: Vec::from_iter(warning) })
     }
@@ -65,20 +72,27 @@ impl Setup {
         let begun = Instant::now();
         let survey = PendingSurvey::start(settings, options.ttl);
         // A certificate can be a login too.
-        let has_login =
-            config.login.is_some() || (ensemble.has_tls() && has_login(client).await.map_err(open_error)?);
-        let (acl, warning) =
-            create_namespace(client, namespace, &AclPolicy::new(&config.sharing, has_login)).await?;
+        let mut is_logged_in = config.login.is_some();
+        if !is_logged_in && ensemble.has_tls() {
+            is_logged_in = has_login(client).await.map_err(open_error)?;
+        }
+
+        let acl = AclPolicy::new(&config.sharing, is_logged_in);
+        let (acl, warning) = create_namespace(client, namespace, &acl).await?;
         let node = create_session_node(client, namespace, &acl).await?;
         // The nodes took at least two round trips, and a login takes up to six. No renewal counts
         // until the session is open.
-        let limit = SURVEY_TIME
-            .min(granted / 8)
-            .max(begun.elapsed() * 3)
-            .min(options.connect_timeout.min(granted) / 4);
+        let usual_time = SURVEY_TIME.min(granted / 8);
+        let login_time = begun.elapsed() * 3;
+        let max_time = options.connect_timeout.min(granted) / 4;
+        let limit = usual_time.max(login_time).min(max_time);
+
         let survey = survey.finish(begun + limit).await;
         survey.check_one_ensemble(client, &node, limit).await?;
-        let warnings = [warning, survey.warning(), ensemble.shared_name_warning(client, namespace).await];
+
+        let ttl_warning = survey.warning();
+        let name_warning = ensemble.shared_name_warning(client, namespace).await;
+        let warnings = [warning, ttl_warning, name_warning];
         Ok(Self {
             acl,
             ttl: survey.shortest_ttl(granted),

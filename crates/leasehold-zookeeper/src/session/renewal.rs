@@ -63,7 +63,8 @@ pub(crate) fn min_remaining(ttl: Duration, tick: Duration) -> Duration {
 /// by a renewal sent a tick later.
 fn interval(ttl: Duration, tick: Duration) -> Duration {
     let longest = (ttl / RENEWALS_PER_TTL).as_nanos().max(1);
-    tick / u32::try_from(tick.as_nanos().div_ceil(longest)).unwrap_or(u32::MAX).max(1)
+    let renewals_per_tick = u32::try_from(tick.as_nanos().div_ceil(longest)).unwrap_or(u32::MAX);
+    tick / renewals_per_tick.max(1)
 }
 
 /// Renews the session until it ends. `window` has the renewals so far, and the first deadline
@@ -141,7 +142,8 @@ pub(crate) async fn keep_renewed(
                 sync_at = Instant::now() + interval;
                 if outcome.is_ok() {
                     renewals.client_contact = sent_at;
-                    sync_at -= connection.liveness.clock().now().saturating_since(sent_at).min(interval);
+                    let round_trip = connection.liveness.clock().now().saturating_since(sent_at);
+                    sync_at -= round_trip.min(interval);
                     touch = None;
                     touch_at = Instant::now() + longest_quiet(state);
                 }
@@ -155,10 +157,14 @@ pub(crate) async fn keep_renewed(
                     return;
                 }
                 let has_failed = outcome.is_err();
-                if has_failed && probe.is_empty() {
-                    probe.extend(connection.dialer().cloned().map(|dialer| dialer.find_cause().boxed()));
+                if has_failed && probe.is_empty() && let Some(dialer) = connection.dialer() {
+                    probe.push(dialer.clone().find_cause().boxed());
                 }
-                let outcome = outcome.map(|granted| renewals.limit_ttl(&connection, granted));
+
+                if let Ok(granted) = outcome {
+                    renewals.limit_ttl(&connection, granted);
+                }
+                let outcome = outcome.map(drop);
                 renewals.handle_response(&connection, outcome, |window, now| window.on_connected(sent_at, now));
                 if has_failed && known_cause.is_some() {
                     connection.liveness.mark_suspect(known_cause.as_ref());
@@ -178,7 +184,9 @@ pub(crate) async fn keep_renewed(
                 sync = Some(async move { (sent_at, client.sync("/").await) }.boxed());
             }
             () = tokio::time::sleep_until(touch_at), if touch.is_none() && connection.dialer().is_some() => {
-                let (Ok(client), Some(dialer)) = (connection.client(), connection.dialer().cloned()) else { continue };
+                let Ok(client) = connection.client() else { continue };
+                let Some(dialer) = connection.dialer().cloned() else { continue };
+
                 let sent_at = connection.liveness.clock().now();
                 let session = client.session().clone();
                 touch = Some(async move { (sent_at, dialer.touch(session).await) }.boxed());
@@ -226,7 +234,7 @@ impl RenewalTracker {
         &mut self,
         connection: &Connection,
         outcome: Result<(), Error>,
-        note: impl FnOnce(&mut RenewalWindow, Timestamp) -> Option<Timestamp>,
+        record: impl FnOnce(&mut RenewalWindow, Timestamp) -> Option<Timestamp>,
     ) {
         if self.is_shortened {
             let kind = BackendErrorKind::InvalidConfig;
@@ -248,7 +256,8 @@ impl RenewalTracker {
             return connection.liveness.mark_suspect(Some(&error));
         }
 
-        if let Some(proven) = note(&mut self.window, connection.liveness.clock().now()) {
+        let proven = record(&mut self.window, connection.liveness.clock().now());
+        if let Some(proven) = proven {
             self.renewed_at = self.renewed_at.max(proven.min(latest));
         }
         // Even without a newer proof, the reply shows that the session is not suspect.

@@ -29,8 +29,15 @@ const CANDIDATES_PER_TICK: u32 = 32;
 pub(crate) struct RenewalWindow {
     tick: Duration,
     proven: Option<Timestamp>,
-    /// For each unproven renewal: its send time, and the earliest send time of a proving request.
-    candidates: VecDeque<(Timestamp, Timestamp)>,
+    candidates: VecDeque<Candidate>,
+}
+
+/// A renewal that is acknowledged, but not yet proven.
+#[derive(Debug)]
+struct Candidate {
+    sent_at: Timestamp,
+    /// The earliest send time of a proving request.
+    provable_from: Timestamp,
 }
 
 impl RenewalWindow {
@@ -45,7 +52,8 @@ impl RenewalWindow {
     /// Records an acknowledged `sync`. Returns the time the TTL counts from, once proven. This time
     /// never decreases.
     pub(crate) fn on_synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
-        self.on_acknowledged(sent_at, (sent_at + self.tick).max(answered_at + self.tick / 2))
+        let provable_from = (sent_at + self.tick).max(answered_at + self.tick / 2);
+        self.on_acknowledged(sent_at, provable_from)
     }
 
     /// Like [`on_synced`](Self::on_synced), for a new connection of the session.
@@ -54,16 +62,17 @@ impl RenewalWindow {
     }
 
     fn on_acknowledged(&mut self, sent_at: Timestamp, provable_from: Timestamp) -> Option<Timestamp> {
-        while let Some(&(sent, provable_from)) = self.candidates.front() {
-            if provable_from > sent_at {
-                break;
-            }
-            self.proven = self.proven.max(Some(sent));
+        while let Some(oldest) = self.candidates.front()
+            && oldest.provable_from <= sent_at
+        {
+            self.proven = self.proven.max(Some(oldest.sent_at));
             self.candidates.pop_front();
         }
-        let spaced = |last: &(Timestamp, Timestamp)| sent_at >= last.0 + self.tick / CANDIDATES_PER_TICK;
-        if self.candidates.back().is_none_or(spaced) {
-            self.candidates.push_back((sent_at, provable_from));
+
+        let spacing = self.tick / CANDIDATES_PER_TICK;
+        let is_spaced = self.candidates.back().is_none_or(|newest| sent_at >= newest.sent_at + spacing);
+        if is_spaced {
+            self.candidates.push_back(Candidate { sent_at, provable_from });
         }
         self.proven
     }

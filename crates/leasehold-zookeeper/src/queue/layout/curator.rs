@@ -64,12 +64,8 @@ pub(super) fn parse_name(recipe: Recipe, child: &str) -> Option<NodeName> {
     let mut modes = recipe.modes();
     let (mode, number) = modes.find_map(|mode| Some((mode, rest.strip_prefix(marker(recipe, mode))?)))?;
     let sequence = sequence::parse(number)?;
-    Some(NodeName {
-        attempt: uuid::to_attempt(&groups.concat(), sequence)?,
-        mode,
-        original_zxid: None,
-        sequence,
-    })
+    let attempt = uuid::to_attempt(&groups.concat(), sequence)?;
+    Some(NodeName { attempt, mode, original_zxid: None, sequence })
 }
 
 #[cfg(test)]

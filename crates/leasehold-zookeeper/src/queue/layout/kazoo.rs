@@ -49,7 +49,8 @@ fn parse_entry(child: &str) -> Option<NodeName> {
 /// Returns `true` if the name ends in a sequence: ten digits, or a minus sign and nine digits.
 fn is_sequential(child: &str) -> bool {
     let digits = child.bytes().rev().take_while(u8::is_ascii_digit).count();
-    digits >= DIGITS || digits == DIGITS - 1 && child.as_bytes()[..child.len() - digits].ends_with(b"-")
+    let is_negative = child.as_bytes()[..child.len() - digits].ends_with(b"-");
+    digits >= DIGITS || (is_negative && digits == DIGITS - 1)
 }
 
 #[cfg(test)]

@@ -58,7 +58,10 @@ pub(crate) fn parse_node(namespace: &Namespace, path: &str) -> Option<OwnEntry> 
     let (directory, child) = path.rsplit_once('/')?;
     let in_queue = |queue: KeyPath| {
         let found = Directory::of(&queue);
-        let name = found.layout.parse_entry(child).filter(|name| found.path_of(name) == path)?;
+        let name = found.layout.parse_entry(child)?;
+        if found.path_of(&name) != path {
+            return None;
+        }
         Some(OwnEntry { queue, attempt: name.attempt })
     };
     if let Some(queue) = KeyPath::parse_queue(namespace, directory.strip_prefix('/')?) {
@@ -105,7 +108,7 @@ pub(crate) enum Recipe {
 
 impl Recipe {
     fn supports_mode(self, mode: Mode) -> bool {
-        self.modes().any(|said| said == mode)
+        self.modes().any(|supported| supported == mode)
     }
 
     /// Returns the modes that the recipe's names can express.

@@ -17,13 +17,16 @@ pub(super) fn name_prefix(attempt: AttemptId, mode: Mode) -> String {
 }
 
 pub(super) fn format_name(name: &NodeName) -> String {
-    let origin = name.original_zxid.map(|origin| format!("{origin:016x}-")).unwrap_or_default();
+    let origin = match name.original_zxid {
+        Some(origin) => format!("{origin:016x}-"),
+        None => String::new(),
+    };
     format!("{}{origin}{}", name_prefix(name.attempt, name.mode), sequence::format(name.sequence))
 }
 
 pub(super) fn parse_name(text: &str) -> Option<NodeName> {
     let (attempt, rest) = text.split_at_checked(ATTEMPT_CHARS)?;
-    let (mode, rest) = rest.strip_prefix('-').and_then(|rest| rest.split_once('-'))?;
+    let (mode, rest) = rest.strip_prefix('-')?.split_once('-')?;
     let (origin, sequence) = match rest.split_at_checked(ORIGIN_CHARS) {
         Some((origin, sequence)) => (Some(parse_original_zxid(origin)?), sequence.strip_prefix('-')?),
         None => (None, rest),
@@ -37,8 +40,11 @@ pub(super) fn parse_name(text: &str) -> Option<NodeName> {
 }
 
 fn parse_original_zxid(text: &str) -> Option<i64> {
-    let canonical = text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-    i64::from_str_radix(text, 16).ok().filter(|_| canonical)
+    let is_canonical = text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    if !is_canonical {
+        return None;
+    }
+    i64::from_str_radix(text, 16).ok()
 }
 
 #[cfg(test)]

@@ -10,10 +10,11 @@ pub(super) fn parse(text: &str) -> Option<i32> {
     let sequence = text.parse::<i32>().ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
     // Avoid formatting for a comparison: this runs for every contender in every listing.
-    let canonical = digits.bytes().all(|byte| byte.is_ascii_digit())
-        && (text.len() == 10 || text.len() == 11 && sequence <= -1_000_000_000)
-        && text.starts_with('-') == (sequence < 0);
-    canonical.then_some(sequence)
+    let has_only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
+    let has_right_length = text.len() == 10 || (text.len() == 11 && sequence <= -1_000_000_000);
+    let has_right_sign = text.starts_with('-') == (sequence < 0);
+
+    if has_only_digits && has_right_length && has_right_sign { Some(sequence) } else { None }
 }
 
 #[cfg(test)]
