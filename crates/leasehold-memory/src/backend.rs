@@ -153,15 +153,18 @@ impl LockBackend for MemoryBackend {
         };
         let open = move |state: &mut ServiceState, now| Ok(state.open_session(now, ttl));
         let opened = connection.call(CallContext::new(Operation::OpenSession), open).await;
-        let (session, ended) = opened.map_err(|error| {
+        let (session, ended) = match opened {
+            Ok(opened) => opened,
             // If the session was opened anyway, it has no entries and expires.
-            if error.is_transient() { unavailable(Operation::OpenSession) } else { error }
-        })?;
+            Err(error) if error.is_transient() => return Err(unavailable(Operation::OpenSession)),
+            Err(error) => return Err(error),
+        };
         self.service.expiry_moved.notify_waiters();
         let liveness = Arc::new(LivenessCell::new(options.clock, sent_at, ttl));
         connection.session = Some((session, Arc::clone(&liveness)));
         connection.timeout = options.request_timeout;
         let renewal_task = RenewalTask { connection, session, ttl, ended, network_state, liveness };
-        Ok(Arc::new(MemorySession::start(renewal_task, options.namespace, self.poll_hook.clone())))
+        let started = MemorySession::start(renewal_task, options.namespace, self.poll_hook.clone());
+        Ok(Arc::new(started))
     }
 }

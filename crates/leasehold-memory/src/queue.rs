@@ -43,28 +43,27 @@ impl Queue for MemoryQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
         let session = self.session;
         let path = Arc::clone(&self.path);
-        self.connection
-            .call(self.call_context(Operation::Enqueue, Some(entry.attempt)), move |state, _| {
-                state.enqueue(session, &path, entry)
-            })
-            .await
+        let call_context = self.call_context(Operation::Enqueue, Some(entry.attempt));
+
+        let enqueue = move |state: &mut ServiceState, _| state.enqueue(session, &path, entry);
+        self.connection.call(call_context, enqueue).await
     }
 
     async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
         let call_context = self.call_context(Operation::Contenders, None);
-        self.connection
-            .call_inline(call_context, |state, _, staleness| {
-                state.session(self.session)?;
-                match staleness {
-                    Staleness::Newest => {
-                        state.mark_seen(self.session, &self.path);
-                        state.contenders(&self.path, visit);
-                    }
-                    Staleness::Oldest => visit(&state.oldest_visible_contenders(self.session, &self.path)),
+
+        let view = |state: &mut ServiceState, _, staleness| {
+            state.session(self.session)?;
+            match staleness {
+                Staleness::Newest => {
+                    state.mark_seen(self.session, &self.path);
+                    state.contenders(&self.path, visit);
                 }
-                Ok(())
-            })
-            .await
+                Staleness::Oldest => visit(&state.oldest_visible_contenders(self.session, &self.path)),
+            }
+            Ok(())
+        };
+        self.connection.call_inline(call_context, view).await
     }
 
     async fn wait(&self, _scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
@@ -87,43 +86,44 @@ impl Queue for MemoryQueue {
     ) -> Result<WithdrawOutcome, BackendError> {
         let session = self.session;
         let path = Arc::clone(&self.path);
-        self.connection
-            .call(self.call_context(Operation::Withdraw, Some(attempt)), move |state, _| {
-                state.withdraw(session, &path, attempt, enqueue_status)
-            })
-            .await
+        let call_context = self.call_context(Operation::Withdraw, Some(attempt));
+
+        let withdraw =
+            move |state: &mut ServiceState, _| state.withdraw(session, &path, attempt, enqueue_status);
+        self.connection.call(call_context, withdraw).await
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
         let session = self.session;
         let path = Arc::clone(&self.path);
-        self.connection
-            .call(self.call_context(Operation::UpdateEntry, Some(change.attempt)), move |state, _| {
-                state.update_entry(session, &path, change)
-            })
-            .await
+        let call_context = self.call_context(Operation::UpdateEntry, Some(change.attempt));
+
+        let update = move |state: &mut ServiceState, _| state.update_entry(session, &path, change);
+        self.connection.call(call_context, update).await
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let session = self.session;
         let path = Arc::clone(&self.path);
-        self.connection
-            .call(self.call_context(Operation::Entries, Some(attempt)), move |state, _| {
-                state.session(session)?;
-                Ok(state.queues.get(&path).and_then(|queue| queue.entry(attempt)))
-            })
-            .await
+        let call_context = self.call_context(Operation::Entries, Some(attempt));
+
+        let read = move |state: &mut ServiceState, _| {
+            state.session(session)?;
+            Ok(state.queues.get(&path).and_then(|queue| queue.entry(attempt)))
+        };
+        self.connection.call(call_context, read).await
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let session = self.session;
         let path = Arc::clone(&self.path);
-        self.connection
-            .call(self.call_context(Operation::Entries, None), move |state, _| {
-                state.session(session)?;
-                Ok(state.queues.get(&path).map(QueueRecord::entries).unwrap_or_default())
-            })
-            .await
+        let call_context = self.call_context(Operation::Entries, None);
+
+        let read = move |state: &mut ServiceState, _| {
+            state.session(session)?;
+            Ok(state.queues.get(&path).map(QueueRecord::entries).unwrap_or_default())
+        };
+        self.connection.call(call_context, read).await
     }
 
     async fn reload(&self) {
@@ -143,15 +143,12 @@ impl Queue for MemoryQueue {
 /// Returns `true` if the state differs from the waiter's last view.
 fn differs(state: &ServiceState, path: &KeyPath, target: WatchTarget) -> bool {
     match target {
-        WatchTarget::Entry { attempt, mode, version } => match state.queues.get(path) {
-            Some(queue) => match queue.contenders.get(attempt) {
-                Some(entry) => {
-                    entry.mode != mode || version.is_some_and(|seen| queue.version(attempt) != Some(seen))
-                }
-                None => true,
-            },
-            None => true,
-        },
+        WatchTarget::Entry { attempt, mode, version } => {
+            let Some(queue) = state.queues.get(path) else { return true };
+            let Some(entry) = queue.contenders.get(attempt) else { return true };
+
+            entry.mode != mode || version.is_some_and(|seen| queue.version(attempt) != Some(seen))
+        }
         WatchTarget::Queue { revision } => state.contenders(path, |queue| queue.revision() != revision),
     }
 }

@@ -34,7 +34,7 @@ use crate::queue::MemoryQueue;
 use crate::reader::MemoryReader;
 use crate::service::events::RemovalReason;
 use crate::service::shared::SharedService;
-use crate::service::state::Topic;
+use crate::service::state::{ServiceState, Topic};
 
 /// Limits each sleep, because timers stop during a system suspend while the clock keeps running.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
@@ -106,14 +106,14 @@ impl Session for MemorySession {
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let session = self.session;
-        self.connection
-            .call(CallContext::new(Operation::OwnEntries), move |state, _| {
-                let entries = state.session(session)?.entries.iter();
-                Ok(entries
-                    .map(|(path, attempt)| OwnEntry { queue: KeyPath::clone(path), attempt: *attempt })
-                    .collect())
-            })
-            .await
+
+        let list = move |state: &mut ServiceState, _| {
+            let entries = state.session(session)?.entries.iter();
+            let own =
+                entries.map(|(path, attempt)| OwnEntry { queue: KeyPath::clone(path), attempt: *attempt });
+            Ok(own.collect())
+        };
+        self.connection.call(CallContext::new(Operation::OwnEntries), list).await
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
@@ -128,23 +128,20 @@ impl Session for MemorySession {
         let session = self.session;
         let path = Arc::new(register.clone());
         let attempt = write.if_held.as_ref().map(|held| held.attempt);
-        self.connection
-            .call(CallContext::at(Operation::Write, register, attempt), move |state, _| {
-                state.write(session, &path, write)
-            })
-            .await
+
+        let apply = move |state: &mut ServiceState, _| state.write(session, &path, write);
+        self.connection.call(CallContext::at(Operation::Write, register, attempt), apply).await
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
         check_deletable(register)?;
         let session = self.session;
         let path = Arc::new(register.clone());
-        self.connection
-            .call(CallContext::at(Operation::Delete, register, None), move |state, _| {
-                state.session(session)?;
-                Ok(state.delete(&path, version))
-            })
-            .await
+        let delete = move |state: &mut ServiceState, _| {
+            state.session(session)?;
+            Ok(state.delete(&path, version))
+        };
+        self.connection.call(CallContext::at(Operation::Delete, register, None), delete).await
     }
 
     async fn registers(
@@ -160,11 +157,9 @@ impl Session for MemorySession {
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let topic = Topic::Register(Arc::new(register.clone()));
         let call_context = CallContext::at(Operation::RegisterChanged, register, None);
-        self.connection
-            .wait_until_changed(call_context, topic, &self.closing, |state| {
-                state.register_version(register) != seen
-            })
-            .await
+
+        let differs = |state: &ServiceState| state.register_version(register) != seen;
+        self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await
     }
 
     /// Does nothing, because a wait compares with the service itself.
@@ -176,15 +171,14 @@ impl Session for MemorySession {
         self.renewal_task.abort();
         self.closing.cancel();
         let session = self.session;
+        let close = move |state: &mut ServiceState, _| {
+            state.session(session)?;
+            state.end_session(session, RemovalReason::SessionEnded);
+            Ok(())
+        };
+
         for _ in 0..CLOSE_TRIES {
-            let closed = self
-                .connection
-                .call(CallContext::new(Operation::CloseSession), move |state, _| {
-                    state.session(session)?;
-                    state.end_session(session, RemovalReason::SessionEnded);
-                    Ok(())
-                })
-                .await;
+            let closed = self.connection.call(CallContext::new(Operation::CloseSession), close).await;
             match closed {
                 Err(error) if error.kind() == BackendErrorKind::Indeterminate => {}
                 _ => return,
@@ -224,7 +218,7 @@ impl RenewalTask {
 
     async fn renew(&self) {
         let pace = self.ttl / 3;
-        let retry = self.ttl / 12;
+        let retry_delay = self.ttl / 12;
         let connection = Connection { timeout: self.connection.timeout.min(pace), ..self.connection.clone() };
         let mut network_state = self.network_state;
         let mut pause = pace;
@@ -240,17 +234,22 @@ impl RenewalTask {
             }
             let sent_at = self.liveness.clock().now();
             let session = self.session;
-            let renewed = connection
-                .call(CallContext::new(Operation::Renew), move |state, now| state.renew(now, session))
-                .await;
+            let renew = move |state: &mut ServiceState, now| state.renew(now, session);
+            let renewed = connection.call(CallContext::new(Operation::Renew), renew).await;
+
             pause = match renewed {
-                Ok(()) if self.liveness.record_renewal(sent_at, self.ttl) => pace,
-                Ok(()) => return,
+                Ok(()) => {
+                    let is_alive = self.liveness.record_renewal(sent_at, self.ttl);
+                    if !is_alive {
+                        return;
+                    }
+                    pace
+                }
                 // `call` has already ended the liveness.
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => return,
                 Err(error) => {
                     self.liveness.mark_suspect(Some(&error));
-                    retry
+                    retry_delay
                 }
             };
         }

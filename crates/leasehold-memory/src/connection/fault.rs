@@ -132,14 +132,14 @@ pub enum Fault {
     Stale,
 }
 
-type Hook = Arc<dyn Fn(&Call) -> Fault + Send + Sync>;
+type ChooseFault = Arc<dyn Fn(&Call) -> Fault + Send + Sync>;
 
 /// A service's fault hook and call counter.
 #[derive(Default)]
-pub(crate) struct FaultHook(Mutex<Option<(Hook, u64)>>);
+pub(crate) struct FaultHook(Mutex<Option<(ChooseFault, u64)>>);
 
 impl FaultHook {
-    pub(crate) fn set(&self, hook: Option<Hook>) {
+    pub(crate) fn set(&self, hook: Option<ChooseFault>) {
         *self.0.lock() = hook.map(|hook| (hook, 0));
     }
 

@@ -79,8 +79,9 @@ impl Connection {
     }
 
     fn end_session_if_lost<T>(&self, response: Result<T, BackendError>) -> Result<T, BackendError> {
-        if let (Err(error), Some((_, liveness))) = (&response, &self.session)
+        if let Err(error) = &response
             && error.kind() == BackendErrorKind::SessionLost
+            && let Some((_, liveness)) = &self.session
         {
             liveness.end(LossReason::SessionEnded);
         }
@@ -95,7 +96,8 @@ impl Connection {
         // Calls that never wait would starve the other tasks of the thread.
         tokio::task::coop::consume_budget().await;
         let operation = call_context.operation;
-        match self.next_fault(call_context) {
+        let fault = self.next_fault(call_context);
+        match fault {
             // `Wake`, `LoseEvent` and `Stale` do not apply to these requests.
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => {
                 self.send(operation, apply).await
@@ -106,15 +108,13 @@ impl Connection {
             Fault::Delay(time) => self.exchange(operation, time, apply).await,
             Fault::LoseRequest => Err(indeterminate(operation)),
             Fault::LoseReply => match self.send(operation, apply).await {
-                Err(error) if error.kind() == unavailable(operation).kind() => Err(error),
+                Err(error) if error.kind() == BackendErrorKind::Unavailable => Err(error),
                 _ => Err(indeterminate(operation)),
             },
-            fault @ (Fault::DelayReply(time) | Fault::StrayReply(time)) => {
-                match self.send(operation, apply).await {
-                    Err(error) if error.kind() == BackendErrorKind::Indeterminate => Err(error),
-                    response => self.delay_reply(operation, fault, time, response).await,
-                }
-            }
+            Fault::DelayReply(time) | Fault::StrayReply(time) => match self.send(operation, apply).await {
+                Err(error) if error.kind() == BackendErrorKind::Indeterminate => Err(error),
+                response => self.delay_reply(operation, fault, time, response).await,
+            },
             Fault::DeliverLate(time) => {
                 drop(self.spawn_delivery(time, apply));
                 Err(indeterminate(operation))
@@ -250,7 +250,7 @@ impl Connection {
         T: Send + 'static,
         A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        let (response, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let service = Arc::clone(&self.service);
         let network = Arc::clone(&self.network);
         tokio::spawn(async move {
@@ -259,10 +259,10 @@ impl Connection {
             }
             service.wait_until_running().await;
             // Decide now, so a lost reply stays lost even if the caller is polled after `heal`.
-            let carried = network.state().carries_replies();
-            let given = service.transact(apply);
-            if carried {
-                let _ = response.send(given);
+            let carries_reply = network.state().carries_replies();
+            let response = service.transact(apply);
+            if carries_reply {
+                let _ = sender.send(response);
             }
         });
         receiver
@@ -313,10 +313,12 @@ impl Connection {
     async fn wait_until_different(&self, topic: Topic, differs: impl Fn(&ServiceState) -> bool + Send) {
         loop {
             let registered = self.service.transact(|state, _| {
-                (!differs(state)).then(|| {
-                    let (registration, notified) = state.waiters.register(topic.clone());
-                    (WaiterGuard { service: &self.service, registration }, notified)
-                })
+                if differs(state) {
+                    return None;
+                }
+
+                let (registration, notified) = state.waiters.register(topic.clone());
+                Some((WaiterGuard { service: &self.service, registration }, notified))
             });
             match registered {
                 Some((_watching, notified)) => notified.await,

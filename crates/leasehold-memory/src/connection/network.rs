@@ -37,38 +37,41 @@ impl NetworkState {
 
 /// The connection shared by a backend's clones and sessions.
 #[derive(Debug)]
-pub(crate) struct Network(watch::Sender<NetworkState>);
+pub(crate) struct Network {
+    state: watch::Sender<NetworkState>,
+}
 
 impl Network {
     pub(crate) fn new() -> Self {
         let state = NetworkState { connectivity: Connectivity::Open, breaks: 0, drops_notifications: false };
-        Self(watch::Sender::new(state))
+        Self { state: watch::Sender::new(state) }
     }
 
     pub(crate) fn state(&self) -> NetworkState {
-        *self.0.borrow()
+        *self.state.borrow()
     }
 
     fn subscribe(&self) -> watch::Receiver<NetworkState> {
-        self.0.subscribe()
+        self.state.subscribe()
     }
 
     pub(crate) fn cut(&self) {
-        self.0.send_modify(|state| {
-            *state = NetworkState { connectivity: Connectivity::Cut, breaks: state.breaks + 1, ..*state }
+        self.state.send_modify(|state| {
+            state.connectivity = Connectivity::Cut;
+            state.breaks += 1;
         });
     }
 
     pub(crate) fn lose_replies(&self) {
-        self.0.send_modify(|state| state.connectivity = Connectivity::RepliesLost);
+        self.state.send_modify(|state| state.connectivity = Connectivity::RepliesLost);
     }
 
     pub(crate) fn drop_notifications(&self) {
-        self.0.send_modify(|state| state.drops_notifications = true);
+        self.state.send_modify(|state| state.drops_notifications = true);
     }
 
     pub(crate) fn heal(&self) {
-        self.0.send_modify(|state| {
+        self.state.send_modify(|state| {
             state.connectivity = Connectivity::Open;
             state.drops_notifications = false;
         });
@@ -76,7 +79,7 @@ impl Network {
 
     /// Breaks the connection, but allows an immediate reconnect.
     pub(crate) fn interrupt(&self) {
-        self.0.send_modify(|state| state.breaks += 1);
+        self.state.send_modify(|state| state.breaks += 1);
     }
 
     /// Waits for a disconnection after `since`.

@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use leasehold_core::backend::{AttemptId, KeyPath, Timestamp, VersionedValue};
+use leasehold_core::backend::{AttemptId, Entry, KeyPath, Timestamp, VersionedValue};
 
 use crate::service::MemoryService;
 use crate::service::events::{EntryEvent, EntryEventKind, RemovalReason};
@@ -44,8 +44,8 @@ impl MemoryService {
     /// Returns a copy of the sessions, entries, tombstones and registers, for
     /// [`restore`](Self::restore).
     pub fn backup(&self) -> Backup {
-        self.0.transact(|state, _| Backup {
-            service: Arc::downgrade(&self.0),
+        self.shared.transact(|state, _| Backup {
+            service: Arc::downgrade(&self.shared),
             counter: state.counter,
             emptied_at: state.emptied_at,
             sessions: state.sessions.clone(),
@@ -55,7 +55,7 @@ impl MemoryService {
         })
     }
 
-    /// Forgets all writes since `backup`, like a failover to a replica that was behind.
+    /// Forgets all writes since `backup`, like a failover to a replica server that was behind.
     ///
     /// - Later entries vanish, removed entries return, and registers get their former values.
     /// - The sessions of the backup get at least a full TTL from now. This includes sessions that
@@ -82,10 +82,14 @@ impl MemoryService {
     /// # Ok(()) }
     /// ```
     pub fn restore(&self, backup: &Backup) {
-        assert!(backup.service.as_ptr() == Arc::as_ptr(&self.0), "the backup belongs to another service");
-        self.0.transact(|state, now| state.restore(now, backup.clone()));
-        self.0.expiry_moved.notify_waiters();
-        self.0.interrupt_networks();
+        assert!(
+            backup.service.as_ptr() == Arc::as_ptr(&self.shared),
+            "the backup belongs to another service"
+        );
+
+        self.shared.transact(|state, now| state.restore(now, backup.clone()));
+        self.shared.expiry_moved.notify_waiters();
+        self.shared.interrupt_networks();
     }
 }
 
@@ -97,7 +101,9 @@ impl ServiceState {
         if let Some(undo_log) = &mut self.undo_log {
             undo_log.clear();
         }
-        for (id, former) in std::mem::replace(&mut self.sessions, backup.sessions) {
+
+        let former_sessions = std::mem::replace(&mut self.sessions, backup.sessions);
+        for (id, former) in former_sessions {
             if !self.sessions.contains_key(&id) {
                 self.notify_owner(former);
             }
@@ -116,7 +122,7 @@ fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEv
     // An attempt with another order was enqueued again, which is another entry.
     let mode_in = |queues: &Queues, path: &KeyPath, attempt, order| {
         let contender = queues.get(path)?.contenders.get(attempt)?;
-        (contender.position == order).then_some(contender.mode)
+        if contender.position == order { Some(contender.mode) } else { None }
     };
     let mut record = |path: &KeyPath, attempt, kind| {
         changes.push(EntryEvent { path: path.clone(), attempt, kind });
@@ -129,18 +135,14 @@ fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEv
         }
     }
     for (path, queue) in after {
-        for entry in queue.entries() {
-            let attempt = entry.attempt;
-            let order = entry.order;
-            let mode = entry.mode;
-            match (mode_in(before, path, attempt, order), queue.session(attempt)) {
-                (None, Some(session)) => {
-                    record(path, attempt, EntryEventKind::Created { order, mode, session })
+        for Entry { attempt, order, mode, .. } in queue.entries() {
+            match mode_in(before, path, attempt, order) {
+                Some(former) if former == mode => {}
+                Some(_) => record(path, attempt, EntryEventKind::ModeChanged(mode)),
+                None => {
+                    let Some(session) = queue.session(attempt) else { continue };
+                    record(path, attempt, EntryEventKind::Created { order, mode, session });
                 }
-                (Some(former), _) if former != mode => {
-                    record(path, attempt, EntryEventKind::ModeChanged(mode))
-                }
-                _ => {}
             }
         }
     }

@@ -52,13 +52,13 @@ pub enum RemovalReason {
     Forced,
 }
 
-type Hook = Arc<dyn Fn(&EntryEvent) + Send + Sync>;
+type OnEvent = Arc<dyn Fn(&EntryEvent) + Send + Sync>;
 
 #[derive(Default)]
-pub(crate) struct EventHook(Mutex<Option<Hook>>);
+pub(crate) struct EventHook(Mutex<Option<OnEvent>>);
 
 impl EventHook {
-    pub(crate) fn set(&self, hook: Hook) {
+    pub(crate) fn set(&self, hook: OnEvent) {
         *self.0.lock() = Some(hook);
     }
 

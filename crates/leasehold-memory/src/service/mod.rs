@@ -57,7 +57,9 @@ static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLoc
 /// # Ok(()) }
 /// ```
 #[derive(Clone)]
-pub struct MemoryService(Arc<SharedService>);
+pub struct MemoryService {
+    shared: Arc<SharedService>,
+}
 
 impl Default for MemoryService {
     fn default() -> Self {
@@ -93,26 +95,25 @@ impl MemoryService {
     /// and lives until the process exits.
     pub fn named(name: impl AsRef<str>) -> Self {
         let name = name.as_ref();
+        let create = || Self::with_name_and_clock(name.into(), Clock::system());
+
         let mut named = NAMED_SERVICES.lock();
-        named
-            .entry(name.into())
-            .or_insert_with(|| Self::with_name_and_clock(name.into(), Clock::system()))
-            .clone()
+        named.entry(name.into()).or_insert_with(create).clone()
     }
 
     fn with_name_and_clock(name: String, clock: Clock) -> Self {
-        Self(Arc::new(SharedService::new(name, clock)))
+        Self { shared: Arc::new(SharedService::new(name, clock)) }
     }
 
     /// Creates a new connection to the service.
     pub fn backend(&self) -> MemoryBackend {
-        MemoryBackend::new(Arc::clone(&self.0))
+        MemoryBackend::new(Arc::clone(&self.shared))
     }
 
     /// Returns the time on the wall clock of the service's coordinators. On [Tokio's
     /// clock](Self::with_tokio_time), it starts at the Unix epoch.
     pub fn wall_time(&self) -> SystemTime {
-        self.0.wall_clock.now()
+        self.shared.wall_clock.now()
     }
 
     /// Sets the wall clock of all coordinators of this service. The clock runs on from `time`.
@@ -120,7 +121,7 @@ impl MemoryService {
     /// A [schedule](leasehold_core::Schedule) notices the jump at once, so a test need not wait for
     /// a due time. Sessions, timeouts and Tokio's timers are not affected.
     pub fn set_wall_time(&self, time: SystemTime) {
-        self.0.wall_clock.set(time);
+        self.shared.wall_clock.set(time);
     }
 
     /// Returns immediately, and calls `action` in a task after `delay`. Use this to inject a
@@ -141,21 +142,21 @@ impl MemoryService {
     ///
     /// The hook runs before the call is sent, with no mutex held, so it may use the service.
     pub fn on_call(&self, hook: impl Fn(&Call) -> Fault + Send + Sync + 'static) {
-        self.0.transact(|state, _| state.undo_log = Some(UndoLog::default()));
-        self.0.faults.set(Some(Arc::new(hook)));
+        self.shared.transact(|state, _| state.undo_log = Some(UndoLog::default()));
+        self.shared.faults.set(Some(Arc::new(hook)));
     }
 
     /// Removes the hook set by `on_call`.
     pub fn clear_on_call(&self) {
-        self.0.faults.set(None);
-        self.0.transact(|state, _| state.undo_log = None);
+        self.shared.faults.set(None);
+        self.shared.transact(|state, _| state.undo_log = None);
     }
 
     /// Returns the number of [stale](Fault::Stale) reads that returned an outdated state since the
     /// last `on_call`. A read of an unchanged queue does not count.
     #[doc(hidden)]
     pub fn stale_reads(&self) -> u64 {
-        self.0.transact(|state, _| state.undo_log.as_ref().map_or(0, |undo_log| undo_log.stale_reads))
+        self.shared.transact(|state, _| state.undo_log.as_ref().map_or(0, |undo_log| undo_log.stale_reads))
     }
 
     /// Sets a hook that receives each change of a queue's entries, in order, before the request
@@ -164,8 +165,8 @@ impl MemoryService {
     /// The hook runs with no mutex held, but must not change the service.
     #[doc(hidden)]
     pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
-        self.0.event_hook.set(Arc::new(hook));
-        self.0.transact(|state, _| state.changes = Some(Vec::new()));
+        self.shared.event_hook.set(Arc::new(hook));
+        self.shared.transact(|state, _| state.changes = Some(Vec::new()));
     }
 
     /// Pauses the service until [`resume`](MemoryService::resume), like a stopped process.
@@ -173,7 +174,7 @@ impl MemoryService {
     /// Callers wait up to the request timeout, then get `Indeterminate`. Their requests are
     /// delivered on resume. TTLs keep running.
     pub fn pause(&self) {
-        self.0.running.send_replace(false);
+        self.shared.running.send_replace(false);
     }
 
     /// [Pauses](Self::pause) the service now, and resumes it after `time`. Pauses do not nest.
@@ -187,7 +188,7 @@ impl MemoryService {
 
     /// Ends a pause.
     pub fn resume(&self) {
-        self.0.running.send_replace(true);
+        self.shared.running.send_replace(true);
     }
 
     /// Simulates a restart without data loss, by breaking every connection once.
@@ -195,14 +196,14 @@ impl MemoryService {
     /// Pending requests become indeterminate. Sessions are suspect until their next renewal, which
     /// starts immediately.
     pub fn restart(&self) {
-        self.0.interrupt_networks();
+        self.shared.interrupt_networks();
     }
 
     /// Simulates a restart that loses all sessions, queues and registers, and breaks every
     /// connection. Orders, versions and fencing tokens keep increasing.
     pub fn restart_without_data(&self) {
-        self.0.transact(|state, _| state.lose_data());
-        self.0.interrupt_networks();
+        self.shared.transact(|state, _| state.lose_data());
+        self.shared.interrupt_networks();
     }
 
     /// Simulates a leader change, which breaks every connection.
@@ -210,8 +211,8 @@ impl MemoryService {
     /// A new leader does not know the last renewals, so every session gets at least its full TTL
     /// plus `more` from now.
     pub fn change_leader(&self, more: Duration) {
-        self.0.transact(|state, now| state.extend_sessions(now, more));
-        self.0.interrupt_networks();
+        self.shared.transact(|state, now| state.extend_sessions(now, more));
+        self.shared.interrupt_networks();
     }
 
     /// Sets whether renewals are applied (the default) or only acknowledged.
@@ -221,30 +222,30 @@ impl MemoryService {
     /// and only fencing protects the resource.
     #[doc(hidden)]
     pub fn relay_renewals(&self, relay: bool) {
-        self.0.transact(|state, _| state.ignores_renewals = !relay);
+        self.shared.transact(|state, _| state.ignores_renewals = !relay);
     }
 
     /// Returns the IDs of the live sessions.
     pub fn sessions(&self) -> Vec<String> {
-        self.0.transact(|state, _| state.sessions.keys().map(u64::to_string).collect())
+        self.shared.transact(|state, _| state.sessions.keys().map(u64::to_string).collect())
     }
 
     /// Ends a session as if its TTL had passed. Returns `true` if the session existed.
     pub fn expire_session(&self, id: impl AsRef<str>) -> bool {
         let id = id.as_ref();
         let Ok(id) = id.parse() else { return false };
-        self.0.transact(|state, _| state.end_session(id, RemovalReason::Forced))
+        self.shared.transact(|state, _| state.end_session(id, RemovalReason::Forced))
     }
 
     /// Ends all sessions, so every holder loses its lock. Registers keep their values.
     pub fn expire_sessions(&self) {
-        self.0.transact(|state, _| state.end_sessions());
+        self.shared.transact(|state, _| state.end_sessions());
     }
 
     /// Returns the entries of a queue, in order.
     #[doc(hidden)]
     pub fn entries(&self, path: &KeyPath) -> Vec<Entry> {
-        self.0.transact(|state, _| state.queues.get(path).map(QueueRecord::entries).unwrap_or_default())
+        self.shared.transact(|state, _| state.queues.get(path).map(QueueRecord::entries).unwrap_or_default())
     }
 
     /// Removes an entry, as an administrator would, without ending its session. Returns `true` if
@@ -252,7 +253,9 @@ impl MemoryService {
     #[doc(hidden)]
     pub fn remove_entry(&self, path: &KeyPath, attempt: AttemptId) -> bool {
         let path = Arc::new(path.clone());
-        self.0.transact(|state, _| state.remove_entry(&path, attempt, RemovalReason::Forced).is_some())
+        let owner =
+            self.shared.transact(|state, _| state.remove_entry(&path, attempt, RemovalReason::Forced));
+        owner.is_some()
     }
 
     /// Removes a queue's entries and the tombstones of its withdrawn attempts, as an administrator
@@ -260,13 +263,13 @@ impl MemoryService {
     #[doc(hidden)]
     pub fn remove_queue(&self, path: &KeyPath) {
         let path = Arc::new(path.clone());
-        self.0.transact(|state, _| state.remove_queue(&path));
+        self.shared.transact(|state, _| state.remove_queue(&path));
     }
 
     /// Returns all registers with their values.
     #[doc(hidden)]
     pub fn registers(&self) -> Vec<(KeyPath, VersionedValue)> {
-        self.0.transact(|state, _| {
+        self.shared.transact(|state, _| {
             state.registers.iter().map(|(path, value)| (KeyPath::clone(path), value.clone())).collect()
         })
     }
@@ -276,7 +279,7 @@ impl MemoryService {
     #[doc(hidden)]
     pub fn keys(&self, prefix: impl AsRef<str>) -> Vec<String> {
         let prefix = prefix.as_ref();
-        let mut keys: Vec<String> = self.0.transact(|state, _| {
+        let mut keys: Vec<String> = self.shared.transact(|state, _| {
             let entries = state.queues.iter().flat_map(|(path, queue)| {
                 queue.contenders.iter().map(move |entry| format!("{path}/entries/{}", entry.attempt))
             });
@@ -293,7 +296,7 @@ impl MemoryService {
     /// not count.
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
-        self.0.transact(|state, _| {
+        self.shared.transact(|state, _| {
             state.sessions.is_empty()
                 && state.queues.is_empty()
                 && state.tombstones.is_empty()
@@ -304,6 +307,6 @@ impl MemoryService {
 
 impl fmt::Debug for MemoryService {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MemoryService").field("name", &self.0.name).finish_non_exhaustive()
+        f.debug_struct("MemoryService").field("name", &self.shared.name).finish_non_exhaustive()
     }
 }

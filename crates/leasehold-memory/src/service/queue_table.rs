@@ -92,13 +92,11 @@ impl ServiceState {
         queue.contenders.set_revision(order);
         queue.entries.insert(new.attempt, EntryRecord { session, value: new.value, version: order });
         // Save a single contender a read, but avoid copying a long queue.
-        let contenders = (queue.contenders.len() == 1).then(|| queue.contenders.clone());
-        self.record_change(
-            path,
-            before,
-            (new.attempt, EntryEventKind::Created { order, mode: new.mode, session }),
-            None,
-        );
+        let is_alone = queue.contenders.len() == 1;
+        let contenders = if is_alone { Some(queue.contenders.clone()) } else { None };
+
+        let created = EntryEventKind::Created { order, mode: new.mode, session };
+        self.record_change(path, before, new.attempt, created, None);
         self.mark_seen(session, path);
         self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         Ok(EnqueueOutcome::Placed { order, contenders })
@@ -126,7 +124,11 @@ impl ServiceState {
                 self.tombstones.insert(key, keeper);
             }
         }
-        Ok(if owner.is_some() { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
+
+        match owner {
+            Some(_) => Ok(WithdrawOutcome::Removed),
+            None => Ok(WithdrawOutcome::NotFound),
+        }
     }
 
     /// Removes an entry from its queue and its session. Returns the session's ID.
@@ -154,14 +156,15 @@ impl ServiceState {
         let queue = self.queues.get_mut(path)?;
         let record = queue.entries.remove(&attempt)?;
         let before = queue.contenders.revision();
-        let was = queue.contenders.get(attempt);
+        let previous = queue.contenders.get(attempt);
         queue.contenders.remove(attempt);
         queue.contenders.set_revision(revision);
         if queue.contenders.is_empty() {
             self.queues.remove(path);
             self.emptied_at = revision;
         }
-        self.record_change(path, before, (attempt, EntryEventKind::Removed(why)), was);
+
+        self.record_change(path, before, attempt, EntryEventKind::Removed(why), previous);
         self.notify_waiters(&Topic::Entry(Arc::clone(path), attempt));
         self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         Some(record.session)
@@ -176,8 +179,9 @@ impl ServiceState {
         }
         let sessions = &mut self.sessions;
         self.tombstones.retain(|key, keeper| {
-            let stays = key.0 != *path;
-            if let (false, Some(record)) = (stays, sessions.get_mut(keeper)) {
+            let (queue, _) = key;
+            let stays = queue != path;
+            if !stays && let Some(record) = sessions.get_mut(keeper) {
                 record.tombstones.remove(key);
             }
             stays
@@ -210,12 +214,8 @@ impl ServiceState {
         }
         self.notify_waiters(&Topic::Entry(Arc::clone(path), change.attempt));
         if mode_changed {
-            self.record_change(
-                path,
-                before,
-                (change.attempt, EntryEventKind::ModeChanged(change.mode)),
-                Some(contender),
-            );
+            let kind = EntryEventKind::ModeChanged(change.mode);
+            self.record_change(path, before, change.attempt, kind, Some(contender));
             self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         }
         self.mark_seen(session, path);

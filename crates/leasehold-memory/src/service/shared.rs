@@ -49,8 +49,13 @@ impl SharedService {
             let now = self.clock.now();
             state.expire(now);
             let response = transaction(&mut state, now);
-            let changes = state.changes.as_mut().map(std::mem::take).unwrap_or_default();
-            (response, changes, std::mem::take(&mut state.wakeups))
+
+            let changes = match &mut state.changes {
+                Some(changes) => std::mem::take(changes),
+                None => Vec::new(),
+            };
+            let wakeups = std::mem::take(&mut state.wakeups);
+            (response, changes, wakeups)
         };
         self.event_hook.emit(&changes);
         wakeups.wake();

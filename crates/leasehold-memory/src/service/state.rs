@@ -145,7 +145,9 @@ impl ServiceState {
     /// Removes all sessions, queues and registers. Orders and versions keep increasing.
     pub(crate) fn lose_data(&mut self) {
         self.end_sessions();
-        for register in std::mem::take(&mut self.registers).into_keys() {
+
+        let registers = std::mem::take(&mut self.registers);
+        for register in registers.into_keys() {
             self.notify_waiters(&Topic::Register(register));
         }
     }

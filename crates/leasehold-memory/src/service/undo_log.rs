@@ -50,7 +50,8 @@ impl ServiceState {
         &mut self,
         path: &Arc<KeyPath>,
         before: u64,
-        (attempt, kind): (AttemptId, EntryEventKind),
+        attempt: AttemptId,
+        kind: EntryEventKind,
         previous: Option<Contender>,
     ) {
         if let Some(changes) = &mut self.changes {
@@ -61,13 +62,8 @@ impl ServiceState {
         }
         let after = self.contenders(path, Contenders::revision);
         if let Some(undo_log) = &mut self.undo_log {
-            undo_log.changes.push_back(UndoRecord {
-                path: Arc::clone(path),
-                before,
-                after,
-                attempt,
-                previous,
-            });
+            let record = UndoRecord { path: Arc::clone(path), before, after, attempt, previous };
+            undo_log.changes.push_back(record);
             if undo_log.changes.len() > MAX_UNDO_RECORDS {
                 undo_log.changes.pop_front();
             }
@@ -99,14 +95,17 @@ impl ServiceState {
             for change in changes.take_while(|change| change.after > min_revision) {
                 match change.previous {
                     Some(previous) => queue.insert(previous),
-                    None => drop(queue.remove(change.attempt)),
+                    None => {
+                        queue.remove(change.attempt);
+                    }
                 }
                 queue.set_revision(change.before);
                 is_old = true;
             }
         }
-        if let Some(undo_log) = &mut self.undo_log {
-            undo_log.stale_reads += u64::from(is_old);
+
+        if is_old && let Some(undo_log) = &mut self.undo_log {
+            undo_log.stale_reads += 1;
         }
         self.mark_seen_at(session, path, queue.revision());
         queue
