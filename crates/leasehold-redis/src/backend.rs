@@ -97,13 +97,11 @@ impl LockBackend for RedisBackend {
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         let asked = SystemTime::now();
-        let reports = self.inspect(limit).await?;
+        let servers = self.inspect(limit).await?;
         let answered = SystemTime::now();
         let replicas = self.dialer.config().required_replicas();
-        Ok(reports
-            .iter()
-            .map(|report| diagnostics::server_report(report, replicas, asked, answered))
-            .collect())
+        let report = |settings| diagnostics::server_report(settings, replicas, asked, answered);
+        Ok(servers.iter().map(report).collect())
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -8,38 +8,41 @@ use crate::server_settings::ServerSettings;
 
 /// Builds a server's report. `sent_at` and `received_at` are local times of the request.
 pub(crate) fn server_report(
-    report: &ServerSettings,
+    settings: &ServerSettings,
     required_replicas: u32,
     sent_at: SystemTime,
     received_at: SystemTime,
 ) -> ServerReport {
-    let mut diagnosis = ServerReport::new(&*report.endpoint);
-    diagnosis.version = Some(match &report.valkey_version {
-        Some(valkey) => format!("{} (Valkey {valkey})", report.version),
-        None => report.version.clone(),
+    let mut report = ServerReport::new(&*settings.endpoint);
+    report.version = Some(match &settings.valkey_version {
+        Some(valkey) => format!("{} (Valkey {valkey})", settings.version),
+        None => settings.version.clone(),
     });
-    diagnosis.role = Some(if report.primary { "primary" } else { "replica" }.to_owned());
-    diagnosis.clock_skew = report.time.map(|time| ClockSkew::measure(time, sent_at, received_at));
-    if let Err(too_old) = report.check_version() {
-        diagnosis.findings.push(Finding::from_error(too_old));
-        return diagnosis;
+    report.role = Some(if settings.primary { "primary" } else { "replica" }.to_owned());
+    report.clock_skew = settings.time.map(|time| ClockSkew::measure(time, sent_at, received_at));
+
+    if let Err(too_old) = settings.check_version() {
+        report.findings.push(Finding::from_error(too_old));
+        return report;
     }
 
     let mut find = |severity, what: &str, remedy: &str| {
-        diagnosis.findings.push(Finding::new(severity, what, remedy));
+        report.findings.push(Finding::new(severity, what, remedy));
     };
-    if report.may_evict() {
+
+    if settings.may_evict() {
         let what = format!(
             "the server may evict the keys of locks when it is short of memory (maxmemory-policy {})",
-            report.eviction_policy
+            settings.eviction_policy
         );
         find(Severity::Warning, &what, "set maxmemory-policy noeviction");
     }
-    if !report.append_only {
+
+    if !settings.append_only {
         let what = "the server has no append-only file: a crash loses the locks and token counters written since the last snapshot";
         find(Severity::Warning, what, "set appendonly yes and appendfsync always, or rely only on fencing");
-    } else if !report.is_durable() {
-        match &report.append_fsync {
+    } else if !settings.is_durable() {
+        match &settings.append_fsync {
             Some(how) => {
                 let what =
                     format!("a machine crash loses the latest acknowledged writes (appendfsync {how})");
@@ -51,29 +54,31 @@ pub(crate) fn server_report(
             }
         }
     }
-    if report.primary && report.replicas < required_replicas {
+
+    if settings.primary && settings.replicas < required_replicas {
         let what = format!(
             "replicas={required_replicas}, but the server has {}: it grants no lock and confirms no write",
-            report.replicas
+            settings.replicas
         );
         // In a cluster, another primary may serve the namespace.
-        let severity = if report.cluster { Severity::Warning } else { Severity::Problem };
+        let severity = if settings.cluster { Severity::Warning } else { Severity::Problem };
         find(severity, &what, "bring its replicas back, or lower the option");
-    } else if report.replicas > 0 && required_replicas == 0 {
+    } else if settings.replicas > 0 && required_replicas == 0 {
         let what = "locks are granted before a replica has them, so a failover can give a lock two holders";
         find(
             Severity::Warning,
             what,
             "add replicas=1 to the URL, and run two replicas, so that one is left after a failover",
         );
-    } else if report.replicas == 0 && report.primary && !report.cluster {
+    } else if settings.replicas == 0 && settings.primary && !settings.cluster {
         find(
             Severity::Note,
             "the server has no replica: no lock can be acquired while it is down",
             "add replicas and sentinels",
         );
     }
-    diagnosis
+
+    report
 }
 
 #[cfg(test)]

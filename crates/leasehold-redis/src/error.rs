@@ -95,7 +95,8 @@ impl ErrorClass {
     /// the code after the script's position.
     fn of_message(detail: &str) -> Self {
         use BackendErrorKind as Kind;
-        const WITHIN: [&str; 6] = ["WRONGTYPE", "NOPERM", "READONLY", "OOM", "MISCONF", "NOREPLICAS"];
+        const CODES_IN_SCRIPT: [&str; 6] =
+            ["WRONGTYPE", "NOPERM", "READONLY", "OOM", "MISCONF", "NOREPLICAS"];
         // A script's own check, or the complaint of Lua or a command about a stored value.
         const BAD_VALUE: [&str; 5] =
             ["LEASEHOLD-CORRUPT", ": attempt to ", ": bad argument", "value is not a", "would overflow"];
@@ -125,11 +126,15 @@ impl ErrorClass {
         {
             return ErrorClass::Refused(Kind::PermissionDenied);
         }
-        let of_redis_6 = detail.starts_with("Error running script");
-        match WITHIN.iter().find(|code| of_redis_6 && detail.contains(**code)) {
-            Some(code) => Self::of_reply(code, ""),
-            None => ErrorClass::Unanswered,
+
+        let is_script_error_of_redis_6 = detail.starts_with("Error running script");
+        if is_script_error_of_redis_6
+            && let Some(code) = CODES_IN_SCRIPT.iter().find(|code| detail.contains(**code))
+        {
+            return Self::of_reply(code, "");
         }
+
+        ErrorClass::Unanswered
     }
 
     /// Returns `true` if the connection must not be used again.
@@ -159,24 +164,32 @@ pub(crate) fn backend_error(
     error: RedisError,
     idempotency: Idempotency,
 ) -> BackendError {
-    described(what, endpoint, ErrorClass::of(&error).kind(idempotency), &detail(&error)).with_source(error)
+    let kind = ErrorClass::of(&error).kind(idempotency);
+    described(what, endpoint, kind, &detail(&error)).with_source(error)
 }
 
 /// Converts the server's refusal of `AUTH`.
 pub(crate) fn login_error(what: &str, endpoint: impl Display, refusal: &str) -> BackendError {
     let refusal = without_arguments(refusal);
     let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
-    described(what, endpoint, ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly), refusal)
+    let kind = ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly);
+    described(what, endpoint, kind, refusal)
 }
 
 fn described(what: &str, endpoint: impl Display, kind: BackendErrorKind, detail: &str) -> BackendError {
-    let remedy = REMEDIES.iter().find(|(words, _)| detail.contains(words)).map_or("", |(_, remedy)| remedy);
+    let known = REMEDIES.iter().find(|(words, _)| detail.contains(words));
+    let remedy = known.map_or("", |(_, remedy)| remedy);
     BackendError::new(kind, format!("{what}: Redis at {endpoint}: {detail}")).with_remedy(kind, remedy)
 }
 
 /// Removes the arguments that the server quotes for an unknown command. They may be secret.
 fn without_arguments(message: &str) -> &str {
     message.split(", with args beginning").next().unwrap_or(message)
+}
+
+/// Removes the hash and the line with which the error of a script ends, and any final period.
+fn without_script_position(message: &str) -> &str {
+    message.split(" script: ").next().unwrap_or(message).trim_end_matches('.')
 }
 
 /// Fragments of error messages, with their remedies.
@@ -202,13 +215,12 @@ const REMEDIES: [(&str, &str); 12] = [
 /// Returns the server's or client's message without its technical suffix.
 fn detail(error: &RedisError) -> String {
     match (error.code(), error.detail()) {
-        // A script error ends with the script's hash and line.
         (Some(code), Some(detail)) => {
-            if let Some((_, odd)) = detail.split_once("LEASEHOLD-CORRUPT ") {
-                return odd.split(" script: ").next().unwrap_or(odd).trim_end_matches('.').to_owned();
+            if let Some((_, complaint)) = detail.split_once("LEASEHOLD-CORRUPT ") {
+                return without_script_position(complaint).to_owned();
             }
             let detail = without_arguments(detail);
-            format!("{code} {}", detail.split(" script: ").next().unwrap_or(detail).trim_end_matches('.'))
+            format!("{code} {}", without_script_position(detail))
         }
         // The parser's message has several lines.
         _ if error.kind() == ErrorKind::Parse => "the reply is malformed or incomplete".to_owned(),

@@ -5,7 +5,7 @@
 
 use leasehold_core::backend::replica::{EntryChange, ListedEntry};
 
-use crate::queue::codec;
+use crate::queue::codec::{self, ENTRY_FIELDS, LISTING_FIELDS};
 use crate::server_settings::ServerSettings;
 
 /// Checks a message of a queue's channel.
@@ -63,12 +63,12 @@ fn rows(bytes: &[u8]) -> bool {
     let rows = codec::parse_listing(&fields);
     let entries = codec::parse_entries(&fields);
     if let Some(rows) = &rows {
-        assert!(fields.len().is_multiple_of(4) && rows.len() <= fields.len() / 4);
+        assert!(fields.len().is_multiple_of(LISTING_FIELDS) && rows.len() <= fields.len() / LISTING_FIELDS);
         let newest = rows.iter().map(|row| row.version).max().unwrap_or(0);
         assert_eq!(codec::contenders(rows).revision(), newest);
     }
     if let Some(entries) = &entries {
-        assert!(fields.len().is_multiple_of(5) && entries.len() <= fields.len() / 5);
+        assert!(fields.len().is_multiple_of(ENTRY_FIELDS) && entries.len() <= fields.len() / ENTRY_FIELDS);
         assert!(entries.iter().all(|entry| fields.iter().any(|field| *field == entry.value)));
     }
     rows.is_some_and(|rows| !rows.is_empty()) || entries.is_some_and(|entries| !entries.is_empty())
@@ -79,7 +79,10 @@ fn report(bytes: &[u8]) -> bool {
     let info = String::from_utf8_lossy(bytes);
     let Some(report) = ServerSettings::parse("host:1", &info, None) else { return false };
     assert!(info.contains(&report.version) && !report.is_durable());
-    if let Err(error) = report.check(false, false) {
+
+    let in_cluster = false;
+    let accept_eviction = false;
+    if let Err(error) = report.check(in_cluster, accept_eviction) {
         assert!(error.to_string().contains("host:1"), "{error}");
     }
     true

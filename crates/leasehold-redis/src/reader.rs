@@ -41,7 +41,9 @@ impl Header {
         let fields: Vec<_> = std::str::from_utf8(header).ok()?.split(' ').collect();
         let [order, version, owner, mode, queue] = fields[..] else { return None };
         let attempt = member.strip_prefix(&format!("{queue}/{order}/"))?;
-        let entry = codec::parse_entries(&[attempt, order, version, mode, ""].map(Vec::from))?.pop()?;
+
+        let row = [attempt, order, version, mode, ""].map(Vec::from);
+        let entry = codec::parse_entries(&row)?.pop()?;
         Some(Self { queue: queue.into(), owner: owner.into(), entry })
     }
 }
@@ -68,8 +70,11 @@ impl RedisReader {
         after: &[u8],
         limit: usize,
     ) -> Result<Vec<Vec<u8>>, BackendError> {
+        let min = [b"(", after].concat();
+        let max = format!("({prefix}\x7f");
+
         let mut command = cmd("ZRANGEBYLEX");
-        command.arg(self.key(set)).arg([b"(", after].concat()).arg(format!("({prefix}\x7f"));
+        command.arg(self.key(set)).arg(min).arg(max);
         self.connection.read(what, command.arg("LIMIT").arg(0).arg(limit)).await
     }
 
@@ -80,31 +85,41 @@ impl RedisReader {
         loop {
             let page = self.members(what, "index", prefix, &after, PAGE_SIZE).await?;
             let Some(last) = page.last() else { return Ok(found) };
-            let members: Vec<_> = page.iter().map(|member| String::from_utf8_lossy(member)).collect();
-            let attempts: Vec<_> = members.iter().filter_map(|member| member.rsplit('/').next()).collect();
-            let headers: Values =
-                self.connection.read(what, cmd("HMGET").arg(self.key("entries")).arg(attempts)).await?;
-            let headers: Vec<_> = members
-                .iter()
-                .zip(headers)
-                .filter_map(|(member, header)| Header::parse(member, &header?))
-                .collect();
-            let keys: Vec<_> =
-                headers.iter().map(|header| self.key(&format!("session:{}", header.owner))).collect();
-            if !keys.is_empty() {
-                let sessions: Values = self.connection.read(what, cmd("MGET").arg(keys)).await?;
-                found.extend(
-                    headers
-                        .into_iter()
-                        .zip(sessions)
-                        .filter_map(|(header, session)| session.and(Some(header))),
-                );
+
+            let headers = self.read_headers(what, &page).await?;
+            let sessions = self.read_sessions(what, &headers).await?;
+            for (header, session) in headers.into_iter().zip(sessions) {
+                if session.is_some() {
+                    found.push(header);
+                }
             }
             if page.len() < PAGE_SIZE {
                 return Ok(found);
             }
             after.clone_from(last);
         }
+    }
+
+    /// Reads the headers that belong to members of the index.
+    async fn read_headers(&self, what: &str, members: &[Vec<u8>]) -> Result<Vec<Header>, BackendError> {
+        let members: Vec<_> = members.iter().map(|member| String::from_utf8_lossy(member)).collect();
+        let attempts: Vec<_> = members.iter().filter_map(|member| member.rsplit('/').next()).collect();
+        let stored: Values =
+            self.connection.read(what, cmd("HMGET").arg(self.key("entries")).arg(attempts)).await?;
+
+        let pairs = members.iter().zip(stored);
+        Ok(pairs.filter_map(|(member, header)| Header::parse(member, &header?)).collect())
+    }
+
+    /// Reads the session key of each header's owner. It is missing if the session has ended.
+    async fn read_sessions(&self, what: &str, headers: &[Header]) -> Result<Values, BackendError> {
+        if headers.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let keys: Vec<_> =
+            headers.iter().map(|header| self.key(&format!("session:{}", header.owner))).collect();
+        self.connection.read(what, cmd("MGET").arg(keys)).await
     }
 }
 
@@ -117,8 +132,11 @@ impl Reader for RedisReader {
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
         const WHAT: &str = "listing of entries";
+        let prefix = format!("{}/", self.keyspace.name(queue));
+        let headers = self.headers(WHAT, &prefix).await?;
+
         let mut entries = Vec::new();
-        for page in self.headers(WHAT, &format!("{}/", self.keyspace.name(queue))).await?.chunks(PAGE_SIZE) {
+        for page in headers.chunks(PAGE_SIZE) {
             // A value can be newer than its version. An observer then only reads the entry again.
             let fields: Vec<_> = page
                 .iter()
@@ -126,13 +144,11 @@ impl Reader for RedisReader {
                 .collect();
             let read: Values =
                 self.connection.read(WHAT, cmd("HMGET").arg(self.key("entries")).arg(fields)).await?;
-            for (header, read) in page.iter().zip(read.chunks(2)) {
-                if let [Some(_), value] = read {
-                    entries.push(Entry {
-                        value: value.clone().unwrap_or_default().into(),
-                        ..header.entry.clone()
-                    });
-                }
+
+            for (header, pair) in page.iter().zip(read.chunks(2)) {
+                let [Some(_stored_header), value] = pair else { continue };
+                let value = value.clone().unwrap_or_default().into();
+                entries.push(Entry { value, ..header.entry.clone() });
             }
         }
         Ok(entries)
@@ -159,10 +175,8 @@ impl Reader for RedisReader {
             let after = [of_kind.as_bytes(), &page.after].concat();
             let members =
                 self.members("listing of registers", "registers", within, &after, page.limit).await?;
-            Ok(members
-                .iter()
-                .filter_map(|member| Some(member.strip_prefix(of_kind.as_bytes())?.to_vec()))
-                .collect())
+            let keys = members.iter().filter_map(|member| member.strip_prefix(of_kind.as_bytes()));
+            Ok(keys.map(<[u8]>::to_vec).collect())
         };
         scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await
     }

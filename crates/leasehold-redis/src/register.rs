@@ -40,32 +40,42 @@ pub(crate) async fn read(
     let key = store.keyspace.register_key(name);
     let connection = &store.connection;
     let fields = connection.read_hash_fields(WHAT, &key, &["version", "value", "unconfirmed"]).await?;
-    let [mut version, mut value, unconfirmed] = <[_; 3]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
+    let [version, value, unconfirmed] = <[_; 3]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
+
     let is_tombstone = version.is_none() && value.is_none();
     let is_current = connection.needs_replicas() && value.is_some() && unconfirmed == version;
     if unconfirmed.is_some() && (is_tombstone || is_current) {
-        let mut keys = store.keyspace.script_keys();
-        let args = store.args(&[]);
-        keys.push(&key);
-        let call = Call {
-            what: WHAT,
-            idempotency: Idempotency::ReadOnly,
-            script: &scripts::READ,
-            keys: &keys,
-            args: &args,
-        };
-        let (reply, receipt) = connection.run_with_receipt(connection.request_timeout(), &call).await?;
-        let mut fields = reply.into_iter();
-        version = fields.next();
-        value = fields.next();
-        let kind = BackendErrorKind::Unavailable;
-        if let Some(number) = version.take_if(|_| value.is_none()) {
-            confirm_deletion(store, WHAT, kind, &receipt, name, &number).await?;
-        } else if let Some(version) = &version {
-            confirm_write(store, WHAT, kind, &receipt, name, version).await?;
-        }
+        return read_confirmed(store, WHAT, name, &key).await;
     }
     parse(WHAT, &key, version, value)
+}
+
+/// Reads a register again, and waits until the Redis replicas have what was read.
+async fn read_confirmed(
+    store: &RedisStore,
+    what: &'static str,
+    name: &str,
+    key: &str,
+) -> Result<Option<VersionedValue>, BackendError> {
+    let mut keys = store.keyspace.script_keys();
+    keys.push(key);
+    let args = &store.args(&[]);
+    let call = Call { what, idempotency: Idempotency::ReadOnly, script: &scripts::READ, keys: &keys, args };
+
+    let connection = &store.connection;
+    let (reply, receipt) = connection.run_with_receipt(connection.request_timeout(), &call).await?;
+
+    let kind = BackendErrorKind::Unavailable;
+    let mut fields = reply.into_iter();
+    let Some(number) = fields.next() else { return Ok(None) };
+    let Some(value) = fields.next() else {
+        // A tombstone has only the number of its deletion.
+        confirm_deletion(store, what, kind, &receipt, name, &number).await?;
+        return Ok(None);
+    };
+
+    confirm_write(store, what, kind, &receipt, name, &number).await?;
+    parse(what, key, Some(number), Some(value))
 }
 
 /// Parses the fields of the register at `key`.
@@ -75,15 +85,17 @@ pub(crate) fn parse(
     version: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
 ) -> Result<Option<VersionedValue>, BackendError> {
-    match (version, value) {
-        (Some(version), Some(value)) => {
-            // The scripts compare versions as strings, so another spelling would never match.
-            let version = codec::parse_number(&version)
-                .filter(|number| codec::encode_version(*number).as_bytes() == version)
-                .ok_or_else(|| foreign_key_error(what, key))?;
+    let (digits, value) = match (version, value) {
+        (Some(digits), Some(value)) => (digits, value),
+        (None, None) => return Ok(None),
+        _ => return Err(foreign_key_error(what, key)),
+    };
+
+    match codec::parse_number(&digits) {
+        // The scripts compare versions as strings, so another spelling would never match.
+        Some(version) if codec::encode_version(version).as_bytes() == digits => {
             Ok(Some(VersionedValue { value: value.into(), version }))
         }
-        (None, None) => Ok(None),
         _ => Err(foreign_key_error(what, key)),
     }
 }
@@ -112,7 +124,9 @@ async fn confirm_deletion(
     number: &[u8],
 ) -> Result<(), BackendError> {
     receipt.wait(what, kind).await?;
-    if mark_confirmed(store, what, name, number).await {
+
+    let is_removed = mark_confirmed(store, what, name, number).await;
+    if is_removed {
         return Ok(());
     }
     Err(BackendError::new(kind, format!("{what}: Redis did not remove the tombstone of {name} in time")))
@@ -198,7 +212,8 @@ pub(crate) async fn delete(
     let args = store.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]);
     let call = Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script, keys: &keys, args: &args };
     let (reply, receipt) = store.run_with_receipt(&call).await?;
-    if let Some(number) = reply.get(1) {
+
+    if let [_status, number, ..] = reply.as_slice() {
         confirm_deletion(store, WHAT, BackendErrorKind::Indeterminate, &receipt, name, number).await?;
     }
     match reply.first().map(Vec::as_slice) {
@@ -208,7 +223,7 @@ pub(crate) async fn delete(
     }
 }
 
-/// Loads the version for a replica.
+/// Loads the version for the core's local copy of a register.
 pub(crate) async fn load(store: &RedisStore, register: &KeyPath) -> Result<RegisterState, BackendError> {
     const WHAT: &str = "wait for a register";
     let key = store.keyspace.register_key(store.keyspace.name(register));
@@ -216,11 +231,12 @@ pub(crate) async fn load(store: &RedisStore, register: &KeyPath) -> Result<Regis
     let script = &scripts::VERSION;
     let args = &store.args(&[]);
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys, args };
-    let state = match store.connection.run(&call).await?.as_slice() {
-        [revision, version] => codec::parse_number(revision).zip(codec::parse_number(version)),
-        _ => None,
-    };
-    state.map(|(revision, version)| RegisterState { version, revision }).ok_or_else(|| corrupt(WHAT))
+    let reply = store.connection.run(&call).await?;
+
+    let [revision, version] = reply.as_slice() else { return Err(corrupt(WHAT)) };
+    let revision = codec::parse_number(revision).ok_or_else(|| corrupt(WHAT))?;
+    let version = codec::parse_number(version).ok_or_else(|| corrupt(WHAT))?;
+    Ok(RegisterState { version, revision })
 }
 
 /// Reads a page for [`scan_registers`](leasehold_core::backend::scan_registers).
@@ -243,7 +259,8 @@ pub(crate) async fn read_keys(
     ];
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &[&index], args };
     loop {
-        match store.connection.run(&call).await?.as_slice() {
+        let reply = store.connection.run(&call).await?;
+        match reply.as_slice() {
             [word, keys @ ..] if word == b"ok" => return Ok(keys.to_vec()),
             [word, ..] if word == b"again" => {}
             _ => return Err(corrupt(WHAT)),

@@ -7,6 +7,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, LockBackend, Schem
 use crate::backend::RedisBackend;
 use crate::config::RedisConfig;
 
+const DEFAULT_PORT: u16 = 6379;
+const DEFAULT_SENTINEL_PORT: u16 = 26_379;
+
 /// The Redis URL schemes.
 ///
 /// * `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false&replicas=0` names a
@@ -39,7 +42,8 @@ impl Scheme for RedisScheme {
     }
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
-        Ok(Arc::new(RedisBackend::new(config(url)?)?))
+        let backend = RedisBackend::new(config(url)?)?;
+        Ok(Arc::new(backend))
     }
 }
 
@@ -48,8 +52,8 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     let servers = url.scheme().split_once('+').map(|(_, servers)| servers.to_owned());
     let config = match servers.as_deref() {
         Some("sentinel") => sentinel(url)?,
-        Some(_) => RedisConfig::cluster(url.hosts_with_port(6379)?),
-        None => match url.hosts_with_port(6379)?.as_slice() {
+        Some(_) => RedisConfig::cluster(url.hosts_with_port(DEFAULT_PORT)?),
+        None => match url.hosts_with_port(DEFAULT_PORT)?.as_slice() {
             [host] => RedisConfig::new(host),
             _ => return Err(invalid("redis:// takes one host, the primary")),
         },
@@ -57,8 +61,13 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     let config = config.database(url.take_number().unwrap_or(0));
     url.take_option("protocol");
     let accept_eviction = url.take_flag("accept_eviction")?.unwrap_or(false);
-    let replicas = url.take_option("replicas").map_or(Ok(0), |count| count.parse());
-    let replicas = replicas.map_err(|_| invalid("the URL's option replicas must be a number, such as 1"))?;
+    let replicas = match url.take_option("replicas") {
+        Some(count) => {
+            count.parse().map_err(|_| invalid("the URL's option replicas must be a number, such as 1"))?
+        }
+        None => 0,
+    };
+
     let config = match (url.user(), url.password()) {
         (Some(user), password) => config.user(user, password.cloned().unwrap_or_default()),
         (None, Some(password)) => config.password(password.clone()),
@@ -66,10 +75,8 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     };
     #[cfg(feature = "tls")]
     let config = if url.scheme().starts_with("rediss") || url.scheme() == "valkeys" {
-        if url
-            .take_option("ssl_cert_reqs")
-            .is_some_and(|value| !["required", "CERT_REQUIRED"].contains(&&*value))
-        {
+        let verification = url.take_option("ssl_cert_reqs");
+        if !matches!(verification.as_deref(), None | Some("required" | "CERT_REQUIRED")) {
             return Err(invalid(
                 "ssl_cert_reqs must be required; for a self-signed server, name its certificate in tls_pin",
             ));
@@ -82,7 +89,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
 }
 
 fn sentinel(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> {
-    let sentinels = url.hosts_with_port(26_379)?;
+    let sentinels = url.hosts_with_port(DEFAULT_SENTINEL_PORT)?;
     let master = url.take_segment("name of the primary")?;
     if master.is_empty() {
         return Err(invalid(
@@ -90,11 +97,13 @@ fn sentinel(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> {
         ));
     }
     let config = RedisConfig::sentinel(master, sentinels);
-    Ok(match (url.take_option("sentinel_user"), url.take_secret("sentinel_password")?) {
-        (Some(user), password) => config.sentinel_user(user, password.unwrap_or_else(|| "".into())),
-        (None, Some(password)) => config.sentinel_password(password),
-        (None, None) => config,
-    })
+    let user = url.take_option("sentinel_user");
+    let password = url.take_secret("sentinel_password")?;
+    match (user, password) {
+        (Some(user), password) => Ok(config.sentinel_user(user, password.unwrap_or_else(|| "".into()))),
+        (None, Some(password)) => Ok(config.sentinel_password(password)),
+        (None, None) => Ok(config),
+    }
 }
 
 fn invalid(message: &str) -> BackendError {

@@ -70,10 +70,8 @@ impl ServerSettings {
             let remedy = "name the primary that it watches: redis+sentinel://HOST:PORT/PRIMARY/NAMESPACE";
             return Err(BackendError::new(kind, message).with_remedy(kind, remedy));
         }
-        // Many services forbid `CONFIG`. The value is only used for reports.
-        let reply = opened.request(redis::cmd("CONFIG").arg("GET").arg("appendfsync")).await.ok();
-        let reply: Option<Vec<String>> = reply.and_then(|reply| redis::from_redis_value(reply).ok());
-        let append_fsync = reply.and_then(|reply| reply.into_iter().nth(1));
+
+        let append_fsync = read_append_fsync(opened).await;
         Self::parse(&endpoint.to_string(), &info, append_fsync).ok_or_else(|| corrupt(what))
     }
 
@@ -82,6 +80,13 @@ impl ServerSettings {
         let fields: HashMap<&str, &str> =
             info.lines().filter_map(|line| line.trim().split_once(':')).collect();
         let flag = |name| fields.get(name).copied() == Some("1");
+
+        let max_memory = match fields.get("maxmemory") {
+            Some(bytes) => bytes.parse().ok()?,
+            // The server has no limit, or a proxy hides the field. Let the policy decide.
+            None => u64::MAX,
+        };
+
         Some(Self {
             endpoint: endpoint.to_owned(),
             version: (*fields.get("redis_version")?).to_owned(),
@@ -91,13 +96,10 @@ impl ServerSettings {
             replicas: fields.get("connected_slaves").and_then(|count| count.parse().ok()).unwrap_or(0),
             append_only: flag("aof_enabled"),
             append_fsync,
-            // The server has no limit, or a proxy hides the field. Let the policy decide.
-            max_memory: fields.get("maxmemory").map_or(Some(u64::MAX), |bytes| bytes.parse().ok())?,
+            max_memory,
             eviction_policy: (*fields.get("maxmemory_policy").unwrap_or(&"unknown")).to_owned(),
             run_id: fields.get("run_id").map(|id| (*id).to_owned()),
-            time: fields.get("server_time_usec").and_then(|micros| {
-                SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(micros.parse().ok()?))
-            }),
+            time: fields.get("server_time_usec").copied().and_then(parse_time),
         })
     }
 
@@ -128,15 +130,30 @@ impl ServerSettings {
     /// Rejects a server that is older than [`MIN_VERSION`].
     pub(crate) fn check_version(&self) -> Result<(), BackendError> {
         let mut numbers = self.version.split('.').map(|number| number.parse::<u32>().unwrap_or(0));
-        if (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= MIN_VERSION {
+        let major = numbers.next().unwrap_or(0);
+        let minor = numbers.next().unwrap_or(0);
+        if (major, minor) >= MIN_VERSION {
             return Ok(());
         }
 
         let kind = BackendErrorKind::Unsupported;
         let message = format!("Redis at {} is of version {}", self.endpoint, self.version);
-        let remedy = format!("update it to {}.{} or later", MIN_VERSION.0, MIN_VERSION.1);
+        let (min_major, min_minor) = MIN_VERSION;
+        let remedy = format!("update it to {min_major}.{min_minor} or later");
         Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
     }
+}
+
+/// Ignores errors, because many services forbid `CONFIG`. The value is only used for reports.
+async fn read_append_fsync(opened: &OpenClient) -> Option<String> {
+    let reply = opened.request(redis::cmd("CONFIG").arg("GET").arg("appendfsync")).await.ok()?;
+    let name_and_value: Vec<String> = redis::from_redis_value(reply).ok()?;
+    name_and_value.into_iter().nth(1)
+}
+
+fn parse_time(micros: &str) -> Option<SystemTime> {
+    let since_epoch = Duration::from_micros(micros.parse().ok()?);
+    SystemTime::UNIX_EPOCH.checked_add(since_epoch)
 }
 
 #[cfg(test)]

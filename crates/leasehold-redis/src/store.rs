@@ -75,7 +75,9 @@ impl RedisStore {
         let keyspace = Keyspace::new(namespace, dialer.config().database_number(), &id);
         let connection = Arc::new(Connection::new(dialer, namespace, connect_timeout, request_timeout));
         connection.check_server().await?;
-        let subscriber = RedisSubscriber::new(connection.clone(), renewal_timeout(ttl).min(request_timeout));
+
+        let confirm_timeout = renewal_timeout(ttl).min(request_timeout);
+        let subscriber = RedisSubscriber::new(connection.clone(), confirm_timeout);
         let (subscriptions, task) = Subscriptions::new(subscriber, renew_now);
         let reported_generation = AtomicU64::new(0);
         Ok((Self { connection, keyspace, subscriptions, id, ttl, reported_generation }, task))
@@ -96,7 +98,8 @@ impl RedisStore {
     ) -> Result<Reply, BackendError> {
         let keys = &self.keyspace.script_keys();
         let args = &self.args(more);
-        check_alive(what, self.connection.run(&Call { what, idempotency, script, keys, args }).await?)
+        let reply = self.connection.run(&Call { what, idempotency, script, keys, args }).await?;
+        check_alive(what, reply)
     }
 
     /// Runs a script, and returns a receipt for its writes.
@@ -104,6 +107,15 @@ impl RedisStore {
         let (reply, receipt) =
             self.connection.run_with_receipt(self.connection.request_timeout(), call).await?;
         Ok((check_alive(call.what, reply)?, receipt))
+    }
+
+    /// Adds the rights that a session needs to the error for a missing permission.
+    fn name_rights(&self, error: BackendError) -> BackendError {
+        let remedy = format!(
+            "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
+            self.keyspace.key_prefix()
+        );
+        error.with_remedy(BackendErrorKind::PermissionDenied, &remedy)
     }
 
     fn name<'a>(&self, path: &'a KeyPath) -> &'a [u8] {
@@ -133,13 +145,10 @@ impl Store for RedisStore {
         let args = &self.args(&[ttl.as_bytes()]);
         // If the reply is lost, the session is empty and expires.
         let call = Call { what, idempotency: ReadOnly, script: &scripts::OPEN, keys, args };
-        let reply = self.connection.run_within(self.connection.connect_timeout(), &call).await.map_err(|error| {
-            let remedy = format!(
-                "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
-                self.keyspace.key_prefix()
-            );
-            error.with_remedy(BackendErrorKind::PermissionDenied, &remedy)
-        })?;
+
+        let reply = self.connection.run_within(self.connection.connect_timeout(), &call).await;
+        let reply = reply.map_err(|error| self.name_rights(error))?;
+
         self.reported_generation.store(self.connection.generation(), Ordering::Relaxed);
         if is_ok(&reply) { Ok(()) } else { Err(corrupt(what)) }
     }
@@ -165,12 +174,14 @@ impl Store for RedisStore {
             return Ok(None);
         }
         let reply = self.run(WHAT, ReadOnly, &scripts::SWEEP, &[]).await?;
-        Ok(codec::parse_delay(reply.first().ok_or_else(|| corrupt(WHAT))?))
+        let next_expiry = reply.first().ok_or_else(|| corrupt(WHAT))?;
+        Ok(codec::parse_delay(next_expiry))
     }
 
     async fn wait_reconnected(&self) {
         let before = self.reported_generation.load(Ordering::Relaxed);
-        self.reported_generation.store(self.connection.wait_reconnected(before).await, Ordering::Relaxed);
+        let generation = self.connection.wait_reconnected(before).await;
+        self.reported_generation.store(generation, Ordering::Relaxed);
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
@@ -192,7 +203,9 @@ impl Store for RedisStore {
         const WHAT: &str = "withdrawal of an entry";
         let attempt = attempt.to_string();
         let more = [self.name(queue), attempt.as_bytes(), flag(enqueue_status == EnqueueStatus::Unknown)];
-        match self.run(WHAT, AtMostOnce, &scripts::WITHDRAW, &more).await?.as_slice() {
+
+        let reply = self.run(WHAT, AtMostOnce, &scripts::WITHDRAW, &more).await?;
+        match reply.as_slice() {
             [word, ..] if word == b"gone" => Ok(None),
             reply => reply::parse_revision(reply, b"removed").map(Some).ok_or_else(|| corrupt(WHAT)),
         }
@@ -204,7 +217,9 @@ impl Store for RedisStore {
         let mode = change.mode.to_string();
         let version = change.if_version.map(codec::encode_version).unwrap_or_default();
         let more = [self.name(queue), attempt.as_bytes(), mode.as_bytes(), &change.value, version.as_bytes()];
-        match self.run(WHAT, AtMostOnce, &scripts::UPDATE_ENTRY, &more).await?.as_slice() {
+
+        let reply = self.run(WHAT, AtMostOnce, &scripts::UPDATE_ENTRY, &more).await?;
+        match reply.as_slice() {
             [word, ..] if word == b"differs" => Ok(UpdateReply::VersionDiffers),
             [word, ..] if word == b"none" => Ok(UpdateReply::NoEntry),
             reply => {
@@ -216,9 +231,11 @@ impl Store for RedisStore {
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         const WHAT: &str = "read of an entry";
         let attempt = attempt.to_string();
-        let reply =
-            self.run(WHAT, ReadOnly, &scripts::ENTRY, &[self.name(queue), attempt.as_bytes()]).await?;
-        Ok(codec::parse_entries(&reply).ok_or_else(|| corrupt(WHAT))?.pop())
+        let more = [self.name(queue), attempt.as_bytes()];
+
+        let reply = self.run(WHAT, ReadOnly, &scripts::ENTRY, &more).await?;
+        let mut entries = codec::parse_entries(&reply).ok_or_else(|| corrupt(WHAT))?;
+        Ok(entries.pop())
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {

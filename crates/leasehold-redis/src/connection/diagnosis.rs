@@ -62,7 +62,9 @@ impl Connection {
 
 fn expected_key_type(key: &str) -> &'static str {
     // The database number may follow the namespace.
-    let name = key.split_once('}').and_then(|(_, rest)| rest.split_once(':')).map_or(key, |(_, name)| name);
+    let after_namespace = key.split_once('}').map_or("", |(_, rest)| rest);
+    let name = after_namespace.split_once(':').map_or(key, |(_, name)| name);
+
     match name.split(':').next().unwrap_or_default() {
         "index" | "registers" | "sessions" => "zset",
         "entries" | "register" => "hash",

@@ -60,7 +60,8 @@ impl OpenClient {
         since: Instant,
     ) -> Result<(), RedisError> {
         let mut loaded_at = self.loaded_at.lock().await;
-        if loaded_at.get(script.get_hash()).is_none_or(|at| *at <= since) {
+        let is_loaded = loaded_at.get(script.get_hash()).is_some_and(|at| *at > since);
+        if !is_loaded {
             script.load_async(&mut self.client.clone()).await?;
             loaded_at.insert(script.get_hash().to_owned(), Instant::now());
         }
@@ -73,7 +74,8 @@ impl OpenClient {
 
     /// Sends a command and waits for the reply. An error reply becomes an error.
     pub(crate) async fn request(&self, command: &Cmd) -> Result<Value, RedisError> {
-        self.client.clone().send_packed_command(command).await.and_then(Value::extract_error)
+        let reply = self.client.clone().send_packed_command(command).await?;
+        reply.extract_error()
     }
 }
 
@@ -135,7 +137,10 @@ impl Dialer {
     /// Returns the name under which the servers know the host of `endpoint`.
     pub(crate) fn advertised_name<'a>(&'a self, endpoint: &'a Endpoint) -> &'a str {
         let pair = self.address_map.iter().find(|(_, actual)| actual == endpoint.host());
-        pair.map_or(endpoint.host(), |(advertised, _)| advertised).name()
+        match pair {
+            Some((advertised, _)) => advertised.name(),
+            None => endpoint.host().name(),
+        }
     }
 
     /// Opens a connection for requests. A frozen server may go unnoticed until the first request.
@@ -176,7 +181,9 @@ impl Dialer {
         endpoint: &Endpoint,
     ) -> Result<OpenClient, BackendError> {
         let failed = |error| backend_error(what, endpoint, error, Idempotency::ReadOnly);
-        let opened = OpenClient::new(self.dial(user, what, endpoint).await?).await.map_err(failed)?;
+        let socket = self.dial(user, what, endpoint).await?;
+        let opened = OpenClient::new(socket).await.map_err(failed)?;
+
         // If the `redis` crate selects the database, it drops the code of a refusal.
         if database > 0 {
             opened.request(redis::cmd("SELECT").arg(database)).await.map_err(failed)?;
@@ -196,7 +203,9 @@ impl Dialer {
             let mut stream = self.open_socket(what, endpoint).await?;
             let answer =
                 request_line(&mut *stream, redis::cmd("AUTH").arg(name.as_slice()).arg(password)).await;
-            match answer.map_err(|error| socket_error(what, endpoint, error))?.strip_prefix('-') {
+            let line = answer.map_err(|error| socket_error(what, endpoint, error))?;
+
+            match line.strip_prefix('-') {
                 Some(refusal) => Err(login_error(what, endpoint, refusal.trim_end())),
                 None => Ok(stream),
             }
@@ -214,7 +223,10 @@ impl Dialer {
             let mut stream = Box::new(tls_client.connect(&server, endpoint.host().name(), socket).await?);
             // Only the first reply shows whether the client certificate was accepted.
             let ping = request_line(&mut *stream, &redis::cmd("PING")).await;
-            ping.map_err(|error| match TlsErrorKind::of(&error, false) {
+
+            // Only `Interrupted` matters here, and it does not depend on the identity.
+            let has_identity = false;
+            ping.map_err(|error| match TlsErrorKind::of(&error, has_identity) {
                 TlsErrorKind::Interrupted => {
                     let kind = BackendErrorKind::Unavailable;
                     BackendError::new(kind, format!("{server}: the server closed the TLS connection"))
@@ -230,7 +242,11 @@ impl Dialer {
 }
 
 fn mapped(address_map: &[(Host, Host)], host: Host) -> Host {
-    address_map.iter().find(|(advertised, _)| *advertised == host).map_or(host, |(_, actual)| actual.clone())
+    let pair = address_map.iter().find(|(advertised, _)| *advertised == host);
+    match pair {
+        Some((_, actual)) => actual.clone(),
+        None => host,
+    }
 }
 
 fn socket_error(what: &str, endpoint: &Endpoint, error: io::Error) -> BackendError {

@@ -7,8 +7,8 @@
 //!
 //! 1. A caller that finds no open connection connects under the `connecting` lock, so concurrent
 //!    callers share the result. The [topology](crate::connection::topology) finds the primary.
-//!    A renewal continues without the lock when the next renewal is due. So a slow attempt is
-//!    awaited, and a silent attempt does not block a new attempt. The first connection wins.
+//!    A renewal continues without the lock when the next renewal is due. So a slow try is awaited,
+//!    and a silent try does not block a new try. The first connection wins.
 //! 2. A connection is discarded after a failure, a timeout, or a reply from a Redis replica or the
 //!    wrong cluster node. Requests in flight keep using it.
 //! 3. Discarding compares generations, so a late failure does not affect a newer connection.
@@ -58,6 +58,10 @@ use crate::server_settings::ServerSettings;
 /// The time that a new session waits for the remaining addresses of its primary's name.
 const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// The pauses before the retries of a request whose keys have moved or are moving.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
+
 /// A script's reply: status words and values.
 pub(crate) type Reply = Vec<Vec<u8>>;
 
@@ -69,6 +73,23 @@ pub(crate) struct Call<'a> {
     pub(crate) script: &'a Script,
     pub(crate) keys: &'a [&'a str],
     pub(crate) args: &'a [&'a [u8]],
+}
+
+impl Call<'_> {
+    fn to_command(&self) -> Cmd {
+        // Room for `EVALSHA`, the script's hash and the number of keys.
+        const HEAD_WORDS: usize = 3;
+        const HEAD_BYTES: usize = 64;
+
+        let &Self { script, keys, args, .. } = self;
+        let key_bytes: usize = keys.iter().map(|key| key.len()).sum();
+        let arg_bytes: usize = args.iter().map(|arg| arg.len()).sum();
+        let words = HEAD_WORDS + keys.len() + args.len();
+
+        let mut command = Cmd::with_capacity(words, HEAD_BYTES + key_bytes + arg_bytes);
+        command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(keys).arg(args);
+        command
+    }
 }
 
 /// A command, and the way to send it.
@@ -91,8 +112,14 @@ pub(crate) struct Connection {
     is_read_only: bool,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
     connecting: Mutex<Pacer>,
-    /// The generation and endpoint of the newest connection.
-    newest: watch::Sender<(u64, Option<Endpoint>)>,
+    newest: watch::Sender<NewestConnection>,
+}
+
+#[derive(Default)]
+struct NewestConnection {
+    generation: u64,
+    /// `None` before the first connection.
+    endpoint: Option<Endpoint>,
 }
 
 #[derive(Default)]
@@ -143,21 +170,25 @@ impl Connection {
 
     /// Returns the number of connections made so far.
     pub(crate) fn generation(&self) -> u64 {
-        self.newest.borrow().0
+        self.newest.borrow().generation
     }
 
     /// Waits until the generation exceeds `before`, and returns the new generation.
     pub(crate) async fn wait_reconnected(&self, before: u64) -> u64 {
         let mut newest = self.newest.subscribe();
-        // The sender lives as long as the `Connection`.
-        newest.wait_for(|(generation, _)| *generation > before).await.map_or(before, |newest| newest.0)
+        match newest.wait_for(|newest| newest.generation > before).await {
+            Ok(newest) => newest.generation,
+            // The sender lives as long as the `Connection`.
+            Err(_) => before,
+        }
     }
 
     /// Waits until requests go to a different server than `here`.
     pub(crate) async fn wait_server_changed(&self, here: &Endpoint) {
         let mut newest = self.newest.subscribe();
-        let elsewhere = |there: &Option<Endpoint>| there.as_ref().is_some_and(|there| there != here);
-        let _ = newest.wait_for(|(_, there)| elsewhere(there)).await.map(drop);
+        let is_elsewhere =
+            |newest: &NewestConnection| newest.endpoint.as_ref().is_some_and(|there| there != here);
+        let _ = newest.wait_for(is_elsewhere).await.map(drop);
     }
 
     /// Returns the result of `request`, or `None` after `limit` or when requests leave `server`.
@@ -189,7 +220,9 @@ impl Connection {
 
     /// Runs a script like [`Connection::run`], within `limit`.
     pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
-        self.run_script(limit, call, false).await.map(|(reply, _)| reply)
+        let is_confirmed = false;
+        let (reply, _) = self.run_script(limit, call, is_confirmed).await?;
+        Ok(reply)
     }
 
     /// Runs a script, and returns a receipt for its writes. Each gets the timeout `limit`.
@@ -213,13 +246,12 @@ impl Connection {
         call: &Call<'_>,
         is_confirmed: bool,
     ) -> Result<(Reply, Option<Arc<WaitConnection>>), BackendError> {
-        let &Call { what, idempotency, script, keys, args } = call;
+        let &Call { what, idempotency, script, keys, .. } = call;
         if self.is_read_only {
             return Err(BackendError::read_only(what));
         }
-        let words = keys.iter().map(|key| key.len()).chain(args.iter().map(|arg| arg.len()));
-        let mut command = Cmd::with_capacity(keys.len() + args.len() + 3, words.sum::<usize>() + 64);
-        command.arg("EVALSHA").arg(script.get_hash()).arg(keys.len()).arg(keys).arg(args);
+
+        let command = call.to_command();
         let request = Request { what, idempotency, command: &command, script: Some(script), is_confirmed };
         match self.exchange(limit, &request).await {
             Err(error) => Err(self.diagnose(error, keys).await),
@@ -253,17 +285,18 @@ impl Connection {
             }
             settings => settings?,
         };
-        settings.check(
-            self.topology.is_cluster(),
-            self.is_read_only || self.dialer.config().accepts_eviction(),
-        )?;
+
+        let accepts_eviction = self.is_read_only || self.dialer.config().accepts_eviction();
+        settings.check(self.topology.is_cluster(), accepts_eviction)?;
+
         if self.is_read_only {
             return Ok(());
         }
         if !settings.cluster {
-            let at = (&server.candidates, &server.endpoint);
+            let ServerConnection { candidates, endpoint, .. } = &*server;
             let limit = RIVAL_TIMEOUT.min(self.connect_timeout / 3);
-            topology::check_single_primary(&self.dialer, WHAT, at, &settings, limit).await?;
+            topology::check_single_primary(&self.dialer, WHAT, candidates, endpoint, &settings, limit)
+                .await?;
         }
         if self.needs_replicas() {
             server.wait_connection(&self.dialer, WHAT, self.request_timeout).await?;
@@ -291,9 +324,10 @@ impl Connection {
         const WHAT: &str = "subscription";
         let endpoint = self.get_or_connect(WHAT).await?.endpoint.clone();
         let opening = self.dialer.open_subscriber(WHAT, &endpoint);
-        let opened = self.while_current(&endpoint, self.connect_timeout, opening).await;
-        let subscriber = opened.unwrap_or_else(|| Err(self.not_connected_error(WHAT)))?;
-        Ok((subscriber, endpoint))
+        match self.while_current(&endpoint, self.connect_timeout, opening).await {
+            Some(opened) => Ok((opened?, endpoint)),
+            None => Err(self.not_connected_error(WHAT)),
+        }
     }
 
     /// Sends a command that changes nothing.
@@ -311,22 +345,28 @@ impl Connection {
     ) -> Result<(T, Option<Arc<WaitConnection>>), BackendError> {
         let &Request { what, idempotency, command, script, is_confirmed } = request;
         let progress = SyncMutex::new(RequestProgress::default());
-        let at = || progress.lock();
         let begun = Instant::now();
         let exchange = async {
-            let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(200));
+            let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
             loop {
                 let server = self.get_or_connect(what).await?;
-                at().pending = Some((server.generation, Instant::now()));
-                let waiting = match is_confirmed {
-                    true => Some(server.wait_connection(&self.dialer, what, self.request_timeout).await?),
-                    false => None,
+                progress.lock().pending = Some((server.generation, Instant::now()));
+
+                let wait_connection = if is_confirmed {
+                    Some(server.wait_connection(&self.dialer, what, self.request_timeout).await?)
+                } else {
+                    None
                 };
-                let client = waiting.as_ref().map_or(&server.opened, |waiting| &waiting.opened);
-                at().is_sent = true;
+                let client = match &wait_connection {
+                    Some(connection) => &connection.opened,
+                    None => &server.opened,
+                };
+
+                progress.lock().is_sent = true;
                 let error = match send(client, command, script).await {
                     Ok(value) => {
-                        return Ok((redis::from_redis_value(value).map_err(|_| corrupt(what))?, waiting));
+                        let reply = redis::from_redis_value(value).map_err(|_| corrupt(what))?;
+                        return Ok((reply, wait_connection));
                     }
                     Err(error) => error,
                 };
@@ -335,37 +375,47 @@ impl Connection {
                     self.discard(server.generation);
                 }
                 if class == ErrorClass::WrongServer {
-                    self.topology.on_moved(
-                        self.dialer.advertised_name(&server.endpoint),
-                        error.detail().unwrap_or_default(),
-                    );
+                    let reported_by = self.dialer.advertised_name(&server.endpoint);
+                    self.topology.on_moved(reported_by, error.detail().unwrap_or_default());
                 }
                 let error = backend_error(what, &server.endpoint, error, idempotency);
                 if !matches!(class, ErrorClass::WrongServer | ErrorClass::SlotMigrating) {
                     return Err(error);
                 }
-                *at() = RequestProgress { refusal: Some(error), ..RequestProgress::default() };
+
+                *progress.lock() = RequestProgress { refusal: Some(error), ..RequestProgress::default() };
                 sleep(backoff.next_delay()).await;
             }
         };
-        if let Ok(replied) = timeout(limit, exchange).await {
-            return replied;
+
+        match timeout(limit, exchange).await {
+            Ok(replied) => replied,
+            Err(_) => Err(self.on_timeout(request, progress.into_inner(), begun, limit)),
         }
-        let progress = progress.into_inner();
-        Err(match progress {
-            RequestProgress { pending: Some((generation, since)), is_sent, .. } => {
-                // If connecting took most of the time, a new connection would fail in the same way.
-                if since - begun < limit / 2 {
-                    self.discard(generation);
-                }
-                let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
-                let kind =
-                    if is_sent { idempotency.no_response_kind() } else { BackendErrorKind::Unavailable };
-                BackendError::new(kind, message)
-            }
-            RequestProgress { refusal: Some(refusal), .. } => refusal,
-            RequestProgress { .. } => self.not_connected_error(what),
-        })
+    }
+
+    /// Returns the error for a request that has used up `limit`. Discards a silent connection.
+    fn on_timeout(
+        &self,
+        request: &Request<'_>,
+        progress: RequestProgress,
+        begun: Instant,
+        limit: Duration,
+    ) -> BackendError {
+        let &Request { what, idempotency, .. } = request;
+        let Some((generation, since)) = progress.pending else {
+            return progress.refusal.unwrap_or_else(|| self.not_connected_error(what));
+        };
+
+        // If connecting took most of the time, a new connection would fail in the same way.
+        if since - begun < limit / 2 {
+            self.discard(generation);
+        }
+
+        let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
+        let kind =
+            if progress.is_sent { idempotency.no_response_kind() } else { BackendErrorKind::Unavailable };
+        BackendError::new(kind, message)
     }
 
     /// Returns the open connection, or connects within the connect timeout.
@@ -373,7 +423,7 @@ impl Connection {
         self.get_or_connect_within(what, self.connect_timeout, Duration::MAX).await
     }
 
-    /// Returns the open connection, or connects within `limit`. After `turn`, the attempt continues
+    /// Returns the open connection, or connects within `limit`. After `turn`, the try continues
     /// without the `connecting` lock.
     async fn get_or_connect_within(
         &self,
@@ -386,33 +436,40 @@ impl Connection {
         }
         let asked_at = Instant::now();
         // Boxed, because this rarely used future would enlarge every request.
-        let mut attempt = Box::pin(async {
+        let mut connect = Box::pin(async {
             if let Some(current) = self.usable_server() {
                 return Ok(current);
             }
             let connected = timeout(limit, self.topology.connect(&self.dialer, what, limit)).await;
-            let (candidates, endpoint, opened) =
-                connected.unwrap_or_else(|_| Err(self.not_connected_error(what)))?;
+            let Ok(connected) = connected else { return Err(self.not_connected_error(what)) };
+            let (candidates, endpoint, opened) = connected?;
+
             let mut current = self.current.lock();
-            if let Some(faster) = current.as_ref().filter(|current| !current.opened.is_closed()) {
+            if let Some(faster) = &*current
+                && !faster.opened.is_closed()
+            {
                 return Ok(faster.clone());
             }
             let generation = self.generation() + 1;
             let opened = Arc::new(opened);
             let wait_connection = Mutex::default();
-            self.newest.send_replace((generation, Some(endpoint.clone())));
+            self.newest.send_replace(NewestConnection { generation, endpoint: Some(endpoint.clone()) });
             let server = ServerConnection { generation, endpoint, candidates, opened, wait_connection };
             Ok(current.insert(Arc::new(server)).clone())
         });
-        let in_turn = async { self.connecting.lock().await.run(asked_at, &mut attempt).await };
+
+        let in_turn = async { self.connecting.lock().await.run(asked_at, &mut connect).await };
         match timeout(turn, in_turn).await {
             Ok(connected) => connected,
-            Err(_) => attempt.await,
+            Err(_) => connect.await,
         }
     }
 
     fn usable_server(&self) -> Option<Arc<ServerConnection>> {
-        self.current.lock().as_ref().filter(|current| !current.opened.is_closed()).cloned()
+        match &*self.current.lock() {
+            Some(current) if !current.opened.is_closed() => Some(current.clone()),
+            _ => None,
+        }
     }
 
     /// Returns `true` if a connection exists and is not known to be closed.
@@ -445,12 +502,15 @@ impl Connection {
 /// Sends a command. If the server does not know the script, loads the script and resends.
 async fn send(client: &OpenClient, command: &Cmd, script: Option<&Script>) -> Result<Value, RedisError> {
     let sent_at = Instant::now();
-    match (client.request(command).await, script) {
-        (Err(error), Some(script)) if ErrorClass::of(&error) == ErrorClass::UnknownScript => {
-            // If loading fails, the script has not run.
-            client.load_unless_loaded_since(script, sent_at).await?;
-            client.request(command).await
-        }
-        (replied, _) => replied,
+    let replied = client.request(command).await;
+
+    if let Some(script) = script
+        && let Err(error) = &replied
+        && ErrorClass::of(error) == ErrorClass::UnknownScript
+    {
+        // If loading fails, the script has not run.
+        client.load_unless_loaded_since(script, sent_at).await?;
+        return client.request(command).await;
     }
+    replied
 }

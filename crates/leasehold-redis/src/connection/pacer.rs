@@ -1,11 +1,11 @@
-//! Pauses between failed attempts to connect.
+//! Pauses between failed tries to connect.
 //!
 //! # Implementation
 //!
 //! 1. Callers use a [`Pacer`] in turn, under the lock of its connection.
-//! 2. A caller shares the failure of an attempt begun after the caller asked. So the number of
-//!    attempts does not grow with the number of callers.
-//! 3. A dropped attempt records nothing, and the next caller waits for the rest of the pause.
+//! 2. A caller shares the failure of a try begun after the caller asked. So the number of tries
+//!    does not grow with the number of callers.
+//! 3. A dropped try records nothing, and the next caller waits for the rest of the pause.
 
 use std::time::Duration;
 
@@ -26,11 +26,11 @@ struct Failure {
 }
 
 impl Pacer {
-    /// Runs `attempt` after the current pause, unless an attempt since `asked_at` has failed.
+    /// Runs `connect` after the current pause, unless a try since `asked_at` has failed.
     pub(super) async fn run<T>(
         &mut self,
         asked_at: Instant,
-        attempt: impl Future<Output = Result<T, BackendError>>,
+        connect: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
         match &self.0 {
             Some(failure) if failure.begun_at > asked_at => return Err(failure.error.duplicate()),
@@ -38,11 +38,14 @@ impl Pacer {
             None => {}
         }
         let begun_at = Instant::now();
-        let result = attempt.await;
+        let result = connect.await;
+
         let earlier = self.0.take();
         if let Err(error) = &result {
-            let mut backoff =
-                earlier.map_or_else(|| Backoff::new(MAX_PAUSE / 16, MAX_PAUSE), |earlier| earlier.backoff);
+            let mut backoff = match earlier {
+                Some(earlier) => earlier.backoff,
+                None => Backoff::new(MAX_PAUSE / 16, MAX_PAUSE),
+            };
             let retry_at = Instant::now() + backoff.next_delay();
             self.0 = Some(Failure { error: error.duplicate(), begun_at, retry_at, backoff });
         }

@@ -35,8 +35,11 @@ impl ServerConnection {
     ) -> Result<Arc<WaitConnection>, BackendError> {
         let asked_at = Instant::now();
         let (current, pacer) = &mut *self.wait_connection.lock().await;
-        if let Some(current) = current.as_ref().filter(|current| current.try_reuse()) {
-            return Ok(current.clone());
+        if let Some(current) = current {
+            let is_reused = current.try_reuse();
+            if is_reused {
+                return Ok(current.clone());
+            }
         }
         let opening = async {
             let opened = dialer.open(what, &self.endpoint).await;

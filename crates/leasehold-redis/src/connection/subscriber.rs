@@ -43,9 +43,8 @@ impl RedisSubscriber {
     ) -> Result<(), BackendError> {
         let Some(PubSubConnection { sink, endpoint, .. }) = &mut self.pubsub else { return Ok(()) };
         match self.connection.while_current(endpoint, self.confirm_timeout, command(sink)).await {
-            Some(confirmed) => confirmed
-                .map(drop)
-                .map_err(|error| backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)),
+            Some(Ok(_)) => Ok(()),
+            Some(Err(error)) => Err(backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)),
             None => {
                 let message = format!("{WHAT}: Redis at {endpoint} did not answer in time");
                 Err(BackendError::new(ErrorClass::Unanswered.kind(Idempotency::ReadOnly), message))

@@ -6,11 +6,20 @@ use bytes::Bytes;
 use leasehold_core::backend::replica::{EntryChange, ListedEntry, RegisterState};
 use leasehold_core::backend::{Contender, Contenders, Entry};
 
+/// The fields of a row in a listing: attempt, order, version and mode.
+pub(crate) const LISTING_FIELDS: usize = 4;
+
+/// The fields of a row that also has the entry's value.
+pub(crate) const ENTRY_FIELDS: usize = 5;
+
 /// Parses a sequence number.
 pub(crate) fn parse_number(digits: &[u8]) -> Option<u64> {
     // `parse` accepts a sign, which the scripts never write.
-    let digits = text(digits).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?;
-    digits.parse().ok()
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+
+    text(digits)?.parse().ok()
 }
 
 /// Pads a version, because the scripts compare versions as strings.
@@ -30,8 +39,8 @@ pub(crate) fn parse_delay(millis: &[u8]) -> Option<Duration> {
 
 /// Parses rows of four fields. Skips entries not created by leasehold.
 pub(crate) fn parse_listing(fields: &[Vec<u8>]) -> Option<Vec<ListedEntry>> {
-    let mut rows = Vec::with_capacity(fields.len() / 4);
-    for row in fields.chunks(4) {
+    let mut rows = Vec::with_capacity(fields.len() / LISTING_FIELDS);
+    for row in fields.chunks(LISTING_FIELDS) {
         let [attempt, order, version, mode] = row else { return None };
         rows.extend(parse_row(attempt, order, version, mode));
     }
@@ -40,13 +49,14 @@ pub(crate) fn parse_listing(fields: &[Vec<u8>]) -> Option<Vec<ListedEntry>> {
 
 /// Parses rows of five fields, which include the value.
 pub(crate) fn parse_entries(fields: &[Vec<u8>]) -> Option<Vec<Entry>> {
-    let mut entries = Vec::with_capacity(fields.len() / 5);
-    for row in fields.chunks(5) {
+    let mut entries = Vec::with_capacity(fields.len() / ENTRY_FIELDS);
+    for row in fields.chunks(ENTRY_FIELDS) {
         let [attempt, order, version, mode, value] = row else { return None };
-        entries.extend(parse_row(attempt, order, version, mode).map(|row| {
-            let ListedEntry { contender: Contender { attempt, position, mode }, version } = row;
-            Entry { attempt, order: position, mode, value: Bytes::copy_from_slice(value), version }
-        }));
+        let Some(listed) = parse_row(attempt, order, version, mode) else { continue };
+
+        let ListedEntry { contender: Contender { attempt, position, mode }, version } = listed;
+        let value = Bytes::copy_from_slice(value);
+        entries.push(Entry { attempt, order: position, mode, value, version });
     }
     Some(entries)
 }
@@ -99,7 +109,8 @@ pub(crate) fn parse_register_state(message: &[u8]) -> Option<RegisterState> {
 /// Returns the contenders of a complete listing, with the newest version as the revision.
 pub(crate) fn contenders(rows: &[ListedEntry]) -> Contenders {
     let mut contenders: Contenders = rows.iter().map(|row| row.contender).collect();
-    contenders.set_revision(rows.iter().map(|row| row.version).max().unwrap_or(0));
+    let newest = rows.iter().map(|row| row.version).max().unwrap_or(0);
+    contenders.set_revision(newest);
     contenders
 }
 

@@ -24,14 +24,14 @@ pub(crate) struct Keyspace {
 
 impl Keyspace {
     pub(crate) fn new(namespace: &Namespace, database: u32, session: &str) -> Self {
-        let mut start = format!("{{{}}}", namespace.as_str());
+        let mut key_prefix = format!("{{{}}}", namespace.as_str());
         // All databases of a server share its channels, so the prefix must name the database.
         if database > 0 {
-            start += &format!("@{database}");
+            key_prefix += &format!("@{database}");
         }
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{session}")]
-            .map(|key| format!("{start}:{key}"));
-        Self { namespace: namespace.clone(), key_prefix: start, session: session.to_owned(), keys }
+            .map(|key| format!("{key_prefix}:{key}"));
+        Self { namespace: namespace.clone(), key_prefix, session: session.to_owned(), keys }
     }
 
     /// Returns the prefix of all keys and channels.
@@ -42,7 +42,8 @@ impl Keyspace {
     /// Returns the stored name of a queue or register: `<kind>/<escaped name>`.
     pub(crate) fn name<'a>(&self, path: &'a KeyPath) -> &'a str {
         let path = path.as_str();
-        path.strip_prefix(self.namespace.as_str()).and_then(|rest| rest.strip_prefix('/')).unwrap_or(path)
+        let Some(rest) = path.strip_prefix(self.namespace.as_str()) else { return path };
+        rest.strip_prefix('/').unwrap_or(path)
     }
 
     /// Returns the path of the queue with a stored name, or `None` for a foreign name.

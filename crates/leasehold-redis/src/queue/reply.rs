@@ -15,15 +15,17 @@ pub(crate) fn parse_enqueue(reply: &[Vec<u8>], entry: &NewEntry) -> Option<Enque
             let contenders = Some(Contenders::single(entry.attempt, order, entry.mode));
             Some(EnqueueReply::Placed { order, version: order, len: None, contenders })
         }
-        (b"placed", [order, version, len, listing @ ..]) => Some(EnqueueReply::Placed {
-            order: parse_number(order)?,
-            version: parse_number(version)?,
-            len: parse_number(len).and_then(|len| usize::try_from(len).ok()),
-            contenders: match listing {
+        (b"placed", [order, version, len, listing @ ..]) => {
+            let order = parse_number(order)?;
+            let version = parse_number(version)?;
+            let len = parse_number(len).and_then(|len| usize::try_from(len).ok());
+            let contenders = match listing {
                 [_all, rows @ ..] => Some(codec::contenders(&parse_listing(rows)?)),
                 [] => None,
-            },
-        }),
+            };
+
+            Some(EnqueueReply::Placed { order, version, len, contenders })
+        }
         (b"busy", _) => Some(EnqueueReply::Busy),
         (b"withdrawn", _) => Some(EnqueueReply::Withdrawn),
         _ => None,

@@ -4,8 +4,8 @@
 //!
 //! 1. Each acquisition has a task, which later runs the hold.
 //! 2. While waiting for its local turn or for the key, the task ends if the caller cancels.
-//! 3. During an attempt, the task always waits for the reply. The guard then either reaches the
-//!    caller or is dropped, which releases the key.
+//! 3. During a try, the task always waits for the reply. The guard then either reaches the caller
+//!    or is dropped, which releases the key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,28 +60,49 @@ impl AcquireTimeout {
     }
 }
 
-pub(super) type AcquireResult = Result<Option<SingleKeyGuard>, BackendError>;
+/// The task's answer to the caller.
+pub(super) enum AcquireOutcome {
+    /// The hold has begun.
+    Acquired(SingleKeyGuard),
+    /// The lock stayed busy until the timeout.
+    Busy,
+    /// An error was permanent, or lasted until the timeout.
+    Failed(BackendError),
+}
 
 pub(super) struct Acquisition {
     pub(super) lock: SingleKeyLock,
     pub(super) timeout: AcquireTimeout,
 }
 
+/// The reason why the polling has ended.
+enum PollEnd {
+    /// The key is set, and its hold must begin.
+    Acquired(KeyOwner, Arc<LivenessCell>),
+    /// The lock stayed busy until the timeout.
+    Busy,
+    /// An error was permanent, or lasted until the timeout.
+    Failed(BackendError),
+    /// The caller no longer waits for an answer.
+    Cancelled,
+}
+
 enum TryOutcome {
     Acquired(KeyOwner, Arc<LivenessCell>),
+    /// With the time until the key expires, if known.
     Busy(Option<Duration>),
 }
 
 impl Acquisition {
-    pub(super) async fn run(self, mut reply: oneshot::Sender<AcquireResult>) {
+    pub(super) async fn run(self, mut reply: oneshot::Sender<AcquireOutcome>) {
         let (answer, hold) = match self.poll_until_acquired(&mut reply).await {
-            None => return,
-            Some(Ok(Some((owner, liveness)))) => {
+            PollEnd::Acquired(owner, liveness) => {
                 let (guard, hold) = hold_task::begin(owner, liveness, self.lock);
-                (Ok(Some(guard)), Some(hold))
+                (AcquireOutcome::Acquired(guard), Some(hold))
             }
-            Some(Ok(None)) => (Ok(None), None),
-            Some(Err(error)) => (Err(error), None),
+            PollEnd::Busy => (AcquireOutcome::Busy, None),
+            PollEnd::Failed(error) => (AcquireOutcome::Failed(error), None),
+            PollEnd::Cancelled => return,
         };
         // If the caller has cancelled, this drops the guard.
         let _ = reply.send(answer);
@@ -90,84 +111,90 @@ impl Acquisition {
         }
     }
 
-    /// Polls until the key is acquired or the timeout expires. Returns `None` if the caller
-    /// cancels.
-    async fn poll_until_acquired(
-        &self,
-        reply: &mut oneshot::Sender<AcquireResult>,
-    ) -> Option<Result<Option<(KeyOwner, Arc<LivenessCell>)>, BackendError>> {
+    /// Polls until the key is acquired, the timeout expires or the caller cancels.
+    async fn poll_until_acquired(&self, reply: &mut oneshot::Sender<AcquireOutcome>) -> PollEnd {
         let _poll_guard = match self.timeout {
             AcquireTimeout::Immediate => {
                 let SingleKeyLock { client, key, .. } = &self.lock;
-                if timeout(client.connection.request_timeout(), client.withdrawals.wait(key)).await.is_err() {
+                let released =
+                    timeout(client.connection.request_timeout(), client.withdrawals.wait(key)).await;
+                if released.is_err() {
                     let message = "the server has not confirmed the previous release of the key";
-                    return Some(Err(BackendError::new(BackendErrorKind::Unavailable, message)));
+                    return PollEnd::Failed(BackendError::new(BackendErrorKind::Unavailable, message));
                 }
                 None
             }
             _ => tokio::select! {
                 biased;
-                () = reply.closed() => return None,
+                () = reply.closed() => return PollEnd::Cancelled,
                 poll_guard = self.lock.local_waiters.poll_lock.clone().lock_owned() => Some(poll_guard),
-                () = self.timeout.wait_expired() => return Some(Ok(None)),
+                () = self.timeout.wait_expired() => return PollEnd::Busy,
             },
         };
         let new_backoff = || Backoff::new(FIRST_POLL, self.lock.poll_interval);
         let mut backoff = new_backoff();
         let mut was_busy = false;
         loop {
-            let (nothing, expiry) = match self.try_acquire().await {
-                Ok(TryOutcome::Acquired(owner, liveness)) => return Some(Ok(Some((owner, liveness)))),
-                Ok(TryOutcome::Busy(expiry)) => (Ok(None), expiry),
-                // The timeout cut this attempt short, so report the previous result.
-                Err(error) if error.is_transient() && was_busy && self.timeout.is_expired() => {
-                    (Ok(None), None)
-                }
-                Err(error) if error.is_transient() => (Err(error), None),
-                Err(error) => return Some(Err(error)),
+            let (end_at_timeout, expiry) = match self.try_acquire().await {
+                Ok(TryOutcome::Acquired(owner, liveness)) => return PollEnd::Acquired(owner, liveness),
+                Ok(TryOutcome::Busy(expiry)) => (PollEnd::Busy, expiry),
+                Err(error) if !error.is_transient() => return PollEnd::Failed(error),
+                // The timeout cut this try short, so report the previous result.
+                Err(_) if was_busy && self.timeout.is_expired() => (PollEnd::Busy, None),
+                Err(error) => (PollEnd::Failed(error), None),
             };
-            was_busy = nothing.is_ok();
+            was_busy = matches!(end_at_timeout, PollEnd::Busy);
+
             if matches!(self.timeout, AcquireTimeout::Immediate) {
-                return Some(nothing);
+                return end_at_timeout;
             }
-            let pause = backoff.next_delay();
-            let pause = expiry.map_or(pause, |expiry| pause.min(expiry + EXPIRY_RESOLUTION));
+
+            let mut pause = backoff.next_delay();
+            if let Some(expiry) = expiry {
+                pause = pause.min(expiry + EXPIRY_RESOLUTION);
+            }
+
             tokio::select! {
                 biased;
-                () = reply.closed() => return None,
-                () = self.timeout.wait_expired() => return Some(nothing),
+                () = reply.closed() => return PollEnd::Cancelled,
+                () = self.timeout.wait_expired() => return end_at_timeout,
                 () = self.lock.local_waiters.released.notified() => backoff = new_backoff(),
                 () = sleep(pause) => {}
             }
         }
     }
 
-    /// Makes an attempt. Retries once if an existing connection gives no reply, because a firewall
-    /// may have dropped the idle connection.
+    /// Tries to set the key. Retries once if an existing connection gives no reply, because a
+    /// firewall may have dropped the idle connection.
     async fn try_acquire(&self) -> Result<TryOutcome, BackendError> {
-        let SingleKeyLock { client: keys, key, ttl, .. } = &self.lock;
+        let SingleKeyLock { client, key, ttl, .. } = &self.lock;
+        let connection = &client.connection;
+
         // Redis uses whole milliseconds, so round down for the local deadline too.
         let ttl = Duration::from_millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
-        let owner = KeyOwner::new(keys.connection.clone(), key.clone(), ttl)?;
-        let limit = match self.timeout {
+        let owner = KeyOwner::new(connection.clone(), key.clone(), ttl)?;
+
+        let time_left = match self.timeout {
             AcquireTimeout::At(until) => until.saturating_duration_since(Instant::now()),
             AcquireTimeout::Immediate | AcquireTimeout::Never => Duration::MAX,
         };
-        let limit = limit.min(keys.connection.request_timeout());
-        let first = (limit / 4).max(MIN_REQUEST_TIMEOUT).min(limit);
+        let limit = time_left.min(connection.request_timeout());
+        let first_limit = (limit / 4).max(MIN_REQUEST_TIMEOUT).min(limit);
+
         // A wait connection may be blocked for longer, and is replaced when idle.
-        if first == limit || !keys.connection.is_connected() || keys.connection.needs_replicas() {
+        if first_limit == limit || !connection.is_connected() || connection.needs_replicas() {
             return acquire_once(owner, limit).await;
         }
-        let again = owner.for_retry()?;
-        match acquire_once(owner, first).await {
-            Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
-                match acquire_once(again, limit - first).await {
-                    // Only the second request certainly failed. The first may have been applied.
-                    Err(second) if second.kind() == BackendErrorKind::Unavailable => Err(error),
-                    outcome => outcome,
-                }
-            }
+
+        let retry_owner = owner.for_retry()?;
+        let first_error = match acquire_once(owner, first_limit).await {
+            Err(error) if error.kind() == BackendErrorKind::Indeterminate => error,
+            outcome => return outcome,
+        };
+
+        match acquire_once(retry_owner, limit - first_limit).await {
+            // Only the second request certainly failed. The first may have been applied.
+            Err(error) if error.kind() == BackendErrorKind::Unavailable => Err(first_error),
             outcome => outcome,
         }
     }

@@ -92,12 +92,14 @@ impl SingleKeyClient {
             return Err(Error::new(ErrorKind::UnknownScheme, "connect", detail));
         }
         url.read_password().map_err(connect_error)?;
-        let config = scheme::config(&mut url)
-            .and_then(|config| url.finish().map(|()| config))
-            .map_err(connect_error)?;
+        let config = scheme::config(&mut url).map_err(connect_error)?;
+        url.finish().map_err(connect_error)?;
+
         let mut builder = Self::builder(config);
         builder.ttl = url.ttl().unwrap_or(builder.ttl);
-        builder.connect_limit = url.connect_timeout().map_or(builder.connect_limit, ConnectLimit::Total);
+        if let Some(timeout) = url.connect_timeout() {
+            builder.connect_limit = ConnectLimit::Total(timeout);
+        }
         builder.request_timeout = url.request_timeout().unwrap_or(builder.request_timeout);
         Ok(builder.read_only(url.is_read_only()))
     }
@@ -176,7 +178,7 @@ impl SingleKeyClientBuilder {
     }
 
     /// Connects like [`connect`](Self::connect), but tries until `limit`. The connect timeout then
-    /// applies to each attempt.
+    /// applies to each try.
     ///
     /// # Errors
     /// As [`connect`](Self::connect).
@@ -199,28 +201,18 @@ impl SingleKeyClientBuilder {
         }
         let driver = driver_runtime()?;
         let connecting = driver.spawn(async move {
-            let attempt = |limit| {
+            let try_connect = |limit| {
                 let connection =
                     Connection::new(dialer.clone(), &Namespace::default(), limit, request_timeout)
                         .read_only(self.is_read_only);
-                async move {
-                    let checked = timeout(limit, connection.check_server()).await;
-                    checked
-                        .unwrap_or_else(|_| Err(connection.not_connected_error("opening of a session")))?;
-                    Ok(Arc::new(connection))
-                }
+                check_within(limit, connection)
             };
-            retry_connect(
-                &dialer.config().endpoint(),
-                limit,
-                connect_timeout,
-                RandomSource::system(),
-                attempt,
-            )
-            .await
+            let endpoint = dialer.config().endpoint();
+            retry_connect(&endpoint, limit, connect_timeout, RandomSource::system(), try_connect).await
         });
         let gone = |_| Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string());
-        let connection = AbortOnDropHandle::new(connecting).await.map_err(gone)?.map_err(connect_error)?;
+        let connected = AbortOnDropHandle::new(connecting).await.map_err(gone)?;
+        let connection = connected.map_err(connect_error)?;
 
         let deadlines = Deadlines::start()?;
         Ok(SingleKeyClient {
@@ -230,6 +222,16 @@ impl SingleKeyClientBuilder {
             withdrawals: Withdrawals::default(),
             ttl: self.ttl,
         })
+    }
+}
+
+/// Returns the connection if its server passes the check within `limit`.
+async fn check_within(limit: Duration, connection: Connection) -> Result<Arc<Connection>, BackendError> {
+    let checked = timeout(limit, connection.check_server()).await;
+    match checked {
+        Ok(Ok(())) => Ok(Arc::new(connection)),
+        Ok(Err(error)) => Err(error),
+        Err(_) => Err(connection.not_connected_error("opening of a session")),
     }
 }
 

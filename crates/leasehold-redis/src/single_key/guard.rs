@@ -66,8 +66,10 @@ impl SingleKeyGuard {
     /// # Cancel safety
     /// After the first poll, the release continues even if the future is dropped.
     pub async fn release(mut self) -> Result<(), Error> {
-        if let Some(reason) = self.end() {
-            return Err(self.add_context(Error::lost("release", self.liveness.explain(reason))));
+        let earlier_loss = self.end();
+        if let Some(reason) = earlier_loss {
+            let loss = self.liveness.explain(reason);
+            return Err(self.add_context(Error::lost("release", loss)));
         }
         let (reply, outcome) = oneshot::channel();
         self.request_removal(Some(reply));
@@ -90,7 +92,8 @@ impl SingleKeyGuard {
 
     fn request_removal(&mut self, reply: Option<oneshot::Sender<RemoveOutcome>>) {
         if let Some(release) = self.release.take() {
-            let _ = release.send((self.withdrawals.begin(self.key()), reply));
+            let withdrawal = self.withdrawals.begin(self.key());
+            let _ = release.send((withdrawal, reply));
         }
     }
 

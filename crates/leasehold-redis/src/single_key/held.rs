@@ -61,7 +61,10 @@ impl SingleKeyHeld {
     pub fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<> {
         let liveness = self.liveness.clone();
         // The timer thread enforces the deadline.
-        async move { liveness.explain(liveness.wait_loss_noticed().await) }
+        async move {
+            let reason = liveness.wait_loss_noticed().await;
+            liveness.explain(reason)
+        }
     }
 
     /// Returns the loss that follows unless a renewal succeeds. See
@@ -138,7 +141,8 @@ impl Hold for SingleKeyHeld {
     fn check_ignoring_stop(&self) -> Result<(), Error> {
         match self.liveness.current() {
             Liveness::Lost(reason) => {
-                Err(self.add_context(Error::lost("hold", self.liveness.explain(reason))))
+                let loss = self.liveness.explain(reason);
+                Err(self.add_context(Error::lost("hold", loss)))
             }
             Liveness::Live { .. } | Liveness::Suspect { .. } => Ok(()),
         }

@@ -54,7 +54,7 @@ impl HoldTask {
     /// Renews the key until the lock is released or lost.
     pub(super) async fn run(mut self) {
         let ttl = self.owner.ttl();
-        let liveness = &*self.liveness.0;
+        let FailClosed(liveness) = &self.liveness;
         let by_schedule = Notify::new();
         tokio::select! {
             _ = liveness.lost() => {}
@@ -62,8 +62,12 @@ impl HoldTask {
         }
         match liveness.current() {
             Liveness::Lost(LossReason::Released) => {
-                let (_withdrawal, reply) = (&mut self.released).await.ok().unzip();
-                self.remove(reply.flatten()).await;
+                let request = (&mut self.released).await;
+                match request {
+                    // The withdrawal lasts until the removal ends, so that a local try waits.
+                    Ok((_withdrawal, reply)) => self.remove(reply).await,
+                    Err(_) => self.remove(None).await,
+                }
             }
             Liveness::Lost(LossReason::EntryRemoved) => {}
             _ => self.owner.clean_up().await,
@@ -74,12 +78,14 @@ impl HoldTask {
     async fn remove(&self, reply: Option<oneshot::Sender<RemoveOutcome>>) {
         let mut removal = pin!(self.owner.remove());
         let in_time = timeout(self.lock.client.connection.request_timeout(), &mut removal).await;
-        let done = in_time.is_ok();
+        let is_done = in_time.is_ok();
+
         if let Some(reply) = reply {
             // The caller may have been cancelled.
             let _ = reply.send(in_time.unwrap_or(RemoveOutcome::Unknown));
         }
-        if !done {
+
+        if !is_done {
             removal.await;
         }
         self.lock.local_waiters.released.notify_one();

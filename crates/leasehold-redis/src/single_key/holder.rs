@@ -10,7 +10,10 @@ use redis::cmd;
 use super::lock::SingleKeyLock;
 use super::owner::{REMOVE, parse_done, parse_expiry, wrong_type_error};
 use crate::connection::Call;
-use crate::error::{Idempotency, corrupt};
+use crate::error::Idempotency;
+
+/// The reply to `PTTL` for a missing key.
+const NO_KEY: &str = "-2";
 
 /// The holder of a key: its value and remaining time.
 ///
@@ -86,7 +89,8 @@ impl SingleKeyLock {
         T: Send + 'static,
         F: Future<Output = Result<T, BackendError>> + Send + 'static,
     {
-        match self.client.driver.spawn(request(self.clone())).await {
+        let task = self.client.driver.spawn(request(self.clone()));
+        match task.await {
             Ok(answer) => answer.map_err(|error| self.backend_error(operation, error)),
             Err(_) => Err(self.driver_gone_error(operation)),
         }
@@ -103,15 +107,14 @@ async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, Ba
         return Err(wrong_type_error(WHAT, key, kind.as_bytes()));
     }
     let Some(token) = connection.read(WHAT, cmd("GET").arg(key)).await? else { return Ok(None) };
-    let left: String = connection.read(WHAT, cmd("PTTL").arg(key)).await?;
-    if left == "-2" {
+    let time_left: String = connection.read(WHAT, cmd("PTTL").arg(key)).await?;
+    if time_left == NO_KEY {
         // The key has just been removed.
         return Ok(None);
     }
-    Ok(Some(SingleKeyHolder {
-        token,
-        expires_in: parse_expiry(left.as_bytes()).ok_or_else(|| corrupt(WHAT))?,
-    }))
+
+    let expires_in = parse_expiry(WHAT, time_left.as_bytes())?;
+    Ok(Some(SingleKeyHolder { token, expires_in }))
 }
 
 async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError> {
@@ -120,5 +123,7 @@ async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError
     let args = [token];
     let call =
         Call { what: WHAT, idempotency: Idempotency::AtMostOnce, script: &REMOVE, keys: &keys, args: &args };
-    parse_done(WHAT, &lock.client.connection.run(&call).await?)
+
+    let reply = lock.client.connection.run(&call).await?;
+    parse_done(WHAT, &reply)
 }

@@ -8,7 +8,7 @@ use leasehold_core::backend::{BackendError, LossReason, MAX_SESSION_TIME};
 use leasehold_core::{Error, ErrorKind, Lock};
 use tokio::sync::{Mutex, Notify, oneshot};
 
-use super::acquisition::{AcquireTimeout, Acquisition};
+use super::acquisition::{AcquireOutcome, AcquireTimeout, Acquisition};
 use super::client::SingleKeyClient;
 use super::guard::SingleKeyGuard;
 use super::held::{BACKEND, SingleKeyHeld};
@@ -173,9 +173,11 @@ impl SingleKeyLock {
         let acquisition = Acquisition { lock: self.clone(), timeout };
         self.client.driver.spawn(acquisition.run(reply));
         match answer.await {
-            Ok(Ok(Some(guard))) => Ok(guard),
-            Ok(Ok(None)) => Err(self.add_context(Error::new(ErrorKind::Busy, operation, "the lock is busy"))),
-            Ok(Err(error)) => Err(self.backend_error(operation, error)),
+            Ok(AcquireOutcome::Acquired(guard)) => Ok(guard),
+            Ok(AcquireOutcome::Busy) => {
+                Err(self.add_context(Error::new(ErrorKind::Busy, operation, "the lock is busy")))
+            }
+            Ok(AcquireOutcome::Failed(error)) => Err(self.backend_error(operation, error)),
             Err(_) => Err(self.driver_gone_error(operation)),
         }
     }

@@ -6,9 +6,9 @@
 //! These rules replace the engine's rules:
 //!
 //! 1. An [acquisition](acquisition) is a task on the library's own thread. It polls the key, with a
-//!    new token per attempt ([`KeyOwner`](owner::KeyOwner)).
-//! 2. If a reply is lost, a detached task removes the key with the attempt's token. The next
-//!    attempt may take the key over first.
+//!    new token per try ([`KeyOwner`](owner::KeyOwner)).
+//! 2. If a reply is lost, a detached task removes the key with the token of that try. The next try
+//!    may take the key over first.
 //! 3. The acquisition's task then runs the [hold](hold_task): it renews the key, and removes it on
 //!    release.
 //! 4. Guard and task share only a channel and a

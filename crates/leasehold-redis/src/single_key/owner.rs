@@ -1,4 +1,4 @@
-//! The owner of a key in a single attempt, identified by a unique token.
+//! The owner of a key in a single try, identified by a unique token.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -7,6 +7,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, LossReaso
 use redis::Script;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::connection::replication::Receipt;
 use crate::connection::{Call, Connection, Reply};
 use crate::error::{Idempotency, corrupt};
 
@@ -15,12 +16,15 @@ static EXTEND: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("scr
 pub(super) static REMOVE: LazyLock<Script> =
     LazyLock::new(|| Script::new(include_str!("scripts/remove.lua")));
 
+/// The reply to `PTTL` for a key that never expires.
+const NO_EXPIRY: i64 = -1;
+
 #[derive(Clone)]
 pub(super) struct KeyOwner {
     connection: Arc<Connection>,
     key: Arc<str>,
     token: String,
-    /// The previous attempt's token if its request got no reply; otherwise empty.
+    /// The token of the previous try if its request got no reply; otherwise empty.
     previous_token: String,
     ttl: Duration,
 }
@@ -77,41 +81,46 @@ impl KeyOwner {
         };
         let (reply, receipt) = self.connection.run_with_receipt(limit, &call).await?;
         match reply.as_slice() {
-            [word] if word == b"taken" => match receipt.wait(WHAT, BackendErrorKind::Unavailable).await {
-                Ok(()) => Ok(AcquireReply::Acquired),
-                Err(error) => {
-                    // The caller's next attempt should not find this key.
-                    let removal = tokio::spawn({
-                        let owner = self.clone();
-                        async move { owner.remove().await }
-                    });
-                    let _ = timeout_at(receipt.deadline, removal).await;
-                    Err(error)
-                }
-            },
+            [word] if word == b"taken" => {
+                self.confirm_or_remove(WHAT, &receipt).await?;
+                Ok(AcquireReply::Acquired)
+            }
             // A key that has expired just now has no type any more.
             [word, kind, remaining] if word == b"busy" && matches!(kind.as_slice(), b"string" | b"none") => {
-                Ok(AcquireReply::Busy(parse_expiry(remaining).ok_or_else(|| corrupt(WHAT))?))
+                let expiry = parse_expiry(WHAT, remaining)?;
+                Ok(AcquireReply::Busy(expiry))
             }
             [word, kind, _] if word == b"busy" => Err(wrong_type_error(WHAT, &self.key, kind)),
             _ => Err(corrupt(WHAT)),
         }
     }
 
+    /// Waits until the Redis replicas have the new key. Removes the key after a failure.
+    async fn confirm_or_remove(&self, what: &str, receipt: &Receipt) -> Result<(), BackendError> {
+        let confirmed = receipt.wait(what, BackendErrorKind::Unavailable).await;
+        if confirmed.is_err() {
+            // The caller's next try should not find this key.
+            let owner = self.clone();
+            let removal = tokio::spawn(async move { owner.remove().await });
+            let _ = timeout_at(receipt.deadline, removal).await;
+        }
+        confirmed
+    }
+
     /// Removes the key if it has our token. Retries for a TTL, after which the key has expired.
     pub(super) async fn remove(&self) -> RemoveOutcome {
         let until = Instant::now() + self.ttl;
         let mut backoff = backoff();
-        let mut unanswered = false;
+        let mut was_unanswered = false;
+
         while Instant::now() < until {
             match self.remove_once().await {
                 Ok(true) => return RemoveOutcome::Removed,
                 // An earlier unanswered request may have removed the key.
-                Ok(false) => {
-                    return if unanswered { RemoveOutcome::Removed } else { RemoveOutcome::NotFound };
-                }
+                Ok(false) if was_unanswered => return RemoveOutcome::Removed,
+                Ok(false) => return RemoveOutcome::NotFound,
                 Err(error) if error.is_transient() => {
-                    unanswered |= error.kind() == BackendErrorKind::Indeterminate;
+                    was_unanswered |= error.kind() == BackendErrorKind::Indeterminate;
                     sleep(backoff.next_delay()).await;
                 }
                 Err(_) => return RemoveOutcome::Unknown,
@@ -139,6 +148,7 @@ impl KeyOwner {
         .await;
     }
 
+    /// Returns `true` if the key had our token, and so has been removed.
     async fn remove_once(&self) -> Result<bool, BackendError> {
         const WHAT: &str = "removal of the key";
         let args = &[self.token.as_bytes()];
@@ -149,15 +159,22 @@ impl KeyOwner {
             keys: &[&self.key],
             args,
         };
-        parse_done(WHAT, &self.connection.run(&call).await?)
+
+        let reply = self.connection.run(&call).await?;
+        parse_done(WHAT, &reply)
     }
 }
 
-/// Parses a `PTTL` reply. `Some(None)` means no expiry.
-pub(super) fn parse_expiry(pttl: &[u8]) -> Option<Option<Duration>> {
-    let remaining = std::str::from_utf8(pttl).ok()?.parse::<i64>().ok()?;
-    // -1 means no expiry, and -2 means no key.
-    Some((remaining != -1).then(|| Duration::from_millis(remaining.max(0) as u64)))
+/// Parses a `PTTL` reply. Returns `None` if the key never expires.
+pub(super) fn parse_expiry(what: &str, pttl: &[u8]) -> Result<Option<Duration>, BackendError> {
+    let text = std::str::from_utf8(pttl).map_err(|_| corrupt(what))?;
+    let millis: i64 = text.parse().map_err(|_| corrupt(what))?;
+    if millis == NO_EXPIRY {
+        return Ok(None);
+    }
+
+    // The reply for a missing key is negative too.
+    Ok(Some(Duration::from_millis(millis.max(0) as u64)))
 }
 
 pub(super) fn wrong_type_error(what: &str, key: &str, kind: &[u8]) -> BackendError {
@@ -193,10 +210,11 @@ impl KeyOwner {
             args,
         };
         let reply = self.connection.renew(self.ttl, &call).await?;
-        Ok(if parse_done(WHAT, &reply)? {
-            Renewal::Granted(self.ttl)
+        let is_extended = parse_done(WHAT, &reply)?;
+        if is_extended {
+            Ok(Renewal::Granted(self.ttl))
         } else {
-            Renewal::Ended(LossReason::EntryRemoved)
-        })
+            Ok(Renewal::Ended(LossReason::EntryRemoved))
+        }
     }
 }

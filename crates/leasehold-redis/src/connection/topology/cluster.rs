@@ -61,10 +61,13 @@ impl Cluster {
         }
         let ranges = self.slots(dialer, what, limit).await?;
         let found = ranges.into_iter().find(|range| (range.from..=range.to).contains(&self.slot));
-        found.map(|range| range.primary).ok_or_else(|| {
+        let Some(range) = found else {
             let error = unavailable(format!("{what}: no node of Redis's cluster serves slot {}", self.slot));
-            error.with_remedy(BackendErrorKind::Unavailable, "see what `redis-cli cluster info` says")
-        })
+            return Err(
+                error.with_remedy(BackendErrorKind::Unavailable, "see what `redis-cli cluster info` says")
+            );
+        };
+        Ok(range.primary)
     }
 
     /// Returns all primaries that have slots.
@@ -76,7 +79,14 @@ impl Cluster {
     ) -> Result<Vec<Host>, BackendError> {
         let ranges = self.slots(dialer, what, limit).await?;
         let mut seen = HashSet::new();
-        Ok(ranges.into_iter().map(|range| range.primary).filter(|host| seen.insert(host.clone())).collect())
+        let mut primaries = Vec::new();
+        for range in ranges {
+            let is_new = seen.insert(range.primary.clone());
+            if is_new {
+                primaries.push(range.primary);
+            }
+        }
+        Ok(primaries)
     }
 
     async fn slots(
@@ -89,13 +99,19 @@ impl Cluster {
         let discovered = self.discovered.lock().nodes.clone();
         let lookups = discovered.into_iter().map(|host| async move {
             // A name without known addresses must not delay the vote for long.
-            timeout(ATTEMPT_DELAY * 2, dialer.endpoints_of(host).resolve()).await.ok()?.ok()
+            let resolved = timeout(ATTEMPT_DELAY * 2, dialer.endpoints_of(host).resolve()).await;
+            resolved.ok()?.ok()
         });
-        nodes.extend(join_all(lookups).await.into_iter().flatten().flatten());
+        for endpoints in join_all(lookups).await.into_iter().flatten() {
+            nodes.extend(endpoints);
+        }
+
         let mut seen = HashSet::new();
         nodes.retain(|node| seen.insert(node.address()));
-        let ranges =
-            majority_response(nodes.iter().map(|node| query_slots(dialer, what, node)), limit).await?;
+
+        let queries = nodes.iter().map(|node| query_slots(dialer, what, node));
+        let ranges = majority_response(queries, limit).await?;
+
         let primaries = ranges.iter().map(|range| range.primary.clone());
         self.discovered.lock().nodes = primaries.take(MAX_DISCOVERED_NODES).collect();
         Ok(ranges)
@@ -103,22 +119,23 @@ impl Cluster {
 
     /// Records a `MOVED <slot> <endpoint>` reply. An empty host means `reported_by`.
     pub(super) fn on_moved(&self, reported_by: &str, refusal: &str) {
-        let target = refusal.split(' ').next_back().and_then(|target| target.rsplit_once(':'));
-        let Some((host, Ok(port))) = target.map(|(host, port)| (host, port.parse())) else { return };
+        let target = refusal.split(' ').next_back().unwrap_or_default();
+        let Some((host, port)) = target.rsplit_once(':') else { return };
+        let Ok(port) = port.parse() else { return };
+
         let host = if host.is_empty() { reported_by } else { host };
         self.discovered.lock().redirect = Some(Host::new(host, port));
     }
 }
 
 async fn query_slots(dialer: &Dialer, what: &str, node: &Endpoint) -> Result<Vec<SlotRange>, BackendError> {
+    const NO_CLUSTER: [&str; 2] = ["cluster support disabled", "unknown command 'CLUSTER'"];
+
     let mut command = redis::cmd("CLUSTER");
     command.arg("SLOTS");
     let answer = dialer.request_once(dialer.config().credentials(), what, node, &command).await;
     let answer = answer.map_err(|error| {
-        if !["cluster support disabled", "unknown command 'CLUSTER'"]
-            .iter()
-            .any(|words| error.message().contains(words))
-        {
+        if !NO_CLUSTER.iter().any(|words| error.message().contains(words)) {
             return error;
         }
         let message = format!("{what}: Redis at {node} is not a cluster node");
@@ -132,28 +149,38 @@ async fn query_slots(dialer: &Dialer, what: &str, node: &Endpoint) -> Result<Vec
 /// Parses `[[from, to, [host, port, …], replica…]…]`. A missing host means `asked`.
 fn parse_slots(asked: &str, answer: Value) -> Option<Vec<SlotRange>> {
     let ranges: Vec<Vec<Value>> = redis::from_redis_value(answer).ok()?;
-    let range = |range: &Vec<Value>| {
-        let [from, to, Value::Array(primary), ..] = range.as_slice() else { return None };
-        let [host, port, ..] = primary.as_slice() else { return None };
-        let host: Option<String> = redis::from_redis_value_ref(host).ok()?;
-        let host = host.filter(|host| !host.is_empty() && host != "?");
-        let host = host.as_deref().unwrap_or(asked);
-        let primary = Host::new(host, redis::from_redis_value_ref(port).ok()?);
-        let from = redis::from_redis_value_ref(from).ok()?;
-        let to = redis::from_redis_value_ref(to).ok()?;
-        Some(SlotRange { from, to, primary })
+    ranges.iter().map(|range| parse_range(asked, range)).collect()
+}
+
+fn parse_range(asked: &str, range: &[Value]) -> Option<SlotRange> {
+    let [from, to, Value::Array(primary), ..] = range else { return None };
+    let [host, port, ..] = primary.as_slice() else { return None };
+
+    let host: Option<String> = redis::from_redis_value_ref(host).ok()?;
+    let host = match host.as_deref() {
+        None | Some("" | "?") => asked,
+        Some(host) => host,
     };
-    ranges.iter().map(range).collect()
+    let primary = Host::new(host, redis::from_redis_value_ref(port).ok()?);
+
+    let from = redis::from_redis_value_ref(from).ok()?;
+    let to = redis::from_redis_value_ref(to).ok()?;
+    Some(SlotRange { from, to, primary })
 }
 
 /// Returns the slot of a hash tag: CRC-16/XMODEM, modulo the number of slots.
 fn slot_of(hash_tag: &str) -> u16 {
-    let crc =
-        hash_tag.bytes().fold(0, |crc, byte| {
-            (0..8).fold(crc ^ u16::from(byte) << 8, |crc, _| {
-                if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 }
-            })
-        });
+    const POLYNOMIAL: u16 = 0x1021;
+    const TOP_BIT: u16 = 0x8000;
+
+    let mut crc = 0;
+    for byte in hash_tag.bytes() {
+        crc ^= u16::from(byte) << u8::BITS;
+        for _ in 0..u8::BITS {
+            crc = if crc & TOP_BIT == 0 { crc << 1 } else { (crc << 1) ^ POLYNOMIAL };
+        }
+    }
+
     crc % SLOTS
 }
 

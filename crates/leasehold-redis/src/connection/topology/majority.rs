@@ -9,6 +9,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::unavailable;
 
+/// A reply, and the number of servers that have given it.
+struct Tally<T> {
+    answer: T,
+    votes: usize,
+}
+
 /// Returns the most common reply, as soon as more than half of all servers agree.
 ///
 /// Without such a majority, counts the replies received within `limit`. The earlier reply wins a
@@ -21,36 +27,48 @@ pub(super) async fn majority_response<T: PartialEq>(
     limit: Duration,
 ) -> Result<T, BackendError> {
     let mut requests: FuturesUnordered<_> = requests.into_iter().collect();
-    let all = requests.len();
+    let voters = requests.len();
     let deadline = Instant::now() + limit;
-    let mut answers: Vec<(T, usize)> = Vec::new();
+    let mut tallies = Vec::new();
     let mut failure = None;
     loop {
-        let answer = match answers.is_empty() && failure.is_none() {
-            true => requests.next().await,
-            false => timeout_at(deadline, requests.next()).await.unwrap_or(None),
+        let is_first = tallies.is_empty() && failure.is_none();
+        let reply = if is_first {
+            requests.next().await
+        } else {
+            timeout_at(deadline, requests.next()).await.unwrap_or(None)
         };
-        let Some(answer) = answer else { break };
-        match answer {
+        let Some(reply) = reply else { break };
+
+        match reply {
             Ok(answer) => {
-                let at = answers.iter().position(|(known, _)| *known == answer).unwrap_or_else(|| {
-                    answers.push((answer, 0));
-                    answers.len() - 1
-                });
-                answers[at].1 += 1;
-                if answers[at].1 * 2 > all {
-                    return Ok(answers.swap_remove(at).0);
+                let index = add_vote(&mut tallies, answer);
+                if tallies[index].votes * 2 > voters {
+                    return Ok(tallies.swap_remove(index).answer);
                 }
             }
             Err(error) if failure.as_ref().is_none_or(BackendError::is_transient) => failure = Some(error),
             Err(_) => {}
         }
     }
-    let most = answers.iter().map(|(_, count)| *count).max();
-    match answers.into_iter().find(|(_, count)| Some(*count) == most) {
-        Some((answer, _)) => Ok(answer),
+
+    let most_votes = tallies.iter().map(|tally| tally.votes).max();
+    let winner = tallies.into_iter().find(|tally| Some(tally.votes) == most_votes);
+    match winner {
+        Some(tally) => Ok(tally.answer),
         None => Err(failure.unwrap_or_else(|| unavailable("there is no server to ask".into()))),
     }
+}
+
+/// Counts a vote for `answer`, and returns the index of its tally.
+fn add_vote<T: PartialEq>(tallies: &mut Vec<Tally<T>>, answer: T) -> usize {
+    if let Some(index) = tallies.iter().position(|tally| tally.answer == answer) {
+        tallies[index].votes += 1;
+        return index;
+    }
+
+    tallies.push(Tally { answer, votes: 1 });
+    tallies.len() - 1
 }
 
 #[cfg(test)]

@@ -60,18 +60,11 @@ impl Topology {
         } else {
             // The advertised primary may be unreachable. A shorter timeout lets the error name the
             // primary instead of the servers that replied.
-            let silent = || unavailable(format!("{what}: Redis at {candidates} did not answer"));
-            timeout_at(begun + limit * 5 / 6, connecting).await.unwrap_or_else(|_| Err(silent())).map_err(
-                |error| {
-                    if error.remedy().is_some() {
-                        return error;
-                    }
-                    let service = dialer.config().endpoint();
-                    let remedy =
-                        format!("{service} names it as the primary; see whether it is reached from here");
-                    error.with_remedy(BackendErrorKind::Unavailable, &remedy)
-                },
-            )?
+            let connected = match timeout_at(begun + limit * 5 / 6, connecting).await {
+                Ok(connected) => connected,
+                Err(_) => Err(unavailable(format!("{what}: Redis at {candidates} did not answer"))),
+            };
+            connected.map_err(|error| unreachable_primary(dialer, error))?
         };
         Ok((candidates, endpoint, opened))
     }
@@ -126,7 +119,8 @@ impl Topology {
         let info = info.map_err(|error| backend_error(what, &endpoint, error, Idempotency::ReadOnly))?;
         let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
         // A sentinel has no role. The check of the settings rejects it with a better error.
-        if info.lines().filter_map(|line| line.strip_prefix("role:")).all(|role| role.trim() == "master") {
+        let mut roles = info.lines().filter_map(|line| line.strip_prefix("role:"));
+        if roles.all(|role| role.trim() == "master") {
             return Ok(opened);
         }
         let remedy = match self {
@@ -155,15 +149,19 @@ impl Topology {
 pub(super) async fn check_single_primary(
     dialer: &Dialer,
     what: &str,
-    (host, chosen): (&Endpoints, &Endpoint),
+    host: &Endpoints,
+    chosen: &Endpoint,
     settings: &ServerSettings,
     limit: Duration,
 ) -> Result<(), BackendError> {
     let rival = async |endpoint: Endpoint| {
         let opened = dialer.open(what, &endpoint).await.ok()?;
         let info = opened.request(&redis::cmd("INFO")).await.ok()?;
-        let other = ServerSettings::parse("", &redis::from_redis_value::<String>(info).ok()?, None)?;
-        (other.primary && other.run_id != settings.run_id).then_some(endpoint)
+        let info: String = redis::from_redis_value(info).ok()?;
+        let other = ServerSettings::parse("", &info, None)?;
+
+        let is_rival = other.primary && other.run_id != settings.run_id;
+        if is_rival { Some(endpoint) } else { None }
     };
     let others = host.known().into_iter().filter(|endpoint| endpoint != chosen);
     let rivals = join_all(others.map(|endpoint| timeout(limit, rival(endpoint)))).await;
@@ -171,6 +169,17 @@ pub(super) async fn check_single_primary(
     // Transient: a former primary is reconfigured soon after its restart.
     let error = unavailable(format!("{what}: Redis at {chosen} and at {rival} are both primaries"));
     Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or take it out of the name"))
+}
+
+/// Adds a remedy to the error of a connection to an advertised primary, unless it has one.
+fn unreachable_primary(dialer: &Dialer, error: BackendError) -> BackendError {
+    if error.remedy().is_some() {
+        return error;
+    }
+
+    let service = dialer.config().endpoint();
+    let remedy = format!("{service} names it as the primary; see whether it is reached from here");
+    error.with_remedy(BackendErrorKind::Unavailable, &remedy)
 }
 
 fn unavailable(message: String) -> BackendError {

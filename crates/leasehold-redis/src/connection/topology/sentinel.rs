@@ -14,7 +14,7 @@ use crate::config::User;
 use crate::connection::dialer::Dialer;
 use crate::error::corrupt;
 
-/// The time for listing the replicas. Their lookups continue afterwards.
+/// The time for listing the replica servers. Their lookups continue afterwards.
 const PREFETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -39,17 +39,16 @@ impl Sentinels {
         let queries = sentinels.iter().map(|sentinel| self.query_primary(dialer, what, sentinel));
         let primary = majority_response(queries, limit).await?;
 
-        if primary.name().parse::<IpAddr>().is_err() {
-            tokio::spawn(timeout(
-                PREFETCH_TIMEOUT,
-                self.clone().prefetch_replicas(dialer.clone(), sentinels),
-            ));
+        let needs_dns = primary.name().parse::<IpAddr>().is_err();
+        if needs_dns {
+            let prefetch = self.clone().prefetch_replicas(dialer.clone(), sentinels);
+            tokio::spawn(timeout(PREFETCH_TIMEOUT, prefetch));
         }
         Ok(primary)
     }
 
-    /// Looks up the names of the replicas, so that a failover need not wait for DNS. A failure only
-    /// loses this advantage.
+    /// Looks up the names of the replica servers, so that a failover need not wait for DNS. A
+    /// failure only loses this advantage.
     async fn prefetch_replicas(self, dialer: Dialer, sentinels: Vec<Endpoint>) {
         let mut command = redis::cmd("SENTINEL");
         command.arg("REPLICAS").arg(&self.master);
@@ -62,8 +61,10 @@ impl Sentinels {
         let host_of = |replica: &HashMap<String, String>| {
             Some(Host::new(replica.get("ip")?, replica.get("port")?.parse().ok()?))
         };
+        let hosts: Vec<_> = replicas.iter().filter_map(host_of).collect();
+
         let look_up = async |host| dialer.endpoints_of(host).resolve().await;
-        join_all(replicas.iter().filter_map(host_of).collect::<Vec<_>>().into_iter().map(look_up)).await;
+        join_all(hosts.into_iter().map(look_up)).await;
     }
 
     async fn query_primary(
@@ -75,15 +76,9 @@ impl Sentinels {
         let Self { master, user } = self;
         let mut command = redis::cmd("SENTINEL");
         command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
-        let answer = dialer.request_once(user.as_ref(), what, sentinel, &command).await.map_err(|error| {
-            if error.kind() != BackendErrorKind::Unsupported {
-                let remedy = "sentinels have their own credentials: check the URL options sentinel_password and sentinel_user";
-                return error.with_remedy(BackendErrorKind::Unauthenticated, remedy);
-            }
-            let kind = BackendErrorKind::InvalidConfig;
-            let refused = BackendError::new(kind, format!("{what}: Redis at {sentinel} is not a sentinel"));
-            refused.with_remedy(kind, "name the port of a sentinel, 26379 by default").with_source(error)
-        })?;
+        let answer = dialer.request_once(user.as_ref(), what, sentinel, &command).await;
+        let answer = answer.map_err(|error| query_error(what, sentinel, error))?;
+
         let address: Option<(String, u16)> = redis::from_redis_value(answer).map_err(|_| corrupt(what))?;
         match address {
             Some((host, port)) => Ok(Host::new(host, port)),
@@ -94,4 +89,17 @@ impl Sentinels {
             }
         }
     }
+}
+
+/// Explains the errors that have a special cause at a sentinel.
+fn query_error(what: &str, sentinel: &Endpoint, error: BackendError) -> BackendError {
+    if error.kind() == BackendErrorKind::Unsupported {
+        let kind = BackendErrorKind::InvalidConfig;
+        let refused = BackendError::new(kind, format!("{what}: Redis at {sentinel} is not a sentinel"));
+        return refused.with_remedy(kind, "name the port of a sentinel, 26379 by default").with_source(error);
+    }
+
+    let remedy =
+        "sentinels have their own credentials: check the URL options sentinel_password and sentinel_user";
+    error.with_remedy(BackendErrorKind::Unauthenticated, remedy)
 }
