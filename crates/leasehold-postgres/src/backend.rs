@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::TryFutureExt;
 use leasehold_core::backend::{
     BackendError, Capabilities, LockBackend, ServerReport, Session, SessionOptions, read_only, store,
 };
@@ -94,10 +93,10 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let connect = |session| {
-            PostgresStore::connect(self.dialer.clone(), &options, session).inspect_ok(|(store, _)| {
-                self.loses_commits.store(store.durability.crash_warning.is_some(), Ordering::Relaxed);
-            })
+        let connect = |session| async {
+            let (store, task) = PostgresStore::connect(self.dialer.clone(), &options, session).await?;
+            self.loses_commits.store(store.durability.crash_warning.is_some(), Ordering::Relaxed);
+            Ok((store, task))
         };
         store::open_session(self, &options, FORMAT, connect).await
     }

@@ -55,16 +55,8 @@ const SEQUENCE_BEHIND: &str = "SELECT FROM leasehold.revision WHERE last_value <
 
 /// Returns a report for each server. Each server has `limit` to answer.
 pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<ServerReport> {
-    let report = |server: Server| async move {
-        let mut report = ServerReport::new(server.to_string());
-        let inspected = timeout(limit, inspect(dialer, &server, &mut report)).await.unwrap_or_else(|_| {
-            let message = format!("{WHAT}: PostgreSQL at {server} did not answer within {limit:?}");
-            Err(BackendError::new(BackendErrorKind::Unavailable, message))
-        });
-        report.findings.extend(inspected.err().map(Finding::from_error));
-        report.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-        report
-    };
+    let report = |server| server_report(dialer, server, limit);
+
     let mut routes = Vec::new();
     for route in dialer.routes() {
         routes.push(async move {
@@ -77,12 +69,27 @@ pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<Serv
     join_all(routes).await.concat()
 }
 
+async fn server_report(dialer: &Dialer, server: Server, limit: Duration) -> ServerReport {
+    let mut report = ServerReport::new(server.to_string());
+    let inspected = timeout(limit, inspect(dialer, &server, &mut report)).await.unwrap_or_else(|_| {
+        let message = format!("{WHAT}: PostgreSQL at {server} did not answer within {limit:?}");
+        Err(BackendError::new(BackendErrorKind::Unavailable, message))
+    });
+
+    if let Err(error) = inspected {
+        report.findings.push(Finding::from_error(error));
+    }
+    report.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    report
+}
+
 async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) -> Result<(), BackendError> {
     let (dialed, role) = dialer.dial_server(WHAT, server, &drop).await?;
     let sent_at = SystemTime::now();
     let state = first_row(&dialed.client, &format!("SET LOCAL {SEARCH_PATH}; {STATE}")).await;
     let state = state.map_err(|error| backend_error(WHAT, &report.endpoint, error, Idempotency::ReadOnly))?;
-    let state = State(state.ok_or_else(|| corrupt(WHAT))?);
+    let state = State { row: state.ok_or_else(|| corrupt(WHAT))? };
+
     let time = SystemTime::UNIX_EPOCH + Duration::from_micros(state.get("micros")?);
     report.clock_skew = Some(ClockSkew::measure(time, sent_at, SystemTime::now()));
     report.version = Some(state.get("version")?);
@@ -102,27 +109,33 @@ async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) ->
     }
     report.findings.extend(load_findings(&state)?);
     if role != Role::Standby {
-        report.findings.extend(durability_findings(&state, dialer.config().has_synchronous_replicas())?);
-        if state.get::<u32>("sequences")? > 0 {
-            report.findings.extend(sequence_finding(&dialed.client).await);
+        let is_promised = dialer.config().has_synchronous_replicas();
+        report.findings.extend(durability_findings(&state, is_promised)?);
+
+        let has_sequence = state.get::<u32>("sequences")? > 0;
+        if has_sequence {
+            let finding = sequence_finding(&dialed.client).await;
+            report.findings.extend(finding);
         }
     }
     Ok(())
 }
 
 /// The row of [`STATE`].
-struct State(SimpleQueryRow);
+struct State {
+    row: SimpleQueryRow,
+}
 
 impl State {
     /// Returns an error for a missing column, and for NULL.
     fn get<T: FromStr>(&self, column: &str) -> Result<T, BackendError> {
-        let text = self.0.try_get(column).ok().flatten();
-        text.and_then(|text| text.parse().ok()).ok_or_else(|| corrupt(WHAT))
+        let Ok(Some(text)) = self.row.try_get(column) else { return Err(corrupt(WHAT)) };
+        text.parse().map_err(|_| corrupt(WHAT))
     }
 }
 
 fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>, BackendError> {
-    let mut findings = Vec::from_iter(crash_warning(&state.0));
+    let mut findings = Vec::from_iter(crash_warning(&state.row));
     let waits = !state.get::<String>("synchronous_standby_names")?.is_empty();
     let standbys: u32 = state.get("standbys")?;
     let asynchronous = if waits { state.get("asynchronous_standbys")? } else { standbys };
@@ -170,9 +183,9 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
 
 /// Ignores errors, because opening a session names a missing right or table.
 async fn sequence_finding(client: &Client) -> Option<Finding> {
-    first_row(client, &format!("SET LOCAL {SEARCH_PATH}; {}{SEQUENCE_BEHIND}", owner_check_sql()))
-        .await
-        .ok()??;
+    let query = format!("SET LOCAL {SEARCH_PATH}; {}{SEQUENCE_BEHIND}", owner_check_sql());
+    let Ok(Some(_)) = first_row(client, &query).await else { return None };
+
     Some(Finding::new(
         Severity::Problem,
         "the sequence leasehold.revision is behind the stored versions, as after logical replication",

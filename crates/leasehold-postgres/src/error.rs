@@ -161,10 +161,13 @@ fn described(kind: BackendErrorKind, what: &str, server: impl Display, error: Er
 
 /// Returns the server's or client's message.
 fn detail(error: &Error) -> String {
-    match (error.as_db_error(), std::error::Error::source(error)) {
-        (Some(answer), _) => format!("{} (SQLSTATE {})", answer.message(), answer.code().code()),
-        (None, Some(source)) => format!("{error}: {source}"),
-        (None, None) => error.to_string(),
+    if let Some(answer) = error.as_db_error() {
+        return format!("{} (SQLSTATE {})", answer.message(), answer.code().code());
+    }
+
+    match std::error::Error::source(error) {
+        Some(source) => format!("{error}: {source}"),
+        None => error.to_string(),
     }
 }
 

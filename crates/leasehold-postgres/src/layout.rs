@@ -19,6 +19,11 @@ const SERVER_QUERY: &str = "SELECT current_setting('fsync') AS fsync,
         WHERE nspname = 'leasehold' AND relname = 'layout'),
     (SELECT min(pubname::text) FROM pg_publication WHERE puballtables)";
 
+// The columns of `SERVER_QUERY` that have no name.
+const STANDBY_NAMES_COLUMN: usize = 2;
+const HAS_LAYOUT_COLUMN: usize = 3;
+const PUBLICATION_COLUMN: usize = 4;
+
 /// The safety of a server's commits.
 pub(crate) struct Durability {
     pub(crate) has_synchronous_standby: bool,
@@ -29,7 +34,11 @@ pub(crate) struct Durability {
 pub(crate) fn crash_warning(row: &SimpleQueryRow) -> Option<Finding> {
     let mut off = vec!["fsync", "full_page_writes"];
     off.retain(|setting| !matches!(row.try_get(*setting), Ok(Some("on"))));
-    let off = Some(off.join(" and ")).filter(|off| !off.is_empty())?;
+    if off.is_empty() {
+        return None;
+    }
+
+    let off = off.join(" and ");
     Some(Finding::new(
         Severity::Warning,
         format!(
@@ -49,51 +58,80 @@ pub(crate) async fn ensure_layout(
     let config = connection.destination.dialer.config();
     let endpoint = connection.destination.dialer.endpoint();
     let writes = !connection.destination.is_read_only;
-    let run =
-        async |what, statements: String| connection.run_until(deadline, &Call::read(what, statements)).await;
-    let server = run(WHAT, SERVER_QUERY.to_owned()).await?.pop().ok_or_else(|| corrupt(WHAT))?;
-    let has_synchronous_standby = server.get(2) != Some("");
+
+    let call = Call::read(WHAT, SERVER_QUERY.to_owned());
+    let server = connection.run_until(deadline, &call).await?.pop().ok_or_else(|| corrupt(WHAT))?;
+
+    let has_synchronous_standby = server.get(STANDBY_NAMES_COLUMN) != Some("");
     if writes && config.has_synchronous_replicas() && !has_synchronous_standby {
         let problem =
             format!("PostgreSQL at {endpoint} waits for no replica: synchronous_standby_names is empty");
         return Err(invalid_config(problem));
     }
     let durability = Durability { has_synchronous_standby, crash_warning: crash_warning(&server) };
-    if server.get(3) != Some("t") {
-        let missing = |reason: &str, remedy: &str| {
-            invalid_config(format!("PostgreSQL at {endpoint} has no tables of leasehold{reason}"))
-                .with_remedy(BackendErrorKind::InvalidConfig, remedy)
-        };
-        if !writes || !config.creates_schema() {
-            return Err(missing(
-                "",
-                "check the database's name, or have its owner run the output of `leasehold schema --grant ROLE`",
-            ));
-        }
-        if let Some(publication) = server.get(4) {
-            return Err(missing(
-                &format!(", and new tables would stop the subscribers of the publication {publication}"),
-                "run the output of `leasehold schema` on the subscribers, then in this database, \
-                 and then refresh the subscriptions",
-            ));
-        }
-        let remedy = "have the database's owner run the output of `leasehold schema --grant ROLE`";
-        let created = run("creation of the schema", schema::creation_sql()).await;
-        created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
+
+    let has_layout = server.get(HAS_LAYOUT_COLUMN) == Some("t");
+    if !has_layout {
+        create_schema(connection, deadline, server.get(PUBLICATION_COLUMN)).await?;
     }
+
+    check_version(connection, deadline).await?;
+    Ok(durability)
+}
+
+/// Creates the schema, if this is allowed and no `publication` would include the new tables.
+async fn create_schema(
+    connection: &Connection,
+    deadline: Instant,
+    publication: Option<&str>,
+) -> Result<(), BackendError> {
+    let destination = &connection.destination;
+    let endpoint = destination.dialer.endpoint();
+    let missing = |reason: &str, remedy: &str| {
+        invalid_config(format!("PostgreSQL at {endpoint} has no tables of leasehold{reason}"))
+            .with_remedy(BackendErrorKind::InvalidConfig, remedy)
+    };
+
+    if destination.is_read_only || !destination.dialer.config().creates_schema() {
+        return Err(missing(
+            "",
+            "check the database's name, or have its owner run the output of `leasehold schema --grant ROLE`",
+        ));
+    }
+    if let Some(publication) = publication {
+        return Err(missing(
+            &format!(", and new tables would stop the subscribers of the publication {publication}"),
+            "run the output of `leasehold schema` on the subscribers, then in this database, \
+             and then refresh the subscriptions",
+        ));
+    }
+
+    let remedy = "have the database's owner run the output of `leasehold schema --grant ROLE`";
+    let call = Call::read("creation of the schema", schema::creation_sql());
+    let created = connection.run_until(deadline, &call).await;
+    created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
+    Ok(())
+}
+
+/// Rejects a layout of another version. Stores a missing version, unless the connection only reads.
+async fn check_version(connection: &Connection, deadline: Instant) -> Result<(), BackendError> {
     let query = schema::owner_check_sql() + "SELECT version FROM leasehold.layout";
-    let mut versions = run("check of the layout", query).await?;
+    let mut versions = connection.run_until(deadline, &Call::read("check of the layout", query)).await?;
+
     if versions.is_empty() {
-        if !writes {
-            return Ok(durability);
+        if connection.destination.is_read_only {
+            return Ok(());
         }
         let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
-        versions = run("completion of the layout", insert.to_owned()).await?;
+        let call = Call::read("completion of the layout", insert.to_owned());
+        versions = connection.run_until(deadline, &call).await?;
     }
     let version = versions.first().and_then(|row| row.get(0)).unwrap_or("none");
     if version == VERSION {
-        return Ok(durability);
+        return Ok(());
     }
+
+    let endpoint = connection.destination.dialer.endpoint();
     let message =
         format!("PostgreSQL at {endpoint} has layout version {version}, but this client knows {VERSION}");
     let remedy = "use the same version of leasehold in all processes of this database";

@@ -21,9 +21,12 @@ impl Reply {
     pub(crate) fn new(
         what: &'static str,
         row: Option<&SimpleQueryRow>,
-        at: usize,
+        column: usize,
     ) -> Result<Self, BackendError> {
-        match row.and_then(|row| row.try_get(at).ok()?).ok_or_else(|| corrupt(what))? {
+        let row = row.ok_or_else(|| corrupt(what))?;
+        let Ok(Some(text)) = row.try_get(column) else { return Err(corrupt(what)) };
+
+        match text {
             "lost" => Err(BackendError::session_ended(what)),
             "behind" => {
                 let message = format!(
@@ -36,6 +39,16 @@ impl Reply {
             }
             text => Ok(Self { what, text: text.to_owned() }),
         }
+    }
+
+    /// Reads the reply to a request that calls a single function.
+    pub(crate) fn of_call(what: &'static str, rows: &[SimpleQueryRow]) -> Result<Self, BackendError> {
+        Self::new(what, rows.first(), 0)
+    }
+
+    /// Returns `true` if the outcome is SQL's `true`.
+    pub(crate) fn is_true(&self) -> bool {
+        self.outcome() == "t"
     }
 
     pub(crate) fn outcome(&self) -> &str {
@@ -51,7 +64,7 @@ impl Reply {
         self.lines_after("~ ").next()
     }
 
-    /// Returns the lines for the replica of the session's own entries.
+    /// Returns the lines for the queue replica with the session's own entries.
     pub(crate) fn changes(&self) -> impl Iterator<Item = &str> {
         self.text.lines().filter(|line| line.starts_with(['+', '-', '^', '!']))
     }
@@ -76,7 +89,10 @@ impl Reply {
 
 /// Parses decimal digits. Rejects a sign, which the functions never write.
 fn parse_number<T: FromStr>(text: &str) -> Option<T> {
-    text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 fn words<const N: usize>(line: &str) -> Option<[&str; N]> {

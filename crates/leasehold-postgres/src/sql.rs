@@ -72,7 +72,10 @@ impl Literal for Bytes {
 
 impl<T: Literal> Literal for Option<T> {
     fn literal(&self) -> String {
-        self.as_ref().map_or_else(|| "NULL".to_owned(), T::literal)
+        match self {
+            Some(value) => value.literal(),
+            None => "NULL".to_owned(),
+        }
     }
 }
 

@@ -5,9 +5,9 @@
 //! 1. [`Dialer::dial`] starts a route every [`ATTEMPT_DELAY`]. Within a TCP route, the core's
 //!    `Endpoints` give each address a turn. The first server that can commit wins. So a replaced
 //!    primary is skipped once its commits are [stalled](Settings::setup_sql).
-//! 2. An attempt owns its socket, and after the login the connection's task. So dropping the future
+//! 2. A try owns its socket, and after the login the connection's task. So dropping the future
 //!    closes every connection that was not returned.
-//! 3. Behind a pooler, an attempt leaves no setting and no named statement on the server.
+//! 3. Behind a pooler, a try leaves no setting and no named statement on the server.
 //! 4. With two primaries, the race could send clients to different servers. So a new session
 //!    [asks the remaining servers](Dialer::check_single_primary) too.
 
@@ -39,6 +39,9 @@ const GREETING: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_
 
 /// The oldest major version that is tested.
 const MIN_VERSION: u32 = 12;
+
+/// The factor of the major version in `server_version_num`.
+const MAJOR_VERSION_FACTOR: u32 = 10_000;
 
 /// A receiver of a connection's notices and notifications.
 pub(crate) trait OnMessage: Fn(AsyncMessage) + Clone + Send + Sync + 'static {}
@@ -89,9 +92,16 @@ impl Dialer {
             Some(database) => format!("{hosts}/{database}"),
             None => hosts,
         };
+
+        #[cfg(feature = "tls")]
+        let encryption = match &config.tls {
+            Some(settings) => Some(Encryption::new(settings)?),
+            None => None,
+        };
+
         Ok(Self {
             #[cfg(feature = "tls")]
-            encryption: config.tls.as_ref().map(Encryption::new).transpose()?,
+            encryption,
             config,
             routes,
             endpoint,
@@ -122,7 +132,8 @@ impl Dialer {
         on_message: impl Fn(AsyncMessage) + Clone + Send + Sync + 'static,
     ) -> Result<Dialed, BackendError> {
         let failures = Failures::default();
-        let attempt = |server| self.dial_primary(what, server, settings, &on_message, &failures);
+        let try_server = |server| self.dial_primary(what, server, settings, &on_message, &failures);
+
         let mut routes = FuturesUnordered::new();
         for (route, turn) in self.routes.iter().zip(0..) {
             routes.push(async move {
@@ -130,13 +141,18 @@ impl Dialer {
                     sleep(ATTEMPT_DELAY * turn).await;
                 }
                 match route {
-                    Route::Tcp(endpoints) => Ok(endpoints.connect(|at| attempt(Server::Tcp(at))).await?.1),
-                    Route::Unix(path) => attempt(Server::Unix(path.clone())).await,
+                    Route::Tcp(endpoints) => {
+                        let (_, dialed) =
+                            endpoints.connect(|endpoint| try_server(Server::Tcp(endpoint))).await?;
+                        Ok(dialed)
+                    }
+                    Route::Unix(path) => try_server(Server::Unix(path.clone())).await,
                 }
             });
         }
         loop {
-            match routes.next().await.expect("there is a route, and the last failure returns") {
+            let outcome = routes.next().await.expect("there is a route, and the last failure returns");
+            match outcome {
                 Ok(dialed) => return Ok(dialed),
                 Err(error) if routes.is_empty() => return Err(failures.most_telling(error)),
                 Err(error) => failures.note(Failures::rank(&error), &error),
@@ -153,15 +169,19 @@ impl Dialer {
         limit: Duration,
     ) -> Result<(), BackendError> {
         let ignored = Failures::default();
-        let mut attempts = Vec::new();
+        let mut tries = Vec::new();
         for server in self.routes.iter().flat_map(Route::known_servers) {
             if server.to_string() != chosen.address {
-                let attempt = timeout(limit, self.dial_primary(what, server, settings, &drop, &ignored));
-                attempts.push(async { Some(attempt.await.ok()?.ok()?.instance) });
+                let dialing = timeout(limit, self.dial_primary(what, server, settings, &drop, &ignored));
+                tries.push(async {
+                    let Ok(Ok(dialed)) = dialing.await else { return None };
+                    Some(dialed.instance)
+                });
             }
         }
-        let Some(rival) = join_all(attempts).await.into_iter().flatten().find(|found| found.id != chosen.id)
-        else {
+
+        let mut primaries = join_all(tries).await.into_iter().flatten();
+        let Some(rival) = primaries.find(|primary| primary.id != chosen.id) else {
             return Ok(());
         };
         // Transient: a failover may be under way.
@@ -180,8 +200,14 @@ impl Dialer {
         on_message: &impl OnMessage,
         failures: &Failures,
     ) -> Result<Dialed, BackendError> {
-        let greeted = self.dial_server(what, &server, on_message).await;
-        let (dialed, role) = greeted.inspect_err(|error| failures.note(Failures::rank(error), error))?;
+        let (dialed, role) = match self.dial_server(what, &server, on_message).await {
+            Ok(greeted) => greeted,
+            Err(error) => {
+                failures.note(Failures::rank(&error), &error);
+                return Err(error);
+            }
+        };
+
         let (problem, remedy) = match role {
             Role::ReadOnly if !settings.is_read_only => {
                 ("is read-only", "name the primary in the URL, and turn default_transaction_read_only off")
@@ -191,8 +217,9 @@ impl Dialer {
                 let Some(wait) = stalled.map_err(|error| dial_error(what, &server, error))? else {
                     return Ok(dialed);
                 };
-                let error =
-                    stalled_commit_error(what, &dialed.instance.address, wait.get(0).unwrap_or_default());
+
+                let wait_event = wait.get(0).unwrap_or_default();
+                let error = stalled_commit_error(what, &dialed.instance.address, wait_event);
                 failures.note(Rank::Busy, &error);
                 return Err(error);
             }
@@ -219,21 +246,28 @@ impl Dialer {
             self.config.password.log_in(|password| self.log_in(what, server, password, on_message));
         let (client, task) = logged_in.await?;
         let row = first_row(&client, GREETING).await.map_err(|error| dial_error(what, server, error))?;
-        let row = row.filter(|row| row.len() == 6).ok_or_else(|| corrupt(what))?;
-        let version_number = row.get(4).and_then(|number| number.parse::<u32>().ok());
-        if version_number.ok_or_else(|| corrupt(what))? / 10_000 < MIN_VERSION {
-            return Err(too_old_error(what, server, row.get(5).unwrap_or_default()));
+        let row = row.ok_or_else(|| corrupt(what))?;
+        let [pid, in_recovery, read_only, start_time, version_number, version] =
+            columns(&row).ok_or_else(|| corrupt(what))?;
+
+        let Some(Ok(version_number)) = version_number.map(str::parse::<u32>) else {
+            return Err(corrupt(what));
+        };
+        if version_number / MAJOR_VERSION_FACTOR < MIN_VERSION {
+            return Err(too_old_error(what, server, version.unwrap_or_default()));
         }
 
-        let role = match (row.get(1), row.get(2)) {
+        let role = match (in_recovery, read_only) {
             (Some("f"), Some("off")) => Role::Primary,
             (Some("f"), _) => Role::ReadOnly,
             _ => Role::Standby,
         };
         // A pooler invents the ID of the handshake, because the pooler routes cancel requests.
-        let is_pooled = row.get(0).and_then(|pid| pid.parse().ok()) != handshake_pid(&client);
+        let server_pid = pid.and_then(|pid| pid.parse().ok());
+        let is_pooled = server_pid != handshake_pid(&client);
+
         let instance =
-            Instance { id: row.get(3).unwrap_or_default().to_owned(), address: server.to_string() };
+            Instance { id: start_time.unwrap_or_default().to_owned(), address: server.to_string() };
         Ok((Dialed { client, is_pooled, instance, task }, role))
     }
 
@@ -246,7 +280,9 @@ impl Dialer {
     ) -> Result<Started, BackendError> {
         let login = self.login(password);
         #[cfg(feature = "tls")]
-        if let (Some(encryption), Server::Tcp(endpoint)) = (&self.encryption, server) {
+        if let Some(encryption) = &self.encryption
+            && let Server::Tcp(endpoint) = server
+        {
             return encryption.log_in(what, (server, endpoint.host().name()), &login, on_message).await;
         }
         log_in_unencrypted(what, server, &login, on_message).await
@@ -311,12 +347,20 @@ pub(super) async fn start<T: TlsStream + Unpin + Send + 'static>(
 
 /// Runs a simple query, and returns its first row.
 pub(crate) async fn first_row(client: &Client, query: &str) -> Result<Option<SimpleQueryRow>, Error> {
-    Ok(client.simple_query(&format!("{MARKER} {query}")).await?.into_iter().find_map(
-        |message| match message {
-            SimpleQueryMessage::Row(row) => Some(row),
-            _ => None,
-        },
-    ))
+    let messages = client.simple_query(&format!("{MARKER} {query}")).await?;
+    let row = messages.into_iter().find_map(|message| match message {
+        SimpleQueryMessage::Row(row) => Some(row),
+        _ => None,
+    });
+    Ok(row)
+}
+
+/// Returns the values of a row, if it has exactly `N` columns.
+fn columns<const N: usize>(row: &SimpleQueryRow) -> Option<[Option<&str>; N]> {
+    if row.len() != N {
+        return None;
+    }
+    Some(std::array::from_fn(|index| row.get(index)))
 }
 
 /// The value of a failure as an explanation, in rising order.
@@ -329,15 +373,18 @@ enum Rank {
     Refused,
 }
 
-/// The most telling failure of the attempts so far.
+/// The most telling failure of the tries so far.
 #[derive(Default)]
 struct Failures(Mutex<Option<(Rank, BackendError)>>);
 
 impl Failures {
     fn rank(error: &BackendError) -> Rank {
+        if !error.is_transient() {
+            return Rank::Refused;
+        }
+
         let client_error = std::error::Error::source(error).and_then(|source| source.downcast_ref());
         match client_error.and_then(Error::as_db_error) {
-            _ if !error.is_transient() => Rank::Refused,
             Some(_) => Rank::Busy,
             None => Rank::Unreachable,
         }
@@ -352,6 +399,9 @@ impl Failures {
 
     /// Prefers `last` among equals, because `last` still has its source.
     fn most_telling(&self, last: BackendError) -> BackendError {
-        self.0.lock().take().filter(|(rank, _)| *rank > Self::rank(&last)).map_or(last, |(_, best)| best)
+        match self.0.lock().take() {
+            Some((rank, best)) if rank > Self::rank(&last) => best,
+            _ => last,
+        }
     }
 }

@@ -67,20 +67,15 @@ impl Encryption {
             },
             Demand::Preferred | Demand::Required => None,
         };
-        let (socket, has_tls) =
+
+        let TlsAnswer { socket, has_tls } =
             ask_for_tls(server).await.map_err(|error| socket_error(what, server, error))?;
         if !has_tls {
             if demand == Demand::Preferred {
-                return start(login, socket, NoTls, on_message)
-                    .await
-                    .map_err(|e| dial_error(what, server, e));
+                let started = start(login, socket, NoTls, on_message).await;
+                return started.map_err(|error| dial_error(what, server, error));
             }
-            return Err(refusal.unwrap_or_else(|| {
-                invalid_config(format!("{what}: PostgreSQL at {server} has no TLS")).with_remedy(
-                    BackendErrorKind::InvalidConfig,
-                    "set ssl = on at the server, or lower sslmode",
-                )
-            }));
+            return Err(refusal.unwrap_or_else(|| no_tls_error(what, server)));
         }
         let started = self.start(socket, host, login.clone(), on_message).await;
         match started.map_err(|error| self.error(what, server, error)) {
@@ -110,10 +105,8 @@ impl Encryption {
     /// certificate arrives during the login.
     fn error(&self, what: &str, server: &Server, error: Error) -> BackendError {
         use BackendErrorKind::{Unauthenticated, Untrusted};
-        let cause = error.source().and_then(|source| source.downcast_ref::<io::Error>());
-        let Some(cause) =
-            cause.filter(|cause| cause.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()))
-        else {
+
+        let Some(cause) = tls_cause(&error) else {
             return dial_error(what, server, error);
         };
 
@@ -131,14 +124,32 @@ impl Encryption {
     }
 }
 
-/// Returns a new socket, and `true` if the server now expects the handshake.
-async fn ask_for_tls(server: &Server) -> io::Result<(Socket, bool)> {
+fn no_tls_error(what: &str, server: &Server) -> BackendError {
+    invalid_config(format!("{what}: PostgreSQL at {server} has no TLS"))
+        .with_remedy(BackendErrorKind::InvalidConfig, "set ssl = on at the server, or lower sslmode")
+}
+
+/// Returns the source of a client error, if it comes from TLS.
+fn tls_cause(error: &Error) -> Option<&io::Error> {
+    let cause = error.source()?.downcast_ref::<io::Error>()?;
+    let is_from_tls = cause.get_ref()?.is::<rustls::Error>();
+    if is_from_tls { Some(cause) } else { None }
+}
+
+/// A new socket, with the server's answer to the request for TLS.
+struct TlsAnswer {
+    socket: Socket,
+    /// `true` if the server now expects the handshake.
+    has_tls: bool,
+}
+
+async fn ask_for_tls(server: &Server) -> io::Result<TlsAnswer> {
     let mut socket = server.open().await?;
     socket.write_all(&SSL_REQUEST).await?;
     // Read a single byte, so no unencrypted data can pass as part of the encrypted stream.
     match socket.read_u8().await? {
-        b'S' => Ok((socket, true)),
-        b'N' => Ok((socket, false)),
+        b'S' => Ok(TlsAnswer { socket, has_tls: true }),
+        b'N' => Ok(TlsAnswer { socket, has_tls: false }),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }

@@ -5,6 +5,7 @@
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -13,12 +14,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Client;
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
+/// The place of the ID in a cancel request, after the length and the request code.
+const PID_BYTES: Range<usize> = 8..12;
+
 /// Returns the ID. Sends nothing.
 pub(crate) fn handshake_pid(client: &Client) -> Option<i32> {
     let mut request = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut request), Unencrypted).now_or_never()?.ok()?;
-    // The ID follows the length and the request code.
-    Some(i32::from_be_bytes(request.get(8..12)?.try_into().ok()?))
+
+    let pid = request.get(PID_BYTES)?.try_into().ok()?;
+    Some(i32::from_be_bytes(pid))
 }
 
 /// A stand-in for TLS, on which the client of an encrypted connection insists.

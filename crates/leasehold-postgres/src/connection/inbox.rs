@@ -11,7 +11,7 @@
 //!
 //! 1. Replies are in order, because a single task sends the [batches](crate::store::batcher).
 //! 2. A *late* notification is harmless. An entry that has become first stays first, and the
-//!    replica ignores the line if the entry is gone. The second event only causes a load.
+//!    queue replica ignores the line if the entry is gone. The second event only causes a load.
 //! 3. An *early* notification would be ignored, or overwritten by the older reply. So the
 //!    notifications for the paths of a batch are [held](Inbox::hold) until its reply is delivered.
 //! 4. Lines for a channel without a subscription are dropped. A new subscription loads a snapshot.
@@ -25,7 +25,7 @@ use leasehold_core::backend::KeyPath;
 use leasehold_core::backend::sync::Mutex;
 use tokio::sync::mpsc;
 
-/// The line that makes a replica load a snapshot.
+/// The line that makes the local replica of a queue or register load a snapshot.
 pub(crate) const RELOAD: &str = "!";
 
 /// Returns the channel for all changes of a queue or register.
@@ -66,7 +66,9 @@ struct Batch {
 
 impl InboxState {
     fn send(&self, channel: String, lines: impl FnOnce() -> String) {
-        if let Some((_, subscriber)) = self.subscriber.as_ref().filter(|_| self.channels.contains(&channel)) {
+        if let Some((_, subscriber)) = &self.subscriber
+            && self.channels.contains(&channel)
+        {
             // The subscriber ends with the session.
             let _ = subscriber.send((channel, lines()));
         }

@@ -149,7 +149,7 @@ impl Destination {
 pub(crate) struct Connection {
     pub(crate) destination: Arc<Destination>,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
-    /// The number of connection attempts so far.
+    /// The number of tries to connect so far.
     connect_count: Mutex<u64>,
     discarded_up_to: watch::Sender<u64>,
 }
@@ -177,7 +177,8 @@ impl Connection {
 
     /// Runs a request that calls a single function.
     pub(crate) async fn call(&self, call: &Call) -> Result<Reply, BackendError> {
-        Reply::new(call.what, self.run(call).await?.first(), 0)
+        let rows = self.run(call).await?;
+        Reply::of_call(call.what, &rows)
     }
 
     pub(crate) async fn run_until(&self, deadline: Instant, call: &Call) -> Result<Rows, BackendError> {
@@ -198,15 +199,16 @@ impl Connection {
         call: &Call,
     ) -> Result<Rows, BackendError> {
         let mut answer = pin!(self.run_on(server, Instant::now() + self.destination.ttl, call));
-        if let Ok(answer) = timeout(self.destination.renewal_limit(), &mut answer).await {
-            // The session's row may be locked by a stalled renewal, which a new connection detects.
-            if answer.is_err() && !server.is_pooled {
-                self.discard(server.generation);
-            }
-            return answer;
+        let Ok(outcome) = timeout(self.destination.renewal_limit(), &mut answer).await else {
+            server.is_slow.store(true, Ordering::Relaxed);
+            return answer.await;
+        };
+
+        // The session's row may be locked by a stalled renewal, which a new connection detects.
+        if outcome.is_err() && !server.is_pooled {
+            self.discard(server.generation);
         }
-        server.is_slow.store(true, Ordering::Relaxed);
-        answer.await
+        outcome
     }
 
     /// Runs a request on `server`, without reconnecting.
@@ -219,10 +221,12 @@ impl Connection {
         if Instant::now() >= deadline {
             return Err(self.destination.timeout_error(call.what, BackendErrorKind::Unavailable));
         }
-        timeout_at(deadline, self.exchange(server, call)).await.unwrap_or_else(|_| {
+
+        let Ok(outcome) = timeout_at(deadline, self.exchange(server, call)).await else {
             server.is_slow.store(true, Ordering::Relaxed);
-            Err(self.destination.timeout_error(call.what, call.idempotency.no_response_kind()))
-        })
+            return Err(self.destination.timeout_error(call.what, call.idempotency.no_response_kind()));
+        };
+        outcome
     }
 
     /// Returns the current connection, and connects if needed.
@@ -234,31 +238,41 @@ impl Connection {
         if let Some(current) = self.usable_server() {
             return Ok(current);
         }
-        let connected = async {
-            let mut count = self.connect_count.lock().await;
-            if let Some(current) = self.usable_server() {
-                return Some(Ok(current));
-            }
-            *count += 1;
-            let connecting = timeout(self.destination.connect_timeout, self.connect(what, *count));
-            let connected = tokio::select! {
-                biased;
-                Some(recovered) = self.wait_recovered() => return Some(Ok(recovered)),
-                connected = connecting => connected.ok()?,
-            };
-            Some(connected.map(Arc::new).inspect(|server| {
-                *self.current.lock() = Some(server.clone());
-                self.discard(server.generation - 1);
-                if *count > 1 {
-                    self.destination.reconnected.notify_one();
-                }
-            }))
+
+        match timeout_at(deadline, Box::pin(self.replace_server(what))).await {
+            Ok(outcome) => outcome,
+            Err(_) => Err(self.no_connection_error(what)),
+        }
+    }
+
+    /// Opens a new connection, unless another caller has done so, or the slow connection recovers.
+    async fn replace_server(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
+        let mut count = self.connect_count.lock().await;
+        if let Some(current) = self.usable_server() {
+            return Ok(current);
+        }
+
+        *count += 1;
+        let connecting = timeout(self.destination.connect_timeout, self.connect(what, *count));
+        let connected = tokio::select! {
+            biased;
+            Some(recovered) = self.wait_recovered() => return Ok(recovered),
+            connected = connecting => connected.map_err(|_| self.no_connection_error(what))?,
         };
-        timeout_at(deadline, Box::pin(connected)).await.ok().flatten().unwrap_or_else(|| {
-            let endpoint = self.destination.dialer.endpoint();
-            let message = format!("{what}: no connection to PostgreSQL at {endpoint} in time");
-            Err(BackendError::new(BackendErrorKind::Unavailable, message))
-        })
+        let server = Arc::new(connected?);
+
+        *self.current.lock() = Some(server.clone());
+        self.discard(server.generation - 1);
+        if *count > 1 {
+            self.destination.reconnected.notify_one();
+        }
+        Ok(server)
+    }
+
+    fn no_connection_error(&self, what: &str) -> BackendError {
+        let endpoint = self.destination.dialer.endpoint();
+        let message = format!("{what}: no connection to PostgreSQL at {endpoint} in time");
+        BackendError::new(BackendErrorKind::Unavailable, message)
     }
 
     /// Returns the current connection when it has answered all earlier requests.
@@ -319,13 +333,17 @@ impl Connection {
         let Call { what, idempotency, statements } = call;
         let endpoint = self.destination.dialer.endpoint();
         let cancelled_before = server.cancelled_standby_waits.load(Ordering::SeqCst);
-        let messages = server.client.simple_query(&[&server.prefix[..], statements].concat()).await;
-        let messages = messages.map_err(|error| {
-            if ErrorClass::of(&error).breaks_connection() {
-                self.discard(server.generation);
+        let reply = server.client.simple_query(&[&server.prefix[..], statements].concat()).await;
+        let messages = match reply {
+            Ok(messages) => messages,
+            Err(error) => {
+                if ErrorClass::of(&error).breaks_connection() {
+                    self.discard(server.generation);
+                }
+                return Err(backend_error(what, endpoint, error, *idempotency));
             }
-            backend_error(what, endpoint, error, *idempotency)
-        })?;
+        };
+
         if server.cancelled_standby_waits.load(Ordering::SeqCst) != cancelled_before {
             let message =
                 format!("{what}: PostgreSQL at {endpoint} stopped waiting for its synchronous standby");
@@ -336,17 +354,23 @@ impl Connection {
     }
 
     fn usable_server(&self) -> Option<Arc<ServerConnection>> {
-        self.current_server().filter(|server| !server.is_slow.load(Ordering::Relaxed))
+        let server = self.current_server()?;
+        if server.is_slow.load(Ordering::Relaxed) {
+            return None;
+        }
+        Some(server)
     }
 
     /// Returns the current connection, even a slow connection. Does not connect.
     pub(crate) fn current_server(&self) -> Option<Arc<ServerConnection>> {
         let current = self.current.lock();
         let discarded_up_to = *self.discarded_up_to.borrow();
-        current
-            .as_ref()
-            .filter(|current| current.generation > discarded_up_to && !current.client.is_closed())
-            .cloned()
+
+        let server = current.as_ref()?;
+        if server.generation <= discarded_up_to || server.client.is_closed() {
+            return None;
+        }
+        Some(server.clone())
     }
 
     /// Stops new requests from using connections up to this generation.

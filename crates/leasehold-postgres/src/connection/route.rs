@@ -58,15 +58,23 @@ pub(crate) fn is_socket(host: &str) -> bool {
 }
 
 fn socket_path(host: &str) -> PathBuf {
-    let with_port = host.rsplit_once(':').and_then(|(directory, port)| Some((directory, port.parse().ok()?)));
-    let (directory, port) = with_port.unwrap_or((host, DEFAULT_PORT));
+    let (directory, port) = if let Some((directory, port)) = host.rsplit_once(':')
+        && let Ok(port) = port.parse()
+    {
+        (directory, port)
+    } else {
+        (host, DEFAULT_PORT)
+    };
+
     PathBuf::from(directory).join(format!(".s.PGSQL.{port}"))
 }
 
 fn tcp_host(host: &str) -> Result<Host, BackendError> {
-    match host.contains(':') && !host.ends_with(']') {
-        true => Host::parse("PostgreSQL", host),
-        false => Host::parse("PostgreSQL", &format!("{host}:{DEFAULT_PORT}")),
+    let has_port = host.contains(':') && !host.ends_with(']');
+    if has_port {
+        Host::parse("PostgreSQL", host)
+    } else {
+        Host::parse("PostgreSQL", &format!("{host}:{DEFAULT_PORT}"))
     }
 }
 

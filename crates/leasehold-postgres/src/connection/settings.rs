@@ -48,9 +48,10 @@ impl Settings {
 
     /// Returns the text that precedes each request.
     pub(super) fn request_prefix(self, is_pooled: bool) -> String {
-        match is_pooled {
-            true => format!("{MARKER} {} ", settings_sql(true, self.request_timeout)),
-            false => format!("{MARKER} "),
+        if is_pooled {
+            format!("{MARKER} {} ", settings_sql(is_pooled, self.request_timeout))
+        } else {
+            format!("{MARKER} ")
         }
     }
 }
@@ -65,12 +66,12 @@ fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
         // A paused client can leave a long reply unread, while the statement holds a lock.
         format!("tcp_user_timeout = {}", millis(request_timeout)),
     ];
-    let (first, set) = match is_pooled {
-        true => ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED;", "SET LOCAL"),
+
+    let (first, set) = if is_pooled {
+        ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED;", "SET LOCAL")
+    } else {
         // The probes end the server processes of a machine that has vanished.
-        false => {
-            ("SET default_transaction_isolation = 'read committed'; SET tcp_keepalives_idle = 60;", "SET")
-        }
+        ("SET default_transaction_isolation = 'read committed'; SET tcp_keepalives_idle = 60;", "SET")
     };
     let settings = FIXED.into_iter().chain(timeouts.iter().map(String::as_str));
     settings.fold(first.to_owned(), |all, setting| format!("{all} {set} {setting};"))

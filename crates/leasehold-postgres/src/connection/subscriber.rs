@@ -4,7 +4,7 @@
 //! it has subscriptions. A row in `leasehold.watchers` subscribes it to all changes of a path.
 //!
 //! Behind a pooler, `LISTEN` would succeed, hear nothing, and stay on a connection of the pool. So
-//! a subscription sends no request there, and the replicas poll.
+//! a subscription sends no request there, and the local replicas poll.
 
 use std::sync::Arc;
 
@@ -21,9 +21,10 @@ const WHAT: &str = "subscription";
 /// Parses the lines of a message. A line that is not a change causes a load.
 pub(crate) fn parse_event<T>(event: WatchEvent<String>, parse: fn(&str) -> Option<T>) -> WatchEvent<Vec<T>> {
     match event {
-        WatchEvent::Changed(lines) => {
-            lines.lines().map(parse).collect::<Option<_>>().map_or(WatchEvent::Resync, WatchEvent::Changed)
-        }
+        WatchEvent::Changed(lines) => match lines.lines().map(parse).collect() {
+            Some(changes) => WatchEvent::Changed(changes),
+            None => WatchEvent::Resync,
+        },
         event => event.map(|_| Vec::new()),
     }
 }
@@ -41,14 +42,14 @@ impl PostgresSubscriber {
         Self { connection, session_id, server: None, is_listening: false }
     }
 
-    fn direct_server(&self) -> Option<&ServerConnection> {
-        self.server.as_ref().map(|(server, _)| &**server).filter(|server| !server.is_pooled)
-    }
-
     /// Runs statements, unless a pooler is in the way. A crash ends all subscriptions, so the
     /// commit need not be durable.
     async fn run(&self, statements: String) -> Result<(), BackendError> {
-        let Some(server) = self.direct_server().filter(|_| !statements.is_empty()) else { return Ok(()) };
+        let Some((server, _)) = &self.server else { return Ok(()) };
+        if server.is_pooled || statements.is_empty() {
+            return Ok(());
+        }
+
         let call = Call::read(WHAT, format!("SET LOCAL synchronous_commit = off; {statements}"));
         self.connection.run_on(server, self.connection.deadline(), &call).await.map(drop)
     }
@@ -56,7 +57,7 @@ impl PostgresSubscriber {
 
 fn watched_paths(channels: &[String]) -> Option<Vec<&str>> {
     let paths: Vec<_> = channels.iter().filter_map(|channel| watched_path(channel)).collect();
-    (!paths.is_empty()).then_some(paths)
+    if paths.is_empty() { None } else { Some(paths) }
 }
 
 impl Subscriber for PostgresSubscriber {
@@ -100,7 +101,8 @@ impl Subscriber for PostgresSubscriber {
             );
         }
         // Every NOTIFY in the database wakes every listener.
-        if !self.connection.destination.inbox.unsubscribe(channels) {
+        let has_subscriptions = self.connection.destination.inbox.unsubscribe(channels);
+        if !has_subscriptions {
             self.is_listening = false;
             statements += "UNLISTEN *";
         }

@@ -31,13 +31,13 @@ impl Scheme for PostgresScheme {
     }
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
-        Ok(Arc::new(PostgresBackend::new(config(url, &|name| std::env::var_os(name))?)?))
+        let config = config(url, &|name| std::env::var_os(name))?;
+        Ok(Arc::new(PostgresBackend::new(config)?))
     }
 }
 
 fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<PostgresConfig, BackendError> {
-    let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
-    let (hosts, ports) = hosts_and_ports(url)?;
+    let HostsAndPorts { hosts, ports } = hosts_and_ports(url)?;
     let user = url.user().map(str::to_owned);
     let database = url.take_segment("database")?;
     let mut parameters = Parameters::new(url, environment)?;
@@ -51,7 +51,10 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
     if let Some(name) = parameters.take("application_name", "PGAPPNAME")? {
         config = config.application_name(name);
     }
-    config.options = parameters.option("options").map(|text| without_search_path(&text)).and_then(non_empty);
+    if let Some(arguments) = parameters.option("options") {
+        config.options = non_empty(without_search_path(&arguments));
+    }
+
     // The backend always selects the primary.
     let includes_primary = ["any", "read-write", "primary", "prefer-standby"].map(|name| (name, ()));
     parameters.take_choice("target_session_attrs", "PGTARGETSESSIONATTRS", &includes_primary)?;
@@ -59,9 +62,12 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
     let config = security::configure(config, &mut parameters)?;
 
     let synchronous = url.take_flag("synchronous_replicas")?.unwrap_or(false);
-    Ok(config
-        .synchronous_replicas(synchronous)
-        .create_schema(url.take_flag("create_schema")?.unwrap_or(true)))
+    let creates_schema = url.take_flag("create_schema")?.unwrap_or(true);
+    Ok(config.synchronous_replicas(synchronous).create_schema(creates_schema))
+}
+
+fn non_empty(text: String) -> Option<String> {
+    if text.is_empty() { None } else { Some(text) }
 }
 
 /// Removes the search path from the server's arguments. The backend sets its own path, and a pooler
@@ -85,21 +91,29 @@ fn without_search_path(arguments: &str) -> String {
 }
 
 fn password(parameters: &mut Parameters<'_>) -> Result<Secret, BackendError> {
-    let given =
-        parameters.option("password").map(Secret::from).or_else(|| parameters.url.password().cloned());
-    match given {
-        Some(password) => Ok(password),
-        None => match parameters.variable("PGPASSWORD")?.filter(|password| !password.is_empty()) {
-            None if parameters.variable("PGPASSFILE")?.is_some() => Err(invalid_config(
-                "leasehold does not read PGPASSFILE; unset the variable, or use the URL's option password_file",
-            )),
-            password => Ok(password.unwrap_or_default().into()),
-        },
+    if let Some(password) = parameters.option("password") {
+        return Ok(password.into());
     }
+    if let Some(password) = parameters.url.password() {
+        return Ok(password.clone());
+    }
+
+    let password = parameters.variable("PGPASSWORD")?.unwrap_or_default();
+    if password.is_empty() && parameters.variable("PGPASSFILE")?.is_some() {
+        return Err(invalid_config(
+            "leasehold does not read PGPASSFILE; unset the variable, or use the URL's option password_file",
+        ));
+    }
+    Ok(password.into())
 }
 
-/// Returns the URL's hosts and their ports as the lists of the options `host` and `port`.
-fn hosts_and_ports(url: &ServiceUrl) -> Result<(String, String), BackendError> {
+/// A URL's hosts and their ports, as the lists of the options `host` and `port`.
+struct HostsAndPorts {
+    hosts: String,
+    ports: String,
+}
+
+fn hosts_and_ports(url: &ServiceUrl) -> Result<HostsAndPorts, BackendError> {
     let split = url.hosts().iter().map(|host| match host.rsplit_once(':') {
         Some(name_and_port) if !host.ends_with(']') => name_and_port,
         _ => (host.as_str(), ""),
@@ -111,7 +125,7 @@ fn hosts_and_ports(url: &ServiceUrl) -> Result<(String, String), BackendError> {
     let names = names.join(",");
     let names = percent_decode_str(&names).decode_utf8();
     let names = names.map_err(|_| invalid_config("the URL's host is not UTF-8 after percent-decoding"))?;
-    Ok((names.into_owned(), ports.join(",")))
+    Ok(HostsAndPorts { hosts: names.into_owned(), ports: ports.join(",") })
 }
 
 /// Gives each host its port. A single port applies to all hosts, and an empty item is the default.
@@ -125,29 +139,39 @@ fn pair(hosts: &str, ports: &str) -> Result<Vec<String>, BackendError> {
             "{ports} ports do not match {hosts} hosts; give a port per host"
         )));
     }
-    let with_port = |(host, port): (&str, &&str)| {
-        let port =
-            if port.is_empty() { Some(DEFAULT_PORT) } else { port.parse().ok().filter(|port| *port > 0) };
+
+    hosts.into_iter().zip(ports.iter().cycle()).map(|(host, port)| with_port(host, port)).collect()
+}
+
+fn with_port(host: &str, port: &str) -> Result<String, BackendError> {
+    let port = parse_port(port)?;
+    let host = if host.is_empty() { default_host() } else { host };
+
+    let is_bare_ipv6 = host.contains(':') && !host.starts_with('[') && !is_socket(host);
+    if is_bare_ipv6 { Ok(format!("[{host}]:{port}")) } else { Ok(format!("{host}:{port}")) }
+}
+
+fn parse_port(text: &str) -> Result<u16, BackendError> {
+    if text.is_empty() {
+        return Ok(DEFAULT_PORT);
+    }
+
+    match text.parse() {
         // A password with a `/` ends up in the port, so the message quotes nothing.
-        let port =
-            port.ok_or_else(|| invalid_config("a port in the URL or PGPORT is not from 1 to 65535"))?;
-        Ok(match host {
-            "" => format!("{}:{port}", default_host()),
-            _ if host.contains(':') && !host.starts_with('[') && !is_socket(host) => {
-                format!("[{host}]:{port}")
-            }
-            _ => format!("{host}:{port}"),
-        })
-    };
-    hosts.into_iter().zip(ports.iter().cycle()).map(with_port).collect()
+        Ok(0) | Err(_) => Err(invalid_config("a port in the URL or PGPORT is not from 1 to 65535")),
+        Ok(port) => Ok(port),
+    }
 }
 
 /// libpq's default is set at build time. Linux distributions change the original `/tmp`.
 fn default_host() -> &'static str {
     const PACKAGED: &str = "/var/run/postgresql";
-    match () {
-        () if cfg!(not(unix)) => "localhost",
-        () if cfg!(target_os = "linux") || Path::new(PACKAGED).is_dir() => PACKAGED,
-        () => "/tmp",
+
+    if cfg!(not(unix)) {
+        "localhost"
+    } else if cfg!(target_os = "linux") || Path::new(PACKAGED).is_dir() {
+        PACKAGED
+    } else {
+        "/tmp"
     }
 }

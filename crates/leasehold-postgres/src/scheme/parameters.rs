@@ -53,10 +53,8 @@ impl<'a> Parameters<'a> {
     pub(super) fn new(url: &'a mut ServiceUrl, environment: Environment<'a>) -> Result<Self, BackendError> {
         let mut parameters = Self { url, environment };
         for (option, variable, harmless) in UNSUPPORTED {
-            if parameters
-                .take(option, variable)?
-                .is_some_and(|value| !value.is_empty() && !harmless.contains(&&*value))
-            {
+            let value = parameters.take(option, variable)?.unwrap_or_default();
+            if !value.is_empty() && !harmless.contains(&value.as_str()) {
                 return Err(invalid_config(format!(
                     "leasehold cannot follow this value of the option {option} or the variable {variable}; remove it"
                 )));
@@ -66,7 +64,8 @@ impl<'a> Parameters<'a> {
             parameters.option(option);
         }
         for (foreign, own) in FOREIGN_OPTIONS {
-            if parameters.option(foreign).is_some() {
+            let value = parameters.option(foreign);
+            if value.is_some() {
                 return Err(invalid_config(format!("postgres:// has no option {foreign:?}; use {own}")));
             }
         }
@@ -79,8 +78,10 @@ impl<'a> Parameters<'a> {
     }
 
     pub(super) fn variable(&self, name: &str) -> Result<Option<String>, BackendError> {
-        let value = (self.environment)(name).map(OsString::into_string).transpose();
-        value.map_err(|_| invalid_config(format!("the variable {name} is not UTF-8")))
+        let Some(value) = (self.environment)(name) else { return Ok(None) };
+        let value =
+            value.into_string().map_err(|_| invalid_config(format!("the variable {name} is not UTF-8")))?;
+        Ok(Some(value))
     }
 
     /// Returns the option, or else the variable. An empty option also hides the variable.
@@ -95,7 +96,10 @@ impl<'a> Parameters<'a> {
         part: Option<String>,
         variable: &str,
     ) -> Result<Option<String>, BackendError> {
-        self.option(option).or(part).map_or_else(|| self.variable(variable), |value| Ok(Some(value)))
+        match self.option(option).or(part) {
+            Some(value) => Ok(Some(value)),
+            None => self.variable(variable),
+        }
     }
 
     /// Takes a parameter that must be among the names of `choices`.
@@ -106,21 +110,23 @@ impl<'a> Parameters<'a> {
         choices: &[(&str, T)],
     ) -> Result<Option<T>, BackendError> {
         let Some(value) = self.take(option, variable)? else { return Ok(None) };
-        let chosen = choices.iter().find(|(name, _)| *name == value).ok_or_else(|| {
-            let names = choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-            invalid_config(format!("{option} (or {variable}) is {value:?}, but leasehold takes only {names}"))
-        })?;
-        Ok(Some(chosen.1))
+        if let Some((_, chosen)) = choices.iter().find(|(name, _)| *name == value) {
+            return Ok(Some(*chosen));
+        }
+
+        let names = choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+        let message = format!("{option} (or {variable}) is {value:?}, but leasehold takes only {names}");
+        Err(invalid_config(message))
     }
 
     /// Passes `PGCONNECT_TIMEOUT` to the coordinator, unless the URL has the option.
     pub(super) fn default_connect_timeout(&mut self) -> Result<(), BackendError> {
-        match self.variable("PGCONNECT_TIMEOUT")? {
-            Some(seconds) if self.url.connect_timeout().is_none() => {
-                let set = self.url.set_option("connect_timeout", seconds);
-                set.map_err(|_| invalid_config("the variable PGCONNECT_TIMEOUT is not a number of seconds"))
-            }
-            _ => Ok(()),
+        let Some(seconds) = self.variable("PGCONNECT_TIMEOUT")? else { return Ok(()) };
+        if self.url.connect_timeout().is_some() {
+            return Ok(());
         }
+
+        let set = self.url.set_option("connect_timeout", seconds);
+        set.map_err(|_| invalid_config("the variable PGCONNECT_TIMEOUT is not a number of seconds"))
     }
 }

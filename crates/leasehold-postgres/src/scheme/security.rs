@@ -3,6 +3,7 @@
 use leasehold_core::backend::BackendError;
 use tokio_postgres::config::ChannelBinding;
 
+use super::non_empty;
 use super::parameters::Parameters;
 use crate::config::PostgresConfig;
 use crate::error::invalid_config;
@@ -50,26 +51,21 @@ pub(super) fn configure(
 ) -> Result<PostgresConfig, BackendError> {
     let binding = parameters.take_choice("channel_binding", "PGCHANNELBINDING", &CHANNEL_BINDINGS)?;
     config.channel_binding = binding.unwrap_or(ChannelBinding::Prefer);
-    let mut path =
-        |option, variable| parameters.take(option, variable).map(|path| path.filter(|path| !path.is_empty()));
+
     let files = Files {
-        root: path("sslrootcert", "PGSSLROOTCERT")?,
-        certificate: path("sslcert", "PGSSLCERT")?,
-        key: path("sslkey", "PGSSLKEY")?,
+        root: parameters.take("sslrootcert", "PGSSLROOTCERT")?.and_then(non_empty),
+        certificate: parameters.take("sslcert", "PGSSLCERT")?.and_then(non_empty),
+        key: parameters.take("sslkey", "PGSSLKEY")?.and_then(non_empty),
     };
     let trusts_system = files.root.as_deref() == Some(SYSTEM);
     let needs_tls = parameters.url.take_flag("ssl")?;
     let mode = match parameters.take_choice("sslmode", "PGSSLMODE", &SSL_MODES)? {
         Some(mode) => mode,
-        None if parameters.variable("PGREQUIRESSL")?.is_some_and(|value| value.starts_with('1')) => {
-            SslMode::Require
-        }
-        None if trusts_system => SslMode::VerifyFull,
-        None => {
-            needs_tls.map_or(SslMode::Prefer, |needs| if needs { SslMode::Require } else { SslMode::Disable })
-        }
+        None => default_mode(parameters, trusts_system, needs_tls)?,
     };
-    if needs_tls.is_some_and(|needs| needs != (mode >= SslMode::Require)) {
+
+    let mode_needs_tls = mode >= SslMode::Require;
+    if needs_tls.is_some_and(|needs_tls| needs_tls != mode_needs_tls) {
         return Err(invalid_config("the option ssl contradicts sslmode; remove ssl"));
     }
     // A public authority signs a certificate for any owner of a domain.
@@ -77,6 +73,27 @@ pub(super) fn configure(
         return Err(invalid_config("sslrootcert=system is safe only with sslmode=verify-full"));
     }
     if mode == SslMode::Disable { Ok(config) } else { encrypt(config, mode, files, parameters) }
+}
+
+/// Returns the mode without `sslmode`. `needs_tls` is the URL's option `ssl`.
+fn default_mode(
+    parameters: &Parameters<'_>,
+    trusts_system: bool,
+    needs_tls: Option<bool>,
+) -> Result<SslMode, BackendError> {
+    let require_ssl = parameters.variable("PGREQUIRESSL")?;
+    if require_ssl.is_some_and(|value| value.starts_with('1')) {
+        return Ok(SslMode::Require);
+    }
+    if trusts_system {
+        return Ok(SslMode::VerifyFull);
+    }
+
+    match needs_tls {
+        Some(true) => Ok(SslMode::Require),
+        Some(false) => Ok(SslMode::Disable),
+        None => Ok(SslMode::Prefer),
+    }
 }
 
 #[cfg(not(feature = "tls"))]
@@ -114,10 +131,19 @@ fn encrypt(
     }
     let (variable, directory) =
         if cfg!(windows) { ("APPDATA", "postgresql") } else { ("HOME", ".postgresql") };
-    let home = parameters.variable(variable)?.filter(|home| !home.is_empty());
-    let home = home.map(PathBuf::from).or_else(std::env::home_dir);
-    let default = |name| Some(home.as_ref()?.join(directory).join(name)).filter(|path| path.exists());
-    let file = |given: Option<String>, name| given.map(PathBuf::from).or_else(|| default(name));
+    let home = match parameters.variable(variable)? {
+        Some(home) if !home.is_empty() => Some(PathBuf::from(home)),
+        _ => std::env::home_dir(),
+    };
+
+    let default_file = |name| {
+        let path = home.as_ref()?.join(directory).join(name);
+        if path.exists() { Some(path) } else { None }
+    };
+    let file = |given: Option<String>, name| match given {
+        Some(path) => Some(PathBuf::from(path)),
+        None => default_file(name),
+    };
 
     let root = file(files.root, "root.crt");
     let verification = match (&root, mode) {
@@ -130,17 +156,24 @@ fn encrypt(
         (Some(_), SslMode::VerifyFull) => Verification::IssuerAndHost,
         (Some(_), _) => Verification::Issuer,
     };
-    if let (Some(_), Some(revoked)) = (&root, default("root.crl")) {
+
+    if let Some(revoked) = default_file("root.crl")
+        && root.is_some()
+    {
         let message =
             format!("leasehold cannot check the revocation list {}; remove the file", revoked.display());
         return Err(invalid_config(message));
     }
     let mut tls = Tls::new();
-    if let Some(root) = root.filter(|root| root.as_os_str() != SYSTEM) {
+    if let Some(root) = root
+        && root.as_os_str() != SYSTEM
+    {
         tls = tls.authorities_file(root)?;
     }
     let is_key_given = files.key.is_some();
-    match (file(files.certificate, "postgresql.crt"), file(files.key, "postgresql.key")) {
+    let certificate = file(files.certificate, "postgresql.crt");
+    let key = file(files.key, "postgresql.key");
+    match (certificate, key) {
         (Some(certificate), Some(key)) => tls = tls.identity_files(certificate, key)?,
         (None, _) if !is_key_given => {}
         _ => return Err(invalid_config("a client certificate needs both sslcert and sslkey")),

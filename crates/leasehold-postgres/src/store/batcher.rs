@@ -13,7 +13,7 @@
 //!    closes its channel, and then reads `is_sent`. So if the caller reads `false`, the request is
 //!    never sent. A dropped caller only closes the channel.
 //! 6. The task passes each reply to the [`Inbox`](crate::connection::inbox::Inbox) before the
-//!    caller, and also if the caller is gone. An unanswered batch makes the replicas load.
+//!    caller, and also if the caller is gone. An unanswered batch makes the queue replicas load.
 //! 7. The task ends with the session. Each caller then gets `SessionLost`.
 
 use std::collections::HashMap;
@@ -71,8 +71,8 @@ type Hints = Mutex<HashMap<KeyPath, String>>;
 
 pub(crate) struct Batcher {
     connection: Arc<Connection>,
-    /// Indexed by [`Operation`].
-    requests: [mpsc::UnboundedSender<Request>; 2],
+    withdrawals: mpsc::UnboundedSender<Request>,
+    enqueues: mpsc::UnboundedSender<Request>,
     hints: Arc<Hints>,
 }
 
@@ -82,7 +82,9 @@ impl Batcher {
         let (withdraw, mut withdrawals) = mpsc::unbounded_channel();
         let (enqueue, mut enqueues) = mpsc::unbounded_channel();
         let task = BatchTask { connection: connection.clone(), hints: Arc::default() };
-        let batcher = Self { connection, requests: [withdraw, enqueue], hints: task.hints.clone() };
+        let batcher =
+            Self { connection, withdrawals: withdraw, enqueues: enqueue, hints: task.hints.clone() };
+
         let run = async move {
             loop {
                 let (operation, first, rest) = tokio::select! {
@@ -91,17 +93,11 @@ impl Batcher {
                     Some(first) = enqueues.recv() => (Operation::Enqueue, first, &mut enqueues),
                     else => return,
                 };
-                let mut bytes = first.expression.len();
-                let mut batch = vec![first];
-                while batch.len() < operation.max_batch_size()
-                    && bytes < MAX_BATCH_BYTES
-                    && let Ok(request) = rest.try_recv()
-                {
-                    bytes += request.expression.len();
-                    batch.push(request);
-                }
-                for refused in task.send(operation, batch).await {
-                    task.send(operation, vec![refused]).await;
+                let batch = collect_batch(operation, first, rest);
+
+                let refused = task.send(operation, batch).await;
+                for request in refused {
+                    task.send(operation, vec![request]).await;
                 }
             }
         };
@@ -123,17 +119,22 @@ impl Batcher {
         let (reply, mut answer) = oneshot::channel();
         let is_sent = Arc::new(AtomicBool::new(false));
         let request = Request { queue: queue.clone(), expression, is_sent: is_sent.clone(), reply };
+
+        let requests = match operation {
+            Operation::Withdraw => &self.withdrawals,
+            Operation::Enqueue => &self.enqueues,
+        };
         // Without the task, the request is dropped, which closes its channel.
-        let _ = self.requests[operation as usize].send(request);
-        if let Ok(answer) = timeout_at(deadline, &mut answer).await {
+        let _ = requests.send(request);
+
+        let in_time = timeout_at(deadline, &mut answer).await;
+        if let Ok(answer) = in_time {
             return answer.unwrap_or_else(|_| Err(BackendError::session_ended(operation.what())));
         }
         answer.close();
         // Both sides use `swap`, so the later side sees all previous steps of the earlier side.
-        let kind = match is_sent.swap(true, Ordering::AcqRel) {
-            true => BackendErrorKind::Indeterminate,
-            false => BackendErrorKind::Unavailable,
-        };
+        let was_sent = is_sent.swap(true, Ordering::AcqRel);
+        let kind = if was_sent { BackendErrorKind::Indeterminate } else { BackendErrorKind::Unavailable };
         Err(self.connection.destination.timeout_error(operation.what(), kind))
     }
 }
@@ -160,18 +161,12 @@ impl BatchTask {
             return batch;
         }
         batch.sort_by(|a, b| a.queue.as_str().cmp(b.queue.as_str()));
-        // The server evaluates the columns from left to right. A withdrawal that must be durable
-        // turns the setting on again.
-        let mut statement = match operation {
-            Operation::Withdraw => "SELECT set_config('synchronous_commit', 'off', true)",
-            Operation::Enqueue => "SELECT NULL",
-        }
-        .to_owned();
-        batch.iter().for_each(|request| statement.extend([", ", &request.expression]));
+        let call = Call::write(what, batch_statement(operation, &batch));
+
         let inbox = &self.connection.destination.inbox;
         inbox.hold(batch.iter().map(|request| owner_channel(&request.queue)).collect());
         let deadline = self.connection.deadline();
-        let rows = match self.connection.run_on(&server, deadline, &Call::write(what, statement)).await {
+        let rows = match self.connection.run_on(&server, deadline, &call).await {
             Ok(rows) => rows,
             Err(error) => {
                 inbox.release(|_| RELOAD.to_owned());
@@ -179,21 +174,62 @@ impl BatchTask {
                 return if is_refused && batch.len() > 1 { batch } else { fail(batch, &error) };
             }
         };
-        let replies: Vec<_> = (1..=batch.len()).map(|at| Reply::new(what, rows.first(), at)).collect();
+
+        // The first column belongs to no request.
+        let replies: Vec<_> =
+            (1..=batch.len()).map(|column| Reply::new(what, rows.first(), column)).collect();
         inbox.release(|at| replies[at].iter().flat_map(Reply::changes).collect::<Vec<_>>().join("\n"));
         for (request, reply) in batch.into_iter().zip(replies) {
-            if let Some(hint) = reply.as_ref().ok().and_then(Reply::hint) {
-                let mut hints = self.hints.lock();
-                if hints.len() == MAX_HINTS {
-                    hints.clear();
-                }
-                hints.insert(request.queue, hint.to_owned());
+            if let Ok(reply) = &reply
+                && let Some(hint) = reply.hint()
+            {
+                self.record_hint(request.queue, hint);
             }
             // The caller may be gone.
             let _ = request.reply.send(reply);
         }
         Vec::new()
     }
+
+    fn record_hint(&self, queue: KeyPath, hint: &str) {
+        let mut hints = self.hints.lock();
+        if hints.len() == MAX_HINTS {
+            hints.clear();
+        }
+        hints.insert(queue, hint.to_owned());
+    }
+}
+
+/// Returns `first` and as many of the `waiting` requests as fit into its batch.
+fn collect_batch(
+    operation: Operation,
+    first: Request,
+    waiting: &mut mpsc::UnboundedReceiver<Request>,
+) -> Vec<Request> {
+    let mut bytes = first.expression.len();
+    let mut batch = vec![first];
+
+    while batch.len() < operation.max_batch_size() && bytes < MAX_BATCH_BYTES {
+        let Ok(request) = waiting.try_recv() else { break };
+        bytes += request.expression.len();
+        batch.push(request);
+    }
+    batch
+}
+
+fn batch_statement(operation: Operation, batch: &[Request]) -> String {
+    // The server evaluates the columns from left to right. A withdrawal that must be durable turns
+    // the setting on again.
+    let start = match operation {
+        Operation::Withdraw => "SELECT set_config('synchronous_commit', 'off', true)",
+        Operation::Enqueue => "SELECT NULL",
+    };
+
+    let mut statement = start.to_owned();
+    for request in batch {
+        statement.extend([", ", &request.expression]);
+    }
+    statement
 }
 
 /// Answers all callers with `error`, and returns no requests.

@@ -55,6 +55,16 @@ const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The pause after a failed removal of a queue's expired entries.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
+/// The outcome of removing a queue's expired entries.
+enum Sweep {
+    /// Entries were removed, so the queue has changed.
+    Removed,
+    /// No entry was removed.
+    NothingRemoved,
+    /// This sweep or a recent one has failed.
+    Failing,
+}
+
 pub(crate) struct PostgresStore {
     id: String,
     reader: PostgresReader,
@@ -80,17 +90,16 @@ impl PostgresStore {
         let requests = Arc::new(Connection::new(destination.clone()));
         let deadline = Instant::now() + options.connect_timeout;
         let server = requests.server(deadline, WHAT).await?;
-        let renewals = match server.is_pooled {
-            true => requests.clone(),
-            false => Arc::new(Connection::new(destination.clone())),
-        };
+        let renewals =
+            if server.is_pooled { requests.clone() } else { Arc::new(Connection::new(destination.clone())) };
+
         let (durability, _) =
             tokio::try_join!(ensure_layout(&requests, deadline), renewals.server(deadline, WHAT))?;
-        let limit = RIVAL_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()) / 3);
-        destination
-            .dialer
-            .check_single_primary(WHAT, &server.instance, destination.settings(), limit)
-            .await?;
+
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let limit = RIVAL_TIMEOUT.min(remaining / 3);
+        let settings = destination.settings();
+        destination.dialer.check_single_primary(WHAT, &server.instance, settings, limit).await?;
         let _ = destination.opened.set(());
         let (batcher, batches) = Batcher::new(requests.clone());
         let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
@@ -117,20 +126,45 @@ impl PostgresStore {
     async fn sweep_queue(&self, queue: &KeyPath) -> Result<bool, BackendError> {
         let statement = sql!("SELECT leasehold.sweep_queue({}, {})", queue, self.batcher.hint(queue));
         let call = Call::read("removal of expired entries", statement);
-        Ok(Reply::new(call.what, self.requests.run(&call).await?.first(), 0)?.outcome() == "t")
+        let reply = self.requests.call(&call).await?;
+        Ok(reply.is_true())
     }
 
-    /// Works like [`Self::sweep_queue`], but returns `None` if the sweep fails or has just failed.
-    async fn sweep_queue_unless_failing(&self, queue: &KeyPath) -> Option<bool> {
+    /// Works like [`Self::sweep_queue`], but sends nothing if a sweep has just failed.
+    async fn sweep_queue_unless_failing(&self, queue: &KeyPath) -> Sweep {
         self.failed_sweeps.lock().retain(|_, failed_at| failed_at.elapsed() < SWEEP_PAUSE);
         if self.failed_sweeps.lock().contains_key(queue) {
-            return None;
+            return Sweep::Failing;
         }
-        let swept = self.sweep_queue(queue).await.ok();
-        if swept.is_none() {
+
+        let Ok(has_removed) = self.sweep_queue(queue).await else {
             self.failed_sweeps.lock().insert(queue.clone(), Instant::now());
+            return Sweep::Failing;
+        };
+        if has_removed { Sweep::Removed } else { Sweep::NothingRemoved }
+    }
+
+    /// Reads the reply for a new entry, and records if its grant needs no confirmation.
+    fn record_placed(&self, attempt: AttemptId, reply: &Reply) -> Result<EnqueueReply, BackendError> {
+        let order = reply.number(1)?;
+        let len = reply.number(2).ok();
+
+        let contenders = match reply.listing() {
+            Ok(listing) if !listing.is_empty() => {
+                let mut contenders: Contenders = listing.iter().map(|listed| listed.contender).collect();
+                contenders.set_revision(order);
+                Some(contenders)
+            }
+            // The entry exists, so a damaged listing must not look like a refusal.
+            Ok(_) | Err(_) => None,
+        };
+
+        let is_alone = contenders.as_ref().is_some_and(|all| all.len() == 1);
+        if self.durability.has_synchronous_standby && is_alone {
+            self.placed_first.lock().insert(attempt);
         }
-        swept
+
+        Ok(EnqueueReply::Placed { order, version: order, len, contenders })
     }
 
     /// Returns the version that a write has created, if the write is still the register's latest.
@@ -141,8 +175,9 @@ impl PostgresStore {
             register,
             write_id
         );
-        let rows =
-            self.requests.run_until(deadline, &Call::read("check of a write", statement)).await.ok()?;
+        let call = Call::read("check of a write", statement);
+
+        let rows = self.requests.run_until(deadline, &call).await.ok()?;
         rows.first()?.get(0)?.parse().ok()
     }
 }
@@ -159,7 +194,7 @@ impl Store for PostgresStore {
         let statement = sql!("SELECT leasehold.open_session({}, {})", self.id, ttl.as_millis() as u64);
         let call = Call::read("opening of a session", statement);
         let rows = self.requests.run_until(Instant::now() + connect_timeout, &call).await?;
-        Reply::new(call.what, rows.first(), 0).map(drop)
+        Reply::of_call(call.what, &rows).map(drop)
     }
 
     async fn renew(&self) -> Result<(), BackendError> {
@@ -168,13 +203,21 @@ impl Store for PostgresStore {
             Ok(server) => (&self.renewals, server),
             Err(error) => (&self.requests, self.requests.current_server().ok_or(error)?),
         };
-        Reply::new(call.what, connection.renew_on(&server, &call).await?.first(), 0).map(drop)
+
+        let rows = connection.renew_on(&server, &call).await?;
+        Reply::of_call(call.what, &rows).map(drop)
     }
 
     async fn close(&self) -> Result<(), BackendError> {
         let call = Call::write("end of the session", sql!("SELECT leasehold.close_session({})", self.id));
-        while self.requests.call(&call).await?.outcome() == "t" {}
-        Ok(())
+
+        loop {
+            let reply = self.requests.call(&call).await?;
+            let has_more = reply.is_true();
+            if !has_more {
+                return Ok(());
+            }
+        }
     }
 
     /// Also sweeps without waiters, because the server removes nothing by itself.
@@ -189,8 +232,10 @@ impl Store for PostgresStore {
         let call = Call::read("removal of expired sessions", statement);
         loop {
             let reply = self.requests.call(&call).await?;
-            if reply.outcome() != "t" {
-                return Ok(reply.number(1).ok().map(Duration::from_millis));
+            let has_more = reply.is_true();
+            if !has_more {
+                let next_expiry = reply.number(1).ok().map(Duration::from_millis);
+                return Ok(next_expiry);
             }
         }
     }
@@ -223,42 +268,25 @@ impl Store for PostgresStore {
                 self.batcher.hint(queue)
             );
             let reply = self.batcher.run(Operation::Enqueue, queue, expression, deadline).await?;
-            return Ok(match reply.outcome() {
-                "placed" => {
+
+            match reply.outcome() {
+                "placed" => return self.record_placed(*attempt, &reply),
+                "exists" => {
                     let order = reply.number(1)?;
-                    let len = reply.number(2).ok();
-                    // The entry exists, so a damaged listing must not look like a refusal.
-                    let contenders =
-                        reply.listing().ok().filter(|listing| !listing.is_empty()).map(|listing| {
-                            let mut contenders: Contenders =
-                                listing.iter().map(|listed| listed.contender).collect();
-                            contenders.set_revision(order);
-                            contenders
-                        });
-                    if self.durability.has_synchronous_standby
-                        && contenders.as_ref().is_some_and(|all| all.len() == 1)
-                    {
-                        self.placed_first.lock().insert(*attempt);
-                    }
-                    EnqueueReply::Placed { order, version: order, len, contenders }
+                    let version = reply.number(2)?;
+                    return Ok(EnqueueReply::Placed { order, version, len: None, contenders: None });
                 }
-                "exists" => EnqueueReply::Placed {
-                    order: reply.number(1)?,
-                    version: reply.number(2)?,
-                    len: None,
-                    contenders: None,
-                },
-                "busy" => EnqueueReply::Busy,
-                "withdrawn" => EnqueueReply::Withdrawn,
+                "busy" => return Ok(EnqueueReply::Busy),
+                "withdrawn" => return Ok(EnqueueReply::Withdrawn),
                 "stale" => {
+                    let has_removed = self.sweep_queue(queue).await?;
                     // Only progress restarts the timeout, so the loop ends.
-                    if self.sweep_queue(queue).await? {
+                    if has_removed {
                         deadline = self.requests.deadline();
                     }
-                    continue;
                 }
                 _ => return Err(reply.corrupt()),
-            });
+            }
         }
     }
 
@@ -329,10 +357,10 @@ impl Store for PostgresStore {
             let mut next_expiry = reply.number(3).ok().map(Duration::from_millis);
             if next_expiry == Some(Duration::ZERO) {
                 match self.sweep_queue_unless_failing(queue).await {
-                    Some(true) => continue,
-                    Some(false) => {}
+                    Sweep::Removed => continue,
+                    Sweep::NothingRemoved => {}
                     // The listing is still right.
-                    None => next_expiry = Some(SWEEP_PAUSE),
+                    Sweep::Failing => next_expiry = Some(SWEEP_PAUSE),
                 }
             }
             let snapshot = QueueSnapshot { revision: reply.number(1)?, entries: reply.listing()? };
@@ -359,9 +387,15 @@ impl Store for PostgresStore {
     }
 
     fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>> {
-        if !self.durability.has_synchronous_standby || self.placed_first.lock().remove(&attempt) {
+        if !self.durability.has_synchronous_standby {
             return None;
         }
+
+        let was_placed_first = self.placed_first.lock().remove(&attempt);
+        if was_placed_first {
+            return None;
+        }
+
         let statement =
             sql!("SELECT leasehold.confirm_grant({}, {}, {})", queue, attempt, self.batcher.hint(queue));
         Some(Box::pin(async move {
@@ -408,7 +442,9 @@ impl Store for PostgresStore {
             held.map(|held| held.order),
             held.map(|held| held.mode.without_hint())
         );
-        let reply = match self.requests.call(&Call::write("write of a register", statement)).await {
+
+        let call = Call::write("write of a register", statement);
+        let reply = match self.requests.call(&call).await {
             // Never repeat the write, but check whether it was applied.
             Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
                 let version = self.find_write(register, &write_id, deadline).await.ok_or(error)?;

@@ -66,8 +66,11 @@ impl PostgresReader {
     pub(super) async fn queue_names(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
         let mut found = Vec::<String>::new();
         loop {
-            // No path contains a space, so this is the first text above the last path.
-            let from = found.last().map_or_else(|| prefix.to_owned(), |last| format!("{last} "));
+            let from = match found.last() {
+                // No path contains a space, so this is the first text above the last path.
+                Some(last) => format!("{last} "),
+                None => prefix.to_owned(),
+            };
             let query = |start: &str| {
                 sql!(
                     "SELECT DISTINCT queue FROM leasehold.entries e WHERE queue >= {} AND queue < {} \
@@ -102,7 +105,9 @@ impl PostgresReader {
                 limit as u64
             )
         };
-        Ok(self.select_keys("listing of registers", kind, query).await?.into_iter().map(Vec::from).collect())
+
+        let keys = self.select_keys("listing of registers", kind, query).await?;
+        Ok(keys.into_iter().map(Vec::from).collect())
     }
 }
 
@@ -122,7 +127,10 @@ impl Reader for PostgresReader {
         let statement =
             sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
         let rows = self.requests.run(&Call::read(WHAT, statement)).await?;
-        rows.first().map(|row| reply::parse_register(row).ok_or_else(|| corrupt(WHAT))).transpose()
+
+        let Some(row) = rows.first() else { return Ok(None) };
+        let value = reply::parse_register(row).ok_or_else(|| corrupt(WHAT))?;
+        Ok(Some(value))
     }
 
     async fn registers(
