@@ -29,7 +29,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Controller::new(objects.clone(), Default::default())
             .graceful_shutdown_on(held.cancellation_token().cancelled_owned())
             .run(reconcile, |_, _, _| Action::requeue(Duration::from_secs(5)), Arc::new(held.clone()))
-            .for_each(async |result| drop(result.inspect_err(|error| eprintln!("{error}"))))
+            .for_each(async |result| {
+                if let Err(error) = result {
+                    eprintln!("{error}");
+                }
+            })
             .await;
         Ok(held.check_stop()?)
     });

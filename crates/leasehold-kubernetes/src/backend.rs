@@ -23,6 +23,9 @@ const MAX_VALUE_BYTES: usize = 64 * 1024;
 /// The server's timestamps have whole seconds, so a shorter TTL would make living sessions overdue.
 const MIN_TTL: Duration = Duration::from_secs(2);
 
+/// The length of a DNS label, which the name of a Kubernetes namespace must be.
+const MAX_NAMESPACE_BYTES: usize = 63;
+
 /// The Kubernetes backend. Cheap to clone.
 ///
 /// ```no_run
@@ -71,7 +74,9 @@ impl KubernetesBackend {
 
 fn check_namespace(name: &str) -> Result<(), BackendError> {
     let has_valid_bytes = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
-    if has_valid_bytes && (1..=63).contains(&name.len()) && name.trim_matches('-') == name {
+    let has_valid_length = (1..=MAX_NAMESPACE_BYTES).contains(&name.len());
+    let has_outer_hyphen = name.starts_with('-') || name.ends_with('-');
+    if has_valid_bytes && has_valid_length && !has_outer_hyphen {
         return Ok(());
     }
     Err(invalid("a Kubernetes namespace has 1 to 63 lower-case letters, digits and inner hyphens"))
@@ -106,7 +111,8 @@ impl LockBackend for KubernetesBackend {
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        Ok(vec![diagnostics::report(&Api::new(self.connector.clone(), limit)).await])
+        let api = Api::new(self.connector.clone(), limit);
+        Ok(vec![diagnostics::report(&api).await])
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -1,7 +1,7 @@
 //! The report for `leasehold doctor`.
 
 use futures_util::future::join_all;
-use leasehold_core::backend::{BackendErrorKind, Finding, ServerReport, Severity};
+use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, ServerReport, Severity};
 
 use crate::connection::{Api, VERBS};
 use crate::layout::SELECT_FOREIGN;
@@ -21,27 +21,41 @@ pub(crate) async fn report(api: &Api) -> ServerReport {
             return report;
         }
     }
-    for (verb, tried) in VERBS.into_iter().zip(join_all(VERBS.map(|verb| call.probe(verb))).await) {
-        report.findings.extend(tried.err().map(|error| {
-            if error.kind() != BackendErrorKind::PermissionDenied || !error.message().contains(" cannot ") {
-                return Finding::from_error(error);
-            }
-            let remedy = format!("add the verb {verb} to the user's Role for leases in coordination.k8s.io");
-            let cause = error.message().rsplit("forbidden: ").next().unwrap_or_default();
-            Finding::new(Severity::Problem, format!("the right to {verb} is missing: {cause}"), remedy)
-        }));
+
+    let probes = join_all(VERBS.map(|verb| call.probe(verb))).await;
+    for (verb, probe) in VERBS.into_iter().zip(probes) {
+        if let Err(error) = probe {
+            report.findings.push(failed_probe(verb, error));
+        }
     }
-    let minor = report
-        .version
-        .as_ref()
-        .and_then(|version| version.strip_prefix("1.")?.split('.').next()?.parse().ok());
-    if minor.is_some_and(|minor: u32| minor < OLDEST_TESTED_MINOR) {
+
+    let minor = report.version.as_deref().and_then(minor_of);
+    if minor.is_some_and(|minor| minor < OLDEST_TESTED_MINOR) {
         let remedy = format!("use Kubernetes 1.{OLDEST_TESTED_MINOR} or later");
         report.findings.push(Finding::new(Severity::Warning, "this version is not tested", remedy));
     }
-    if call.list(SELECT_FOREIGN, 1, "").await.is_ok_and(|listing| !listing.objects.is_empty()) {
+
+    let foreign = call.list(SELECT_FOREIGN, 1, "").await;
+    if foreign.is_ok_and(|listing| !listing.objects.is_empty()) {
         let what = "the rights on leases also cover the foreign Leases in this namespace";
         report.findings.push(Finding::new(Severity::Note, what, "prefer a separate namespace for the locks"));
     }
     report
+}
+
+fn failed_probe(verb: &str, error: BackendError) -> Finding {
+    let lacks_right =
+        error.kind() == BackendErrorKind::PermissionDenied && error.message().contains(" cannot ");
+    if !lacks_right {
+        return Finding::from_error(error);
+    }
+
+    let remedy = format!("add the verb {verb} to the user's Role for leases in coordination.k8s.io");
+    let cause = error.message().rsplit("forbidden: ").next().unwrap_or_default();
+    Finding::new(Severity::Problem, format!("the right to {verb} is missing: {cause}"), remedy)
+}
+
+fn minor_of(version: &str) -> Option<u32> {
+    let minor = version.strip_prefix("1.")?.split('.').next()?;
+    minor.parse().ok()
 }

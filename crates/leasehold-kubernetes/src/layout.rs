@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::Result;
-use crate::lease::{Lease, Object, Record};
+use crate::lease::{Lease, Metadata, Object, Record};
 
 /// The version of the stored data.
 pub(crate) const FORMAT: u32 = 2;
@@ -20,6 +20,7 @@ pub(crate) const FORMAT: u32 = 2;
 const NAME_PREFIX: &str = "leasehold-";
 const SESSION_PREFIX: &str = "leasehold-session-";
 const MAX_READABLE_CHARS: usize = 60;
+const RANK_DIGITS: usize = 8;
 const WAITING: &str = "waiting: ";
 
 // The labels.
@@ -41,14 +42,26 @@ const CHECKSUM: &str = "leasehold/checksum";
 /// A random id, because a write that changes nothing keeps its revision.
 const WRITE: &str = "leasehold/write";
 
+/// How `kubectl` shows an entry in its column `HOLDER`.
+#[derive(Clone, Copy)]
+pub(crate) enum ShownAs {
+    /// Only the holder's name.
+    Holder,
+    /// The name after [`WAITING`].
+    Waiter,
+}
+
 fn hash(parts: &[&str]) -> String {
     let digest = Sha256::digest(parts.join("\0"));
-    format!("{:032x}", digest[..16].iter().fold(0, |hash, byte| hash << 8 | u128::from(*byte)))
+    let first_bytes = &digest[..size_of::<u128>()];
+    let number = first_bytes.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
+    format!("{number:032x}")
 }
 
 /// Returns the kind and the name in a path, as far as the name of a Lease can show them.
 fn readable(path: &str) -> String {
-    let start = path.rmatch_indices('/').nth(1).map_or(0, |(slash, _)| slash);
+    let slash_before_kind = path.rmatch_indices('/').nth(1);
+    let start = slash_before_kind.map_or(0, |(index, _)| index);
     let text = percent_encoding::percent_decode_str(&path[start..]).decode_utf8_lossy().to_ascii_lowercase();
     let words: Vec<_> =
         text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
@@ -66,8 +79,12 @@ pub(crate) fn register_name(register: &KeyPath) -> String {
 
 /// Returns the number in the first eight hexadecimal digits. Missing digits count as zeros.
 pub(crate) fn rank(segment: &[u8]) -> i64 {
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).filter(|_| !byte.is_ascii_uppercase());
-    let digits = segment.iter().map_while(digit).chain([0; 8]).take(8);
+    let digit = |byte: &u8| match byte {
+        b'0'..=b'9' | b'a'..=b'f' => char::from(*byte).to_digit(16),
+        _ => None,
+    };
+
+    let digits = segment.iter().map_while(digit).chain([0; RANK_DIGITS]).take(RANK_DIGITS);
     digits.fold(0, |rank, digit| rank << 4 | i64::from(digit))
 }
 
@@ -163,10 +180,13 @@ impl Layout {
     }
 
     /// Encodes an entry of this session, with the text for the column `HOLDER` of `kubectl`.
-    pub(crate) fn encode_own(&self, name: &str, record: &Record, is_waiting: bool) -> Result<Value> {
+    pub(crate) fn encode_own(&self, name: &str, record: &Record, shown_as: ShownAs) -> Result<Value> {
         let mut lease = self.encode(name, record)?;
-        lease["spec"]["holderIdentity"] =
-            [if is_waiting { WAITING } else { "" }, &self.holder].concat().into();
+        let prefix = match shown_as {
+            ShownAs::Holder => "",
+            ShownAs::Waiter => WAITING,
+        };
+        lease["spec"]["holderIdentity"] = [prefix, &self.holder].concat().into();
         Ok(lease)
     }
 
@@ -180,10 +200,14 @@ impl Layout {
         let pointer = |map: &str, key: &str| format!("/metadata/{map}/{}", key.replace('/', "~1"));
         let test = |path: String, value: String| json!({"op": "test", "path": path, "value": value});
         let mut steps = vec![test(pointer("labels", PLAIN), "true".into())];
-        steps.extend(if_version.map(|version| test("/metadata/resourceVersion".into(), version.to_string())));
+        if let Some(version) = if_version {
+            steps.push(test("/metadata/resourceVersion".into(), version.to_string()));
+        }
+
         let lease = self.encode(name, record)?;
         let labels = self.labels(record).into_iter().map(|(key, _)| pointer("labels", key));
-        for path in labels.chain([RECORD, CHECKSUM, WRITE].map(|key| pointer("annotations", key))) {
+        let annotations = [RECORD, CHECKSUM, WRITE].map(|key| pointer("annotations", key));
+        for path in labels.chain(annotations) {
             steps.push(json!({"op": "add", "value": lease.pointer(&path), "path": path}));
         }
         Ok(steps.into())
@@ -191,18 +215,8 @@ impl Layout {
 
     pub(crate) fn decode(&self, Object { mut metadata, spec, .. }: Object) -> Result<Lease> {
         let is_deleted = metadata.deletion_timestamp.is_some();
-        let is_intact =
-            |text: &&String| metadata.annotations.get(CHECKSUM) == Some(&hash(&[&metadata.name, text]));
-        let is_valid = |record: &Record| match record {
-            Record::Register(_) => true,
-            Record::Entry(entry) if entry.stamp.as_ref().is_some_and(|stamp| stamp.uid != metadata.uid) => {
-                false
-            }
-            // A read by name must agree with the listings.
-            _ => self.labels(record).iter().all(|(key, value)| metadata.labels.get(*key) == Some(value)),
-        };
-        let text = metadata.annotations.get(RECORD).filter(|_| !is_deleted).filter(is_intact);
-        let record = text.and_then(|text| serde_json::from_str(text).ok()).filter(is_valid);
+        let record = if is_deleted { None } else { self.intact_record(&metadata) };
+
         let is_ours =
             |owner: &String| owner.starts_with(SESSION_PREFIX) && metadata.name.starts_with(NAME_PREFIX);
         let owner = match &record {
@@ -223,6 +237,34 @@ impl Layout {
             is_deleted,
             is_shown_waiting: spec.holder_identity.starts_with(WAITING),
         })
+    }
+
+    /// Returns the record of a Lease, unless it is missing or damaged.
+    fn intact_record(&self, metadata: &Metadata) -> Option<Record> {
+        let text = metadata.annotations.get(RECORD)?;
+        let checksum = metadata.annotations.get(CHECKSUM)?;
+        if *checksum != hash(&[&metadata.name, text]) {
+            return None;
+        }
+
+        let record = serde_json::from_str(text).ok()?;
+        if let Record::Entry(entry) = &record
+            && let Some(stamp) = &entry.stamp
+            && stamp.uid != metadata.uid
+        {
+            return None;
+        }
+
+        let is_valid = match &record {
+            Record::Register(_) => true,
+            // A read by name must agree with the listings.
+            _ => self.labels(&record).iter().all(|(key, value)| metadata.labels.get(*key) == Some(value)),
+        };
+        if is_valid { Some(record) } else { None }
+    }
+
+    pub(crate) fn decode_all(&self, objects: impl IntoIterator<Item = Object>) -> Result<Vec<Lease>> {
+        objects.into_iter().map(|object| self.decode(object)).collect()
     }
 }
 

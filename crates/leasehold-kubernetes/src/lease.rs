@@ -1,7 +1,7 @@
 //! A Lease as the server returns it, and the record inside.
 
 use std::collections::HashMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use leasehold_core::Bytes;
@@ -9,6 +9,9 @@ use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contend
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
+
+/// The highest revision that fits into a fencing token.
+const MAX_REVISION: u64 = (1 << 63) - 1;
 
 /// The fields of a Lease, or of a list, that the backend reads.
 #[derive(Debug, Default, Deserialize)]
@@ -52,14 +55,14 @@ impl Metadata {
     /// more bits than a fencing token has.
     pub(crate) fn revision(&self) -> Result<u64> {
         let text = &self.resource_version;
-        text.parse().ok().filter(|revision| (1..1 << 63).contains(revision)).ok_or_else(|| {
-            let kind = BackendErrorKind::Unsupported;
-            BackendError::new(
-                kind,
-                format!("the resource version {text:?} does not fit into a fencing token"),
-            )
-            .with_remedy(kind, "use an API server that stores its data in etcd")
-        })
+        if let Ok(revision @ 1..=MAX_REVISION) = text.parse() {
+            return Ok(revision);
+        }
+
+        let kind = BackendErrorKind::Unsupported;
+        let message = format!("the resource version {text:?} does not fit into a fencing token");
+        Err(BackendError::new(kind, message)
+            .with_remedy(kind, "use an API server that stores its data in etcd"))
     }
 
     /// Returns the server's time of leasehold's last write. The manager comes from the user agent.
@@ -173,6 +176,12 @@ impl Lease {
 
     pub(crate) fn is_tombstone(&self) -> bool {
         matches!(self.record, Some(Record::Tombstone { .. }))
+    }
+
+    /// Returns `true` if the server's wall clock shows that the last write is older than `ttl`.
+    pub(crate) fn is_older_than(&self, ttl: Duration, server_time: Option<SystemTime>) -> bool {
+        let (Some(now), Some(written_at)) = (server_time, self.written_at) else { return false };
+        now.duration_since(written_at).is_ok_and(|age| age > ttl)
     }
 
     /// Returns the version of an entry or a register. A register that was copied from another

@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 pub(crate) use self::state::{SeenSession, State};
 use crate::Result;
-use crate::connection::{Api, Call, Event, Watch};
+use crate::connection::{Api, Call, Event, Listing, Watch};
 use crate::layout::Layout;
 use crate::lease::Lease;
 
@@ -39,7 +39,17 @@ const MAX_LAG: Duration = Duration::from_secs(1);
 /// The longest time without events that is not taken for a possible gap.
 const MAX_SILENCE: Duration = Duration::from_millis(250);
 
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The reason why a watch is no longer followed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WatchEnd {
+    /// The watch or a listing has failed, or the revision went back.
+    Broken,
+    /// A caller wants a new watch.
+    Replaced,
+}
 
 #[derive(Default)]
 struct Progress {
@@ -74,12 +84,10 @@ impl Cache {
 
     /// Fails if the server refuses the listings.
     pub(crate) fn check_access(&self) -> Result<()> {
-        let progress = self.progress.lock();
-        progress
-            .failure
-            .as_ref()
-            .filter(|error| !error.is_transient())
-            .map_or(Ok(()), |error| Err(error.duplicate()))
+        match &self.progress.lock().failure {
+            Some(error) if !error.is_transient() => Err(error.duplicate()),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) async fn wait_until(&self, is_done: impl Fn() -> bool) {
@@ -95,7 +103,9 @@ impl Cache {
     /// Waits until the state shows a change that the server has made, or is newer than this call.
     pub(crate) async fn catch_up(&self, call: &Call<'_>, is_shown: impl Fn(&State) -> bool) -> Result<()> {
         let shown = || self.wait_until(|| is_shown(&self.state.lock()));
-        if timeout(MAX_LAG.min((call.deadline() - Instant::now()) / 2), shown()).await.is_ok() {
+        let time_left = call.deadline() - Instant::now();
+        let waited = timeout(MAX_LAG.min(time_left / 2), shown()).await;
+        if waited.is_ok() {
             return Ok(());
         }
         tokio::select! {
@@ -143,8 +153,8 @@ impl Cache {
         };
         self.listing_wanted.notify_one();
         let is_applied = || self.progress.lock().applied >= number;
-        let _ = timeout_at(call.deadline(), self.wait_until(|| is_applied() || self.check_access().is_err()))
-            .await;
+        let is_settled = || is_applied() || self.check_access().is_err();
+        let _ = timeout_at(call.deadline(), self.wait_until(is_settled)).await;
         if is_applied() {
             return Ok(());
         }
@@ -163,16 +173,12 @@ impl Cache {
 
     async fn list(&self, call: &Call<'_>, layout: &Layout) -> Result<()> {
         self.progress.lock().sent += 1;
-        let listed = call.list(&layout.select_all_but_registers(), 0, "").await.and_then(|listing| {
-            let leases =
-                listing.objects.into_iter().map(|object| layout.decode(object)).collect::<Result<_>>()?;
-            self.state.lock().load(listing.revision, leases, listing.server_time);
-            let mut progress = self.progress.lock();
-            progress.applied = progress.sent;
-            progress.heard_at = Some(Instant::now());
-            progress.may_have_gap = false;
-            Ok(())
-        });
+        let reply = call.list(&layout.select_all_but_registers(), 0, "").await;
+        let listed = match reply {
+            Ok(listing) => self.load(layout, listing),
+            Err(error) => Err(error),
+        };
+
         self.progress.lock().failure = listed.as_ref().err().map(BackendError::duplicate);
         if self.check_access().is_err() {
             self.state.lock().queue_signals.send_all();
@@ -181,16 +187,28 @@ impl Cache {
         listed
     }
 
+    fn load(&self, layout: &Layout, listing: Listing) -> Result<()> {
+        let leases = layout.decode_all(listing.objects)?;
+        self.state.lock().load(listing.revision, leases, listing.server_time);
+
+        let mut progress = self.progress.lock();
+        progress.applied = progress.sent;
+        progress.heard_at = Some(Instant::now());
+        progress.may_have_gap = false;
+        Ok(())
+    }
+
     /// Updates the state until the future is dropped.
     pub(crate) async fn follow(&self, api: &Api, layout: &Layout, first: Option<Watch>, renew_now: &Notify) {
-        let new_backoff = || Backoff::new(Duration::from_millis(10), MAX_RETRY_DELAY);
+        let new_backoff = || Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut watch = first;
         let mut backoff = new_backoff();
         loop {
             let begun = Instant::now();
             let mut is_broken = true;
             if let Some(watch) = watch {
-                is_broken = self.follow_watch(api, layout, watch).await.is_none();
+                let end = self.follow_watch(api, layout, watch).await;
+                is_broken = end == WatchEnd::Broken;
                 if is_broken {
                     renew_now.notify_one();
                 }
@@ -208,23 +226,29 @@ impl Cache {
         }
     }
 
-    /// Returns `None` if the watch broke, and `Some` if a new watch is wanted.
-    async fn follow_watch(&self, api: &Api, layout: &Layout, mut watch: Watch) -> Option<()> {
+    /// Applies the events of `watch`, and lists whenever a caller wants it.
+    async fn follow_watch(&self, api: &Api, layout: &Layout, mut watch: Watch) -> WatchEnd {
         loop {
             let Progress { wanted, sent, wants_new_watch, .. } = *self.progress.lock();
             if wants_new_watch {
-                return Some(());
+                return WatchEnd::Replaced;
             }
             if wanted > sent {
                 let before = self.revision();
-                self.list(&api.upkeep("listing of the Leases"), layout).await.ok()?;
-                if self.revision() < before {
-                    return None;
+                let listed = self.list(&api.upkeep("listing of the Leases"), layout).await;
+                if listed.is_err() || self.revision() < before {
+                    return WatchEnd::Broken;
                 }
             }
             tokio::select! {
                 biased;
-                events = watch.next() => self.apply(layout, events?).ok()?,
+                events = watch.next() => {
+                    let Some(events) = events else { return WatchEnd::Broken };
+                    let applied = self.apply(layout, events);
+                    if applied.is_err() {
+                        return WatchEnd::Broken;
+                    }
+                }
                 () = self.listing_wanted.notified() => {}
             }
         }

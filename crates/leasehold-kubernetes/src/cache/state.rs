@@ -12,6 +12,10 @@ use crate::lease::{Lease, Record};
 /// The difference between the clocks of two API servers that is still plausible.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
+/// The least number of revisions from the creation of an entry to an edit that hides it: one for
+/// the stamp, and one for the edit.
+const MIN_REVISIONS_TO_EDIT: u64 = 2;
+
 /// A session, as observed on this process's monotonic clock.
 #[derive(Debug, Clone)]
 pub(crate) struct SeenSession {
@@ -22,31 +26,56 @@ pub(crate) struct SeenSession {
     pub(crate) overdue_at: Instant,
 }
 
-/// The signals to the replicas of the core, by path or by name.
-#[derive(Debug, Default)]
-pub(crate) struct Signals(HashMap<String, watch::Sender<()>>);
-
-impl Signals {
-    pub(crate) fn subscribe(&mut self, key: String) -> watch::Receiver<()> {
-        if self.0.len() == self.0.capacity() {
-            self.0.retain(|_, signal| !signal.is_closed());
-        }
-        self.0.entry(key).or_default().subscribe()
+impl SeenSession {
+    /// Starts to time a renewal that has just been received, and was written `age` ago.
+    fn new(lease: Lease, ttl: Duration, age: Duration) -> Self {
+        let now = Instant::now();
+        Self { lease, expires_at: now + ttl, overdue_at: now + ttl.saturating_sub(age) }
     }
 
-    pub(crate) fn is_watched(&self, key: &str) -> bool {
-        self.0.get(key).is_some_and(|signal| !signal.is_closed())
-    }
-
-    pub(crate) fn send(&self, key: &str) {
-        self.0.get(key).inspect(|signal| signal.send_replace(()));
-    }
-
-    pub(crate) fn send_all(&self) {
-        self.0.values().for_each(|signal| signal.send_replace(()));
+    /// Returns `true` if a listing shows the renewal that is being timed already.
+    fn has_same_renewal(&self, listed: &Lease) -> bool {
+        let known = &self.lease;
+        known.uid == listed.uid && known.record == listed.record && known.revision <= listed.revision
     }
 }
 
+/// The signals to the core's local copies: of queues by path, or of registers by name.
+#[derive(Debug, Default)]
+pub(crate) struct Signals {
+    senders: HashMap<String, watch::Sender<()>>,
+}
+
+impl Signals {
+    pub(crate) fn subscribe(&mut self, key: String) -> watch::Receiver<()> {
+        // The signals without a receiver must not make the map grow.
+        let is_full = self.senders.len() == self.senders.capacity();
+        if is_full {
+            self.senders.retain(|_, sender| !sender.is_closed());
+        }
+
+        self.senders.entry(key).or_default().subscribe()
+    }
+
+    pub(crate) fn is_watched(&self, key: &str) -> bool {
+        self.senders.get(key).is_some_and(|sender| !sender.is_closed())
+    }
+
+    pub(crate) fn send(&self, key: &str) {
+        if let Some(sender) = self.senders.get(key) {
+            sender.send_replace(());
+        }
+    }
+
+    pub(crate) fn send_all(&self) {
+        for sender in self.senders.values() {
+            sender.send_replace(());
+        }
+    }
+}
+
+/// The server's Leases at `revision`. A listing [replaces](Self::load) them, and each event
+/// [updates](Self::apply) one.
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) revision: u64,
@@ -67,62 +96,56 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// Returns the entries of a queue, in no particular order.
     pub(crate) fn entries(&self, queue: &str) -> impl Iterator<Item = &Lease> {
-        self.queues.get(queue).into_iter().flatten().filter_map(|name| self.owned.get(name))
+        let names = self.queues.get(queue).into_iter().flatten();
+        names.filter_map(|name| self.owned.get(name))
     }
 
     /// Returns the session of a Lease, or `None` if the Lease is due for removal.
     pub(crate) fn owner_of(&self, lease: &Lease) -> Option<&SeenSession> {
-        self.sessions.get(lease.owner.as_ref()?).filter(|_| !self.returned.contains(&lease.uid))
+        let owner = lease.owner.as_ref()?;
+        if self.returned.contains(&lease.uid) {
+            return None;
+        }
+
+        self.sessions.get(owner)
     }
 
     /// Returns `true` if the entries ahead of an entry admit its mode.
     pub(crate) fn admits(&self, lease: &Lease) -> bool {
-        let (Some(record), Some(own)) = (lease.entry_record(), lease.contender()) else { return false };
+        let Some(record) = lease.entry_record() else { return false };
+        let Some(own) = lease.contender() else { return false };
+
         let all = self.entries(&record.path).filter_map(Lease::contender);
         let ahead = all.filter(|other| other.position < own.position && other.attempt != own.attempt);
         ahead.collect::<Contenders>().admits(own.mode)
     }
 
-    /// Notes a change of an entry that is older than this state, but is no entry here.
-    fn note_return(&mut self, lease: &Lease) {
-        // This state must be past the creation, the stamp and the edit.
-        let is_old = lease
-            .contender()
-            .is_some_and(|entry| (entry.position.saturating_add(2)..lease.revision).contains(&self.revision));
-        if is_old
-            && self.forgotten_revision.is_none()
-            && !lease.is_deleted
-            && self.owned.get(&lease.name).and_then(Lease::entry_record).is_none()
-        {
-            self.returned.insert(lease.uid.clone());
-        }
-    }
-
+    /// Replaces the state with a listing at `revision`.
     pub(super) fn load(&mut self, revision: u64, leases: Vec<Lease>, server_time: Option<SystemTime>) {
-        leases.iter().for_each(|lease| self.note_return(lease));
+        // These steps compare the listing with the old state, so they come first.
+        for lease in &leases {
+            self.note_return(lease);
+        }
         self.returned.retain(|uid| leases.iter().any(|lease| lease.uid == *uid));
-        let went_back_from = (revision < self.revision).then_some(self.revision);
-        self.forgotten_revision =
-            self.forgotten_revision.max(went_back_from).filter(|high| revision <= *high);
-        let before = std::mem::take(&mut self.sessions);
+        self.update_forgotten_revision(revision);
+
+        let old_sessions = std::mem::take(&mut self.sessions);
         self.revision = revision;
         self.owned = HashMap::new();
         self.queues = HashMap::new();
         for lease in leases {
-            let is_same = |old: &Lease| {
-                old.uid == lease.uid && old.record == lease.record && old.revision <= lease.revision
-            };
-            if let Some(seen) = before.get(&lease.name).filter(|seen| is_same(&seen.lease)) {
+            if let Some(seen) = old_sessions.get(&lease.name)
+                && seen.has_same_renewal(&lease)
+            {
+                // A listing is no renewal, so the session keeps its deadlines.
                 self.sessions.insert(lease.name.clone(), SeenSession { lease, ..*seen });
-                continue;
+            } else {
+                // Without a plausible age, a session is overdue until its next renewal.
+                let age = plausible_age(&lease, server_time).unwrap_or(Duration::MAX);
+                self.insert(lease, age);
             }
-            // Without a plausible age, the session is overdue until its next renewal.
-            let age = server_time.zip(lease.written_at).filter(|(now, then)| *then <= *now + MAX_CLOCK_SKEW);
-            self.insert(
-                lease,
-                age.map_or(Duration::MAX, |(now, then)| now.duration_since(then).unwrap_or_default()),
-            );
         }
         self.queue_signals.send_all();
     }
@@ -130,7 +153,8 @@ impl State {
     /// Applies an event, which may be older than the last listing.
     pub(super) fn apply(&mut self, lease: Lease) {
         // A waiter that read a staged write would race with its writer.
-        if lease.is_deleted || lease.register_record().is_none_or(|record| record.staged.is_none()) {
+        let has_staged_write = lease.register_record().is_some_and(|record| record.staged.is_some());
+        if lease.is_deleted || !has_staged_write {
             self.register_signals.send(&lease.name);
         }
         if lease.revision <= self.revision {
@@ -138,47 +162,104 @@ impl State {
         }
         self.note_return(&lease);
         self.revision = lease.revision;
-        // A foreign edit is no renewal.
-        if let Some(seen) = self.sessions.get_mut(&lease.name).filter(|_| !lease.is_deleted)
+
+        // A foreign edit is no renewal, so the session keeps its deadlines.
+        if !lease.is_deleted
+            && let Some(seen) = self.sessions.get_mut(&lease.name)
             && seen.lease.record == lease.record
         {
             seen.lease = lease;
             return;
         }
-        if self.sessions.remove(&lease.name).is_some() && (lease.is_deleted || !lease.is_session()) {
+
+        // A session that has ended may have entries in any queue.
+        let old_session = self.sessions.remove(&lease.name);
+        let is_live_session = lease.is_session() && !lease.is_deleted;
+        if old_session.is_some() && !is_live_session {
             self.queue_signals.send_all();
         }
-        if let Some(Record::Entry(old)) = self.owned.remove(&lease.name).and_then(|old| old.record) {
-            if self
-                .queues
-                .get_mut(&old.path)
-                .is_some_and(|names| names.remove(&lease.name) && names.is_empty())
-            {
-                self.queues.remove(&old.path);
-            }
-            self.queue_signals.send(&old.path);
-        }
+
+        self.remove_owned(&lease.name);
         self.insert(lease, Duration::ZERO);
     }
 
-    fn insert(&mut self, lease: Lease, age: Duration) {
-        match &lease.record {
-            _ if lease.is_deleted => {}
-            Some(Record::Session { ttl_ms, .. }) => {
-                let now = Instant::now();
-                let ttl = Duration::from_millis(*ttl_ms).min(MAX_SESSION_TIME);
-                let expires_at = now + ttl;
-                let overdue_at = now + ttl.saturating_sub(age);
-                self.sessions.insert(lease.name.clone(), SeenSession { lease, expires_at, overdue_at });
-            }
-            record if lease.owner.is_some() => {
-                if let Some(Record::Entry(entry)) = record {
-                    self.queues.entry(entry.path.clone()).or_default().insert(lease.name.clone());
-                    self.queue_signals.send(&entry.path);
-                }
-                self.owned.insert(lease.name.clone(), lease);
-            }
-            _ => {}
+    /// Notes a change of an entry that is older than this state, but is no entry here.
+    fn note_return(&mut self, lease: &Lease) {
+        let Some(entry) = lease.contender() else { return };
+        if lease.is_deleted || self.forgotten_revision.is_some() {
+            return;
+        }
+
+        // This state must be past the creation, the stamp and the edit.
+        let earliest_edit = entry.position.saturating_add(MIN_REVISIONS_TO_EDIT);
+        let is_old = (earliest_edit..lease.revision).contains(&self.revision);
+        if is_old && !self.has_entry(&lease.name) {
+            self.returned.insert(lease.uid.clone());
         }
     }
+
+    fn has_entry(&self, name: &str) -> bool {
+        self.owned.get(name).is_some_and(|lease| lease.entry_record().is_some())
+    }
+
+    /// Notes whether a listing has gone back, or has passed the forgotten revisions.
+    fn update_forgotten_revision(&mut self, listed_revision: u64) {
+        if listed_revision < self.revision {
+            self.forgotten_revision = self.forgotten_revision.max(Some(self.revision));
+        } else if self.forgotten_revision.is_some_and(|forgotten| listed_revision > forgotten) {
+            self.forgotten_revision = None;
+        }
+    }
+
+    /// Adds a session that was renewed `age` ago, or a Lease with an owner. Ignores all others.
+    fn insert(&mut self, lease: Lease, age: Duration) {
+        if lease.is_deleted {
+            return;
+        }
+
+        if let Some(Record::Session { ttl_ms, .. }) = lease.record {
+            let ttl = Duration::from_millis(ttl_ms).min(MAX_SESSION_TIME);
+            let seen = SeenSession::new(lease, ttl, age);
+            self.sessions.insert(seen.lease.name.clone(), seen);
+        } else if lease.owner.is_some() {
+            self.insert_owned(lease);
+        }
+    }
+
+    /// Adds a Lease with an owner. An entry also joins its queue.
+    fn insert_owned(&mut self, lease: Lease) {
+        if let Some(Record::Entry(entry)) = &lease.record {
+            let names = self.queues.entry(entry.path.clone()).or_default();
+            names.insert(lease.name.clone());
+            self.queue_signals.send(&entry.path);
+        }
+
+        self.owned.insert(lease.name.clone(), lease);
+    }
+
+    /// Removes a Lease with an owner. An entry also leaves its queue.
+    fn remove_owned(&mut self, name: &str) {
+        let Some(lease) = self.owned.remove(name) else { return };
+        let Some(Record::Entry(entry)) = lease.record else { return };
+
+        if let Some(names) = self.queues.get_mut(&entry.path) {
+            let was_queued = names.remove(name);
+            if was_queued && names.is_empty() {
+                self.queues.remove(&entry.path);
+            }
+        }
+
+        self.queue_signals.send(&entry.path);
+    }
+}
+
+/// Returns the time since a Lease was written, according to the servers' wall clocks.
+fn plausible_age(lease: &Lease, server_time: Option<SystemTime>) -> Option<Duration> {
+    let now = server_time?;
+    let written_at = lease.written_at?;
+    if written_at > now + MAX_CLOCK_SKEW {
+        return None;
+    }
+
+    Some(now.duration_since(written_at).unwrap_or_default())
 }

@@ -70,27 +70,37 @@ impl Connector {
 
     /// Names the server for error messages.
     pub(super) fn server(&self) -> String {
-        self.cluster.lock().as_ref().map_or("the API server".into(), |cluster| cluster.endpoints.to_string())
+        match &*self.cluster.lock() {
+            Some(cluster) => cluster.endpoints.to_string(),
+            None => "the API server".into(),
+        }
     }
 
     /// Creates a pool. Sends requests only to choose among several addresses.
     pub(super) async fn connect(&self) -> Result<Pool> {
         if let Some(client) = self.application_client.clone() {
             let echo = async |request: Request<Body>| Ok::<_, Infallible>(Response::new(request.into_body()));
-            return Ok(Pool { client, route: Route::Application(Client::new(tower::service_fn(echo), "")) });
+            let echo_client = Client::new(tower::service_fn(echo), "");
+            return Ok(Pool { client, route: Route::Application(echo_client) });
         }
         let cluster = &self.reload().await?;
         if cluster.config.proxy_url.is_some() {
             return Pool::new(cluster, None).await;
         }
-        if let [only] = &cluster.endpoints.resolve().await?[..] {
+
+        let addresses = cluster.endpoints.resolve().await?;
+        if let [only] = &addresses[..] {
             return Pool::new(cluster, Some(only.clone())).await;
         }
-        let attempt = |endpoint| async move {
+
+        let try_address = |endpoint| async move {
             let pool = Pool::new(cluster, Some(endpoint)).await?;
-            pool.send(&super::request("GET", "/version", None)?).await.map(|_| pool)
+            let probe = super::request("GET", "/version", None)?;
+            pool.send(&probe).await?;
+            Ok(pool)
         };
-        Ok(cluster.endpoints.connect(attempt).await?.1)
+        let (_, pool) = cluster.endpoints.connect(try_address).await?;
+        Ok(pool)
     }
 
     /// Reads the configuration again, for rotated credentials. A backend never follows the
@@ -107,70 +117,104 @@ impl Connector {
     }
 
     async fn load(&self, known: Option<&Cluster>) -> Result<Cluster> {
-        let KubernetesConfig { client_config, kubeconfig, context, token, hosts, resolver, .. } =
-            &self.config;
-        let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
-        let is_named =
-            context.is_some() || std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
-        let config = match (client_config, kubeconfig) {
-            (Some(config), _) => config.clone(),
-            (None, Some(path)) => {
-                let file = Kubeconfig::read_from(path).map_err(invalid_config)?;
-                Config::from_custom_kubeconfig(file, &options).await.map_err(invalid_config)?
-            }
-            // `infer` would fall back from a damaged file to the Pod's cluster.
-            (None, None) if is_named => Config::from_kubeconfig(&options).await.map_err(invalid_config)?,
-            (None, None) => Config::infer()
-                .await
-                .map_err(|_| invalid_config("neither ~/.kube/config nor the files of a Pod can be used"))?,
-        };
-        let token = match (token, &config.auth_info) {
-            (None, AuthInfo { token: None, token_file: Some(path), .. }) => {
-                // The known secret remembers the last accepted token.
-                let read = Secret::from_file(path)?;
-                known.and_then(|known| known.token.clone()).filter(|known| *known == read).or(Some(read))
-            }
-            _ => token.clone(),
-        };
-        let plugin = match (&token, &config.auth_info) {
-            (None, AuthInfo { token: None, password: None, auth_provider: None, exec: Some(exec), .. }) => {
-                let same = known.filter(|known| json!(known.config.auth_info.exec) == json!(exec));
-                Some(
-                    same.and_then(|known| known.plugin.clone())
-                        .map_or_else(|| plugin::secret(exec.clone()), Ok)?,
-                )
-            }
-            _ => None,
-        };
+        let config = self.load_config().await?;
+        let token = self.load_token(&config.auth_info, known)?;
+        let plugin = if token.is_some() { None } else { load_plugin(&config.auth_info, known)? };
+
+        let KubernetesConfig { hosts, resolver, .. } = &self.config;
         let endpoints = match known {
             Some(known) => known.endpoints.clone(),
             None if hosts.is_empty() => Endpoints::new([host_of(&config.cluster_url)?], resolver.clone()),
             None => Endpoints::new(hosts.clone(), resolver.clone()),
         };
+        let proxy = self.load_proxy(&config, known)?;
 
-        let plain_proxy = config.proxy_url.as_ref().filter(|url| url.scheme_str() == Some("http"));
-        let proxy = match known.filter(|known| known.config.proxy_url == config.proxy_url) {
-            Some(known) => known.proxy.clone(),
-            None => {
-                plain_proxy.map(host_of).transpose()?.map(|host| Endpoints::new([host], resolver.clone()))
-            }
-        };
         Ok(Cluster { config, token, plugin, endpoints, proxy })
     }
+
+    async fn load_config(&self) -> Result<Config> {
+        let KubernetesConfig { client_config, kubeconfig, context, .. } = &self.config;
+        let options = KubeConfigOptions { context: context.clone(), ..KubeConfigOptions::default() };
+        let is_named =
+            context.is_some() || std::env::var_os("KUBECONFIG").is_some_and(|path| !path.is_empty());
+
+        if let Some(config) = client_config {
+            Ok(config.clone())
+        } else if let Some(path) = kubeconfig {
+            let file = Kubeconfig::read_from(path).map_err(invalid_config)?;
+            Config::from_custom_kubeconfig(file, &options).await.map_err(invalid_config)
+        } else if is_named {
+            // `infer` would fall back from a damaged file to the Pod's cluster.
+            Config::from_kubeconfig(&options).await.map_err(invalid_config)
+        } else {
+            Config::infer()
+                .await
+                .map_err(|_| invalid_config("neither ~/.kube/config nor the files of a Pod can be used"))
+        }
+    }
+
+    fn load_token(&self, user: &AuthInfo, known: Option<&Cluster>) -> Result<Option<Secret>> {
+        if let Some(token) = &self.config.token {
+            return Ok(Some(token.clone()));
+        }
+
+        let AuthInfo { token: None, token_file: Some(path), .. } = user else { return Ok(None) };
+        let from_file = Secret::from_file(path)?;
+
+        match known {
+            // The known secret remembers the last accepted token.
+            Some(Cluster { token: Some(token), .. }) if *token == from_file => Ok(Some(token.clone())),
+            _ => Ok(Some(from_file)),
+        }
+    }
+
+    fn load_proxy(&self, config: &Config, known: Option<&Cluster>) -> Result<Option<Endpoints>> {
+        if let Some(known) = known
+            && known.config.proxy_url == config.proxy_url
+        {
+            return Ok(known.proxy.clone());
+        }
+
+        match &config.proxy_url {
+            Some(url) if url.scheme_str() == Some("http") => {
+                let host = host_of(url)?;
+                Ok(Some(Endpoints::new([host], self.config.resolver.clone())))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+fn load_plugin(user: &AuthInfo, known: Option<&Cluster>) -> Result<Option<Secret>> {
+    let AuthInfo { token: None, password: None, auth_provider: None, exec: Some(exec), .. } = user else {
+        return Ok(None);
+    };
+
+    if let Some(known) = known
+        && json!(known.config.auth_info.exec) == json!(exec)
+        && let Some(plugin) = &known.plugin
+    {
+        return Ok(Some(plugin.clone()));
+    }
+
+    plugin::secret(exec.clone()).map(Some)
 }
 
 fn host_of(url: &Uri) -> Result<Host> {
     let (Some(scheme @ ("http" | "https")), Some(name)) = (url.scheme_str(), url.host()) else {
         return Err(invalid_config("the server's URL must start with https://HOST"));
     };
-    let port = url.port_u16().unwrap_or(if scheme == "http" { 80 } else { 443 });
+
+    let default_port = if scheme == "http" { 80 } else { 443 };
+    let port = url.port_u16().unwrap_or(default_port);
     Ok(Host::new(name.trim_matches(['[', ']']), port))
 }
 
 /// Replaces the host of a proxy's URL, and keeps its credentials.
 fn with_address(url: &Uri, endpoint: &Endpoint) -> Result<Uri> {
     let authority = url.authority().map_or("", |authority| authority.as_str());
-    let credentials = &authority[..authority.rfind('@').map_or(0, |at| at + 1)];
+    let host_start = authority.rfind('@').map_or(0, |at| at + 1);
+    let credentials = &authority[..host_start];
     format!("http://{credentials}{}", endpoint.address()).parse().map_err(invalid_config)
 }
 
@@ -192,18 +236,27 @@ impl Pool {
             credential.set_certificate(&mut config.auth_info);
         }
         if let Some(endpoint) = &endpoint {
-            config.tls_server_name.get_or_insert(host_of(&config.cluster_url)?.name().into());
+            let host = host_of(&config.cluster_url)?;
+            config.tls_server_name.get_or_insert(host.name().into());
+
             let mut url = config.cluster_url.into_parts();
             let address = endpoint.address().to_string().parse().map_err(invalid_config)?;
-            let named = url.authority.replace(address).and_then(|named| named.as_str().parse().ok());
-            config.headers.extend(named.map(|named| (HOST, named)));
+            let old_authority = url.authority.replace(address);
+            if let Some(authority) = old_authority
+                && let Ok(header) = authority.as_str().parse()
+            {
+                config.headers.push((HOST, header));
+            }
             config.cluster_url = Uri::from_parts(url).map_err(invalid_config)?;
         }
         // With several addresses, the client chooses by itself.
-        if let (Some(url), Some(proxy)) = (&mut config.proxy_url, &cluster.proxy)
-            && let [only] = &proxy.resolve().await?[..]
+        if let Some(url) = &mut config.proxy_url
+            && let Some(proxy) = &cluster.proxy
         {
-            *url = with_address(url, only)?;
+            let addresses = proxy.resolve().await?;
+            if let [only] = &addresses[..] {
+                *url = with_address(url, only)?;
+            }
         }
         leasehold_tls::install_provider()?;
         // Reading the files blocks, and so does an `auth-provider`.
@@ -222,16 +275,15 @@ impl Pool {
     /// Sends a request. Repeats it only with another token, after the server has refused the first.
     /// An [error page](error_page) is an error.
     pub(super) async fn send(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
-        match &self.route {
-            Route::Own(cluster, _) => match (&cluster.token, &cluster.plugin) {
-                (Some(secret), _) => secret.log_in(|token| self.send_once(request, Some(token))).await,
-                // A new certificate takes effect in the next pool, which follows a refusal.
-                (_, Some(plugin)) => {
-                    plugin.log_in(|json| self.send_once(request, Credential::parse(&json).token)).await
-                }
-                _ => self.send_once(request, None).await,
-            },
-            Route::Application(_) => self.send_once(request, None).await,
+        let Route::Own(cluster, _) = &self.route else { return self.send_once(request, None).await };
+
+        if let Some(secret) = &cluster.token {
+            secret.log_in(|token| self.send_once(request, Some(token))).await
+        } else if let Some(plugin) = &cluster.plugin {
+            // A new certificate takes effect in the next pool, which follows a refusal.
+            plugin.log_in(|json| self.send_once(request, Credential::parse(&json).token)).await
+        } else {
+            self.send_once(request, None).await
         }
     }
 

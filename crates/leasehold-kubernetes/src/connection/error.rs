@@ -25,7 +25,9 @@ pub(super) fn no_reply_kind(method: &Method) -> BackendErrorKind {
 pub(super) fn invalid_config(error: impl Display) -> BackendError {
     // The rest of a parser's error quotes the file, with its secrets.
     let text = error.to_string();
-    let cause = text.split_inclusive("YAML").next().and_then(|text| text.lines().next()).unwrap_or_default();
+    let before_quote = text.split_inclusive("YAML").next().unwrap_or_default();
+    let cause = before_quote.lines().next().unwrap_or_default();
+
     let remedy = "check KUBECONFIG and its context, or run in a Pod with a service account token";
     with_remedy(InvalidConfig, format!("no usable configuration: {cause}"), remedy)
 }
@@ -67,10 +69,13 @@ pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendErr
             "check the server and the certificate authority in the kubeconfig",
         );
     }
-    match causes().filter_map(|cause| cause.downcast_ref()).any(hyper_util::client::legacy::Error::is_connect)
-    {
-        true => with_remedy(Unavailable, cause, "check the server's address, and any NetworkPolicy"),
-        false => BackendError::new(no_reply_kind(method), cause),
+
+    let is_connect_error =
+        causes().filter_map(|cause| cause.downcast_ref()).any(hyper_util::client::legacy::Error::is_connect);
+    if is_connect_error {
+        with_remedy(Unavailable, cause, "check the server's address, and any NetworkPolicy")
+    } else {
+        BackendError::new(no_reply_kind(method), cause)
     }
 }
 
@@ -126,6 +131,8 @@ impl Refusal {
             408 | 499.. => (no_reply_kind(method), ""),
             _ => (InvalidConfig, "check that the address leads to an API server"),
         };
-        with_remedy(kind, if message.is_empty() { self.code.to_string() } else { message.into() }, remedy)
+
+        let cause = if message.is_empty() { self.code.to_string() } else { message.into() };
+        with_remedy(kind, cause, remedy)
     }
 }

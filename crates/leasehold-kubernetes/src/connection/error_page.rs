@@ -80,7 +80,8 @@ pub(super) fn settle(error: BackendError, method: &Method, had_session: bool) ->
         return error;
     };
 
-    let kind = match page.0.as_u16() {
+    let ErrorPage(status) = page;
+    let kind = match status.as_u16() {
         401 if !had_session => Unauthenticated,
         // A redirect, or plain HTTP at a port with TLS.
         300..=400 if !had_session => InvalidConfig,

@@ -89,9 +89,22 @@ fn request(method: &str, path: &str, body: Option<&Value>) -> Result<Request<Byt
         ("PATCH", _) => "application/merge-patch+json",
         _ => "application/json",
     };
-    let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, content_type);
-    let request = request.header(USER_AGENT, concat!("leasehold/", env!("CARGO_PKG_VERSION")));
-    request.body(body.map(Value::to_string).unwrap_or_default().into()).map_err(error::invalid_config)
+    let body = body.map(Value::to_string).unwrap_or_default();
+
+    Request::builder()
+        .method(method)
+        .uri(path)
+        .header(CONTENT_TYPE, content_type)
+        .header(USER_AGENT, concat!("leasehold/", env!("CARGO_PKG_VERSION")))
+        .body(body.into())
+        .map_err(error::invalid_config)
+}
+
+/// Returns the pause that a refusal asks for, but at least a second.
+fn retry_pause(response: &Response<Body>) -> Duration {
+    let header = response.headers().get(RETRY_AFTER);
+    let seconds: Option<u32> = header.and_then(|value| value.to_str().ok()?.parse().ok());
+    Duration::from_secs(seconds.unwrap_or(1).max(1).into())
 }
 
 fn escape(text: &str) -> String {
@@ -153,7 +166,8 @@ impl Api {
     }
 
     fn discard(&self, pool: &Arc<Pool>) {
-        if self.pool.lock().take_if(|current| Arc::ptr_eq(current, pool)).is_some() {
+        let is_discarded = self.pool.lock().take_if(|current| Arc::ptr_eq(current, pool)).is_some();
+        if is_discarded {
             pool.mark_bad();
         }
     }
@@ -197,7 +211,8 @@ impl Call<'_> {
     /// Deletes a Lease that is still unchanged. The reply has no revision.
     pub(crate) async fn delete(&self, old: &Lease) -> Result<bool> {
         let options = json!({"preconditions": {"uid": old.uid, "resourceVersion": old.revision.to_string()}});
-        Ok(self.on_lease("DELETE", &format!("/{}", old.name), Some(&options)).await?.is_some())
+        let deleted = self.on_lease("DELETE", &format!("/{}", old.name), Some(&options)).await?;
+        Ok(deleted.is_some())
     }
 
     /// Deletes a Lease in any state.
@@ -221,11 +236,13 @@ impl Call<'_> {
     /// Opens a watch for the changes after `revision`.
     pub(crate) async fn watch(&self, selector: &str, revision: u64) -> Result<Watch> {
         let query = format!("watch=true&labelSelector={}&resourceVersion={revision}", escape(selector));
-        Ok(Watch::new(self.fetch(&format!("{}?{query}", self.api.leases)).await?.into_body()))
+        let response = self.fetch(&format!("{}?{query}", self.api.leases)).await?;
+        Ok(Watch::new(response.into_body()))
     }
 
     pub(crate) async fn version(&self) -> Result<Value> {
-        self.parse(&Method::GET, self.fetch("/version").await?, Value::is_object).await
+        let response = self.fetch("/version").await?;
+        self.parse(&Method::GET, response, Value::is_object).await
     }
 
     /// Tries one of the [`VERBS`], without changing anything.
@@ -244,7 +261,8 @@ impl Call<'_> {
     }
 
     async fn fetch(&self, path: &str) -> Result<Response<Body>> {
-        let reply = Box::pin(self.send(&request("GET", path, None)?)).await?;
+        let request = request("GET", path, None)?;
+        let reply = Box::pin(self.send(&request)).await?;
         reply.map_err(|refusal| self.describe(refusal.to_error(&Method::GET)))
     }
 
@@ -270,15 +288,19 @@ impl Call<'_> {
     ) -> Result<T> {
         let page = ErrorPage(response.status());
         let body = self.read_body(method, response).await?;
-        let decoded = serde_json::from_slice(&body).ok().filter(is_expected);
-        decoded.ok_or_else(|| self.describe(page.to_error(method)))
+
+        match serde_json::from_slice(&body) {
+            Ok(decoded) if is_expected(&decoded) => Ok(decoded),
+            _ => Err(self.describe(page.to_error(method))),
+        }
     }
 
     async fn read_body(&self, method: &Method, response: Response<Body>) -> Result<Bytes> {
         let read = timeout_at(self.deadline(), response.into_body().collect_bytes()).await;
-        read.ok()
-            .and_then(|read| read.ok())
-            .ok_or_else(|| self.error(no_reply_kind(method), "the reply is incomplete"))
+        match read {
+            Ok(Ok(body)) => Ok(body),
+            _ => Err(self.error(no_reply_kind(method), "the reply is incomplete")),
+        }
     }
 
     /// Sends a request, and repeats it after the refusals that will pass.
@@ -287,29 +309,32 @@ impl Call<'_> {
         let mut is_ready = false;
         loop {
             let response = match self.send_once(request).await {
+                Ok(response) => response,
                 // The next pool reads the credentials again.
-                Err(error) if error.kind() == Unauthenticated && std::mem::take(&mut may_be_outdated) => {
+                Err(error) if error.kind() == Unauthenticated && may_be_outdated => {
+                    may_be_outdated = false;
                     continue;
                 }
-                Ok(response) if response.status().is_success() => {
-                    if self.is_patient {
-                        *self.deadline.lock() = Instant::now() + self.api.request_timeout;
-                    }
-                    return Ok(Ok(response));
-                }
-                response => response?,
+                Err(error) => return Err(error),
             };
-            let seconds =
-                response.headers().get(RETRY_AFTER).and_then(|text| text.to_str().ok()?.parse().ok());
-            let pause = Duration::from_secs(seconds.unwrap_or(1_u32).max(1).into());
-            let refusal = Refusal::new(response.status(), &self.read_body(request.method(), response).await?);
+
+            let code = response.status();
+            if code.is_success() {
+                if self.is_patient {
+                    *self.deadline.lock() = Instant::now() + self.api.request_timeout;
+                }
+                return Ok(Ok(response));
+            }
+
+            let pause = retry_pause(&response);
+            let body = self.read_body(request.method(), response).await?;
+            let refusal = Refusal::new(code, &body);
             let error = refusal.to_error(request.method());
             if refusal.code == StatusCode::TOO_MANY_REQUESTS && Instant::now() + pause * 2 < self.deadline() {
                 sleep(pause).await;
             } else if error.kind() == PermissionDenied && !is_ready {
                 // A starting server denies everything until it has loaded the roles.
-                let status = self.send_once(&self::request("GET", READINESS_PATH, None)?).await?.status();
-                is_ready = !status.is_server_error() && status != StatusCode::FORBIDDEN;
+                is_ready = self.probe_readiness().await?;
                 if !is_ready {
                     let cause = format!("the server may be starting: {}", error.message());
                     return Err(self.describe(error.reworded(Unavailable, cause)));
@@ -320,13 +345,22 @@ impl Call<'_> {
         }
     }
 
+    /// Returns `true` if the server has finished its start.
+    async fn probe_readiness(&self) -> Result<bool> {
+        let probe = request("GET", READINESS_PATH, None)?;
+        let status = self.send_once(&probe).await?.status();
+        Ok(!status.is_server_error() && status != StatusCode::FORBIDDEN)
+    }
+
     async fn send_once(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
-        let pool = timeout_at(self.deadline(), self.api.pool(self.slow_after.is_some())).await;
-        let Some(pool) = pool.ok().filter(|_| Instant::now() < self.deadline()) else {
-            return Err(self.error(
-                Unavailable,
-                "no time was left after the address lookup, the credential plugin or earlier requests",
-            ));
+        let is_renewal = self.slow_after.is_some();
+        let pool = match timeout_at(self.deadline(), self.api.pool(is_renewal)).await {
+            Ok(pool) if Instant::now() < self.deadline() => pool,
+            _ => {
+                let cause =
+                    "no time was left after the address lookup, the credential plugin or earlier requests";
+                return Err(self.error(Unavailable, cause));
+            }
         };
         let had_session = self.api.connector.had_session();
         let failed = |error, method: &Method| self.describe(error_page::settle(error, method, had_session));
@@ -336,15 +370,22 @@ impl Call<'_> {
         let mut sending = std::pin::pin!(timeout_at(self.deadline(), pool.send(request)));
         let sent = tokio::select! {
             sent = &mut sending => sent,
-            () = sleep(self.slow_after.unwrap_or_default()), if self.slow_after.is_some() => {
+            () = sleep(self.slow_after.unwrap_or_default()), if is_renewal => {
                 self.api.discard(&pool);
                 sending.await
             }
         };
-        if !matches!(&sent, Ok(Ok(response)) if !response.status().is_server_error()) {
+
+        let is_pool_healthy = matches!(&sent, Ok(Ok(response)) if !response.status().is_server_error());
+        if !is_pool_healthy {
             self.api.discard(&pool);
         }
-        let timed_out = |_| Err(BackendError::new(no_reply_kind(request.method()), "no reply in time"));
-        sent.unwrap_or_else(timed_out).map_err(|error| failed(error, request.method()))
+
+        let error = match sent {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => error,
+            Err(_) => BackendError::new(no_reply_kind(request.method()), "no reply in time"),
+        };
+        Err(failed(error, request.method()))
     }
 }

@@ -22,6 +22,10 @@ use crate::Result;
 /// run, because a plugin with a cache returns the same credential.
 const LEAD: Duration = Duration::from_secs(10);
 
+/// The time that a plugin gets to exit after it has closed its output.
+const EXIT_GRACE: Duration = Duration::from_secs(2);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// The `status` in a plugin's output.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -56,17 +60,41 @@ impl Credential {
 pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
     Secret::from_callback(async move || -> Result<_> {
         let output = run(&plugin).await?;
-        let json = serde_saphyr::from_str::<Value>(&output).unwrap_or_default()["status"].to_string();
+        let document: Value = serde_saphyr::from_str(&output).unwrap_or_default();
+        let json = document["status"].to_string();
+
         let credential = Credential::parse(&json);
         if credential.token.is_none() && credential.client_key_data.is_none() {
             return Err(unauthenticated("the credential plugin has failed"));
         }
-        Ok((json, credential.time_left().map_or(Duration::MAX, |time| time.saturating_sub(LEAD).max(LEAD))))
+
+        let lifetime = match credential.time_left() {
+            Some(time_left) => time_left.saturating_sub(LEAD).max(LEAD),
+            None => Duration::MAX,
+        };
+        Ok((json, lifetime))
     })
 }
 
 /// Returns the plugin's output. Ignores its exit status, which a program loses if it reaps orphans.
 async fn run(plugin: &ExecConfig) -> Result<String> {
+    let cannot_start = |cause| unauthenticated(&format!("the credential plugin cannot be started: {cause}"));
+    let process = command_of(plugin).spawn().map_err(cannot_start)?;
+    let mut child = KillOnDrop { process };
+
+    let stdout = child.process.stdout.take();
+    let output = tokio::task::spawn_blocking(|| io::read_to_string(stdout?).ok()).await;
+
+    // The plugin may still be saving its cache.
+    let give_up_at = Instant::now() + EXIT_GRACE;
+    while child.is_running() && Instant::now() < give_up_at {
+        sleep(EXIT_POLL_INTERVAL).await;
+    }
+
+    Ok(output.ok().flatten().unwrap_or_default())
+}
+
+fn command_of(plugin: &ExecConfig) -> Command {
     let is_silent = plugin.interactive_mode == Some(ExecInteractiveMode::Never);
     let is_interactive = !is_silent && io::stdin().is_terminal();
     let mut spec = json!({"interactive": is_interactive});
@@ -85,24 +113,28 @@ async fn run(plugin: &ExecConfig) -> Result<String> {
     for name in plugin.drop_env.iter().flatten() {
         command.env_remove(name);
     }
-    let cannot_start = |cause| unauthenticated(&format!("the credential plugin cannot be started: {cause}"));
-    let mut child = KillOnDrop(command.spawn().map_err(cannot_start)?);
-    let stdout = child.0.stdout.take();
-    let output = tokio::task::spawn_blocking(|| io::read_to_string(stdout?).ok()).await;
-    // The plugin may still be saving its cache.
-    let give_up_at = Instant::now() + Duration::from_secs(2);
-    while matches!(child.0.try_wait(), Ok(None)) && Instant::now() < give_up_at {
-        sleep(Duration::from_millis(5)).await;
-    }
-    Ok(output.ok().flatten().unwrap_or_default())
+    command
 }
 
-struct KillOnDrop(Child);
+struct KillOnDrop {
+    process: Child,
+}
+
+impl KillOnDrop {
+    fn is_running(&mut self) -> bool {
+        matches!(self.process.try_wait(), Ok(None))
+    }
+}
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        if matches!(self.0.try_wait(), Ok(None)) && self.0.kill().is_ok() {
-            let _ = self.0.wait();
+        if !self.is_running() {
+            return;
+        }
+
+        let killed = self.process.kill();
+        if killed.is_ok() {
+            let _ = self.process.wait();
         }
     }
 }

@@ -32,7 +32,8 @@ impl Watch {
     /// Dropping the future loses no event.
     pub(crate) async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
-            let data = self.body.frame().await?.ok()?.into_data().ok()?;
+            let frame = self.body.frame().await?.ok()?;
+            let data = frame.into_data().ok()?;
             let Some(end) = data.iter().rposition(|byte| *byte == b'\n') else {
                 self.received.extend_from_slice(&data);
                 continue;

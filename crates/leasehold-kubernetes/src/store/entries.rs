@@ -30,7 +30,7 @@ use super::after_write;
 use super::session::LeaseSession;
 use crate::Result;
 use crate::connection::Call;
-use crate::layout::entry_name;
+use crate::layout::{ShownAs, entry_name};
 use crate::lease::{Base64, EntryRecord, Lease, Record};
 
 /// The shortest hold for which `kubectl` stops showing a former waiter as waiting.
@@ -54,7 +54,8 @@ impl LeaseSession {
         let looks_busy = !contenders(self.cache.state.lock().entries(queue.as_str())).admits(new.mode);
         if new.only_if_free && looks_busy {
             let leases = self.read_queue(call, queue).await?;
-            if !contenders(&leases).admits(new.mode) && leases.iter().all(|lease| lease.name != name) {
+            let is_busy = !contenders(&leases).admits(new.mode);
+            if is_busy && leases.iter().all(|lease| lease.name != name) {
                 return Ok(EnqueueReply::Busy);
             }
         }
@@ -67,22 +68,25 @@ impl LeaseSession {
             stamp: None,
             version: None,
         });
-        let created = self.put(call, None, self.layout.encode_own(&name, &record, true)?).await?;
-        match self.place(call, queue, new, created.clone()).await {
-            Err(error) if !error.is_transient() => {
-                // If this fails too, the reconciliation removes the entry.
-                if let Some(created) = created {
-                    let _ = call.delete_named(&created.name).await;
-                }
-                // The engine repeats an enqueue after a refused login.
-                Err(if error.kind() == BackendErrorKind::Unauthenticated {
-                    after_write(error)
-                } else {
-                    error
-                })
-            }
-            placed => placed.map_err(after_write),
+        let body = self.layout.encode_own(&name, &record, ShownAs::Waiter)?;
+        let created = self.put(call, None, body).await?;
+
+        let error = match self.place(call, queue, new, created.clone()).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) if error.is_transient() => return Err(after_write(error)),
+            Err(error) => error,
+        };
+
+        // If this fails too, the reconciliation removes the entry.
+        if let Some(created) = created {
+            let _ = call.delete_named(&created.name).await;
         }
+
+        // The engine repeats an enqueue after a refused login.
+        if error.kind() == BackendErrorKind::Unauthenticated {
+            return Err(after_write(error));
+        }
+        Err(error)
     }
 
     /// Completes the enqueue of an entry that this call or an earlier call has created.
@@ -95,9 +99,9 @@ impl LeaseSession {
     ) -> Result<EnqueueReply> {
         let name = entry_name(queue, new.attempt);
         let stamped = self.stamp(call, &name, created).await?;
-        let Some((entry, lease)) = stamped.and_then(|lease| Some((lease.entry()?, lease))) else {
-            return Ok(EnqueueReply::Withdrawn);
-        };
+        let Some(lease) = stamped else { return Ok(EnqueueReply::Withdrawn) };
+        let Some(entry) = lease.entry() else { return Ok(EnqueueReply::Withdrawn) };
+
         self.cache.reach(call, lease.revision).await?;
         match self.cache.entry(&name) {
             Some(cached) if cached.uid == lease.uid => self.cache.close_gaps(call).await?,
@@ -148,18 +152,21 @@ impl LeaseSession {
             if known.is_none() {
                 known = self.get(call, name).await?;
             }
-            let Some((record, lease)) = known.and_then(|lease| Some((lease.stamped()?, lease))) else {
-                return Ok(None);
-            };
+            let Some(lease) = known else { return Ok(None) };
+            let Some(record) = lease.stamped() else { return Ok(None) };
             if lease.is_stamped() {
                 return Ok(Some(lease));
             }
             // So `kubectl` never shows a waiter as a holder.
             self.cache.reach(call, lease.revision).await?;
-            let is_waiting = !self.cache.state.lock().admits(&lease);
-            let stamped = match self.owns(&lease) {
-                true => self.layout.encode_own(name, &Record::Entry(record), is_waiting)?,
-                false => self.layout.encode(name, &Record::Entry(record))?,
+            let is_admitted = self.cache.state.lock().admits(&lease);
+            let shown_as = if is_admitted { ShownAs::Holder } else { ShownAs::Waiter };
+
+            let record = Record::Entry(record);
+            let stamped = if self.owns(&lease) {
+                self.layout.encode_own(name, &record, shown_as)?
+            } else {
+                self.layout.encode(name, &record)?
             };
             known = self.put(call, Some(&lease), stamped).await?;
         }
@@ -187,16 +194,24 @@ impl LeaseSession {
                     let path = queue.to_string();
                     let session = self.layout.session.clone();
                     let tombstone = Record::Tombstone { path, attempt: attempt.to_string(), session };
-                    self.put(call, old.as_ref(), self.layout.encode(&name, &tombstone)?).await?.is_some()
+                    let body = self.layout.encode(&name, &tombstone)?;
+                    let written = self.put(call, old.as_ref(), body).await?;
+                    written.is_some()
                 }
             };
             if is_done {
                 break old;
             }
         };
-        let Some(old) = old.filter(|old| old.entry_record().is_some()) else { return Ok(None) };
+
+        let old = match old {
+            Some(old) if old.entry_record().is_some() => old,
+            _ => return Ok(None),
+        };
         self.cache.see_removal(call, &old).await.map_err(after_write)?;
-        // A deletion returns no revision. The signal makes the replicas load the cache's revision.
+
+        // A deletion returns no revision. The signal makes the queue replicas load the cache's
+        // revision.
         let state = self.cache.state.lock();
         let is_own = self.owns(&old);
         if is_own {
@@ -220,22 +235,19 @@ impl LeaseSession {
                 None => self.read_entry(call, &name).await?,
                 cached => cached,
             };
-            let Some((record, old)) = old.and_then(|old| Some((old.stamped()?, old))) else {
-                return Ok(UpdateReply::NoEntry);
-            };
+            let Some(old) = old else { return Ok(UpdateReply::NoEntry) };
+            let Some(record) = old.stamped() else { return Ok(UpdateReply::NoEntry) };
             if !has_version(&old) {
                 return Ok(UpdateReply::VersionDiffers);
             }
             let value = Base64(change.value.clone());
             let record = Record::Entry(EntryRecord { mode: change.mode, value, version: None, ..record });
-            if let Some(new) = self.put(call, Some(&old), self.layout.encode(&name, &record)?).await? {
-                self.cache.reach(call, new.revision).await.map_err(after_write)?;
-                self.check_alive(&self.cache.state.lock(), call.what)?;
-                return Ok(UpdateReply::Done(EntryRevision {
-                    revision: new.revision,
-                    is_own: self.owns(&new),
-                }));
-            }
+            let body = self.layout.encode(&name, &record)?;
+            let Some(new) = self.put(call, Some(&old), body).await? else { continue };
+
+            self.cache.reach(call, new.revision).await.map_err(after_write)?;
+            self.check_alive(&self.cache.state.lock(), call.what)?;
+            return Ok(UpdateReply::Done(EntryRevision { revision: new.revision, is_own: self.owns(&new) }));
         }
     }
 
@@ -243,12 +255,17 @@ impl LeaseSession {
     pub(super) async fn read_entry(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
         let cached = self.cache.entry(name);
         let read = self.get(call, name).await?;
-        match (read.as_ref().filter(|lease| lease.entry_record().is_some()), cached) {
-            (Some(entry), _) => self.cache.reach(call, entry.revision).await?,
-            (None, Some(removed)) => self.cache.see_removal(call, &removed).await?,
-            (None, None) => {}
+
+        if let Some(lease) = &read
+            && lease.entry_record().is_some()
+        {
+            self.cache.reach(call, lease.revision).await?;
+        } else if let Some(removed) = cached {
+            self.cache.see_removal(call, &removed).await?;
         }
-        self.check_alive(&self.cache.state.lock(), call.what).map(|()| read)
+
+        self.check_alive(&self.cache.state.lock(), call.what)?;
+        Ok(read)
     }
 
     /// Lists the entries and tombstones of a queue, and waits until the cache has seen them.
@@ -257,16 +274,16 @@ impl LeaseSession {
             self.sweep_during(call).await;
         }
         let leases = self.list(call, &self.layout.select_queue(queue)).await?;
-        self.cache.reach(call, leases.iter().map(|lease| lease.revision).max().unwrap_or(0)).await?;
+        let newest = leases.iter().map(|lease| lease.revision).max().unwrap_or(0);
+        self.cache.reach(call, newest).await?;
         Ok(leases)
     }
 
     fn has_dead_entry(&self, queue: &KeyPath) -> bool {
         let state = self.cache.state.lock();
         let now = Instant::now();
-        state
-            .entries(queue.as_str())
-            .any(|lease| state.owner_of(lease).is_none_or(|owner| owner.expires_at <= now))
+        let is_dead = |lease| state.owner_of(lease).is_none_or(|owner| owner.expires_at <= now);
+        state.entries(queue.as_str()).any(is_dead)
     }
 
     fn owns(&self, lease: &Lease) -> bool {
@@ -276,31 +293,48 @@ impl LeaseSession {
     /// Corrects the text for `kubectl` in entries that have stopped waiting. No grant depends on
     /// this text, so a short hold saves the request.
     pub(super) async fn show_holders(&self) {
-        let mut before = HashSet::new();
+        let mut admitted_before = HashSet::new();
         loop {
             sleep(MIN_SHOWN_HOLD).await;
-            let admitted: Vec<Lease> = {
-                let state = self.cache.state.lock();
-                let mut waiting: Vec<_> =
-                    state.owned.values().filter(|lease| lease.is_shown_waiting && self.owns(lease)).collect();
-                waiting.sort_by_key(|lease| lease.contender().map(|entry| entry.position));
-                // All entries behind a waiter wait too.
-                let mut blocked = HashSet::new();
-                waiting.retain(|lease| {
-                    let queue = lease.entry_record().map(|record| &record.path);
-                    !blocked.contains(&queue) && (state.admits(lease) || !blocked.insert(queue))
-                });
-                waiting.into_iter().cloned().collect()
-            };
-            for lease in admitted.iter().filter(|lease| before.contains(&lease.uid)).collect::<Vec<_>>() {
-                if let Some(record) = lease.stamped()
-                    && let Ok(shown) = self.layout.encode_own(&lease.name, &Record::Entry(record), false)
+
+            let admitted = self.admitted_but_shown_waiting();
+            for lease in &admitted {
+                if admitted_before.contains(&lease.uid)
+                    && let Some(record) = lease.stamped()
+                    && let Ok(shown) =
+                        self.layout.encode_own(&lease.name, &Record::Entry(record), ShownAs::Holder)
                 {
                     // The next round tries again.
                     let _ = self.api.upkeep("change of an entry").replace(lease, shown).await;
                 }
             }
-            before = admitted.into_iter().map(|lease| lease.uid).collect();
+
+            admitted_before = admitted.into_iter().map(|lease| lease.uid).collect();
         }
+    }
+
+    /// Returns the entries of this session that `kubectl` wrongly shows as waiting.
+    fn admitted_but_shown_waiting(&self) -> Vec<Lease> {
+        let state = self.cache.state.lock();
+        let mut waiting: Vec<_> =
+            state.owned.values().filter(|lease| lease.is_shown_waiting && self.owns(lease)).collect();
+        waiting.sort_by_key(|lease| lease.contender().map(|entry| entry.position));
+
+        let mut admitted = Vec::new();
+        let mut blocked_queues = HashSet::new();
+        for lease in waiting {
+            // All entries behind a waiter wait too.
+            let queue = lease.entry_record().map(|record| &record.path);
+            if blocked_queues.contains(&queue) {
+                continue;
+            }
+
+            if state.admits(lease) {
+                admitted.push(lease.clone());
+            } else {
+                blocked_queues.insert(queue);
+            }
+        }
+        admitted
     }
 }

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 
 use super::session::LeaseSession;
 use crate::Result;
-use crate::cache::SeenSession;
+use crate::cache::{SeenSession, State};
 use crate::connection::{Call, MAX_CALLS};
 use crate::lease::Lease;
 
@@ -36,7 +36,8 @@ const MAX_OVERDUE_SESSIONS: usize = 100;
 
 /// Runs all steps, even if some fail.
 async fn run_all(steps: Vec<impl Future<Output = Result<()>>>) -> Result<()> {
-    stream::iter(steps).buffer_unordered(MAX_CALLS).collect::<Vec<_>>().await.into_iter().collect()
+    let results: Vec<_> = stream::iter(steps).buffer_unordered(MAX_CALLS).collect().await;
+    results.into_iter().collect()
 }
 
 /// Removes the newest entries first, so observers seldom take a dead waiter for the holder.
@@ -52,35 +53,45 @@ impl LeaseSession {
     /// Removes the expired sessions, and the Leases of ended sessions. Usually sends no request.
     pub(super) async fn sweep(&self) -> Result<()> {
         let _sweeping = self.sweeping.lock().await;
-        let expired = {
-            let state = self.cache.state.lock();
-            let now = Instant::now();
-            let expired = state.sessions.values().filter(|seen| seen.expires_at <= now);
-            let expired = expired.map(|seen| &seen.lease).filter(|lease| lease.name != self.layout.session);
-            expired
-                .chain(state.owned.values().filter(|lease| state.returned.contains(&lease.uid)))
-                .cloned()
-                .collect()
-        };
-        let removed = remove_all(expired, |lease| self.remove(lease)).await;
-        let mut left = HashMap::<_, Vec<_>>::new();
-        {
-            let state = self.cache.state.lock();
-            for lease in state
-                .owned
-                .values()
-                .filter(|lease| state.owner_of(lease).is_none() && !state.returned.contains(&lease.uid))
-            {
-                left.entry(lease.owner.clone().unwrap_or_default()).or_default().push(lease.clone());
+
+        let due = self.expired_and_returned();
+        let removed = remove_all(due, |lease| self.remove(lease)).await;
+
+        let orphans = self.orphans_by_owner();
+        let removals =
+            orphans.into_iter().map(|(owner, leases)| self.remove_if_ended(owner, leases)).collect();
+        run_all(removals).await?;
+        removed
+    }
+
+    /// Returns the other sessions that have expired, and the entries that came back after an edit.
+    fn expired_and_returned(&self) -> Vec<Lease> {
+        let state = self.cache.state.lock();
+        let now = Instant::now();
+
+        let expired = state.sessions.values().filter(|seen| seen.expires_at <= now);
+        let expired = expired.map(|seen| &seen.lease).filter(|lease| lease.name != self.layout.session);
+        let returned = state.owned.values().filter(|lease| state.returned.contains(&lease.uid));
+        expired.chain(returned).cloned().collect()
+    }
+
+    /// Returns the Leases whose session is missing from the cache, by the name of that session.
+    fn orphans_by_owner(&self) -> HashMap<String, Vec<Lease>> {
+        let mut orphans = HashMap::<_, Vec<_>>::new();
+        let state = self.cache.state.lock();
+        for lease in state.owned.values() {
+            if state.owner_of(lease).is_none() && !state.returned.contains(&lease.uid) {
+                let owner = lease.owner.clone().unwrap_or_default();
+                orphans.entry(owner).or_default().push(lease.clone());
             }
         }
-        let removals = left.into_iter().map(|(owner, leases)| self.remove_if_ended(owner, leases)).collect();
-        run_all(removals).await.and(removed)
+        orphans
     }
 
     /// Sweeps before a read. After a failure, the read shows the remaining entries.
     pub(super) async fn sweep_during(&self, call: &Call<'_>) {
-        let _ = timeout((call.deadline() - Instant::now()) / 2, Box::pin(self.sweep())).await;
+        let time_left = call.deadline() - Instant::now();
+        let _ = timeout(time_left / 2, Box::pin(self.sweep())).await;
     }
 
     async fn remove_if_ended(&self, owner: String, leases: Vec<Lease>) -> Result<()> {
@@ -89,7 +100,12 @@ impl LeaseSession {
             // The watch has skipped the session.
             Some(session) if session.is_session() => return self.cache.restart(&call).await,
             // A renewal would repair a damaged session, so its Lease goes first.
-            Some(damaged) if !damaged.is_deleted && !call.delete(&damaged).await? => return Ok(()),
+            Some(damaged) if !damaged.is_deleted => {
+                let is_deleted = call.delete(&damaged).await?;
+                if !is_deleted {
+                    return Ok(());
+                }
+            }
             _ => {}
         }
         remove_all(leases, |lease| self.remove(lease)).await
@@ -99,13 +115,15 @@ impl LeaseSession {
     async fn remove(&self, old: Lease) -> Result<()> {
         let call = self.api.upkeep(WHAT);
         call.delete(&old).await?;
-        self.cache
-            .catch_up(&call, |state| {
-                let cached =
-                    state.sessions.get(&old.name).map(|seen| &seen.lease).or(state.owned.get(&old.name));
-                cached.is_none_or(|cached| cached.revision != old.revision)
-            })
-            .await
+
+        let is_shown = |state: &State| {
+            let cached = match state.sessions.get(&old.name) {
+                Some(seen) => Some(&seen.lease),
+                None => state.owned.get(&old.name),
+            };
+            cached.is_none_or(|cached| cached.revision != old.revision)
+        };
+        self.cache.catch_up(&call, is_shown).await
     }
 
     /// Returns the time until the next expiry that this session may await.
@@ -124,24 +142,43 @@ impl LeaseSession {
         let state = self.cache.state.lock();
         let now = Instant::now();
         // Behind a broken watch, all sessions look dead. Then a try must fail in time.
-        state.sessions.get(&self.layout.session).filter(|own| own.expires_at > now + self.ttl / 3)?;
-        let is_overdue =
-            |seen: &&SeenSession| seen.overdue_at <= now && seen.lease.name != self.layout.session;
-        let owned =
-            || state.entries(queue.as_str()).filter_map(|lease| Some((lease, state.owner_of(lease)?)));
-        let is_free =
-            || owned().filter_map(|(lease, _)| lease.contender()).collect::<Contenders>().admits(mode);
-        let blocked_until =
-            owned().map(|(_, owner)| owner).filter(is_overdue).map(|seen| seen.expires_at).max();
-        let expiries = || {
-            let has_entry = |seen: &&SeenSession| {
-                state.owned.values().any(|lease| lease.owner.as_ref() == Some(&seen.lease.name))
-            };
-            let all =
-                state.sessions.values().filter(is_overdue).filter(has_entry).map(|seen| seen.expires_at);
-            all.filter(|at| *at <= now + self.ttl)
+        let own = state.sessions.get(&self.layout.session)?;
+        if own.expires_at <= now + self.ttl / 3 {
+            return None;
+        }
+
+        let blocked_until = self.blocked_until(&state, queue, mode, now);
+        let crowded_until = self.crowded_until(&state, now);
+        let last_expiry = blocked_until.max(crowded_until)?;
+        Some(last_expiry - now)
+    }
+
+    /// Returns the last expiry of the overdue sessions in a queue, unless it admits `mode` anyway.
+    fn blocked_until(&self, state: &State, queue: &KeyPath, mode: Mode, now: Instant) -> Option<Instant> {
+        let owners = state.entries(queue.as_str()).filter_map(|lease| state.owner_of(lease));
+        let overdue = owners.filter(|seen| self.is_overdue(seen, now));
+        let last_expiry = overdue.map(|seen| seen.expires_at).max()?;
+
+        let owned = state.entries(queue.as_str()).filter(|lease| state.owner_of(lease).is_some());
+        let contenders: Contenders = owned.filter_map(Lease::contender).collect();
+        if contenders.admits(mode) { None } else { Some(last_expiry) }
+    }
+
+    /// Returns the last expiry of the overdue sessions with entries, if they are too many. Ignores
+    /// those that expire more than this session's TTL from now.
+    fn crowded_until(&self, state: &State, now: Instant) -> Option<Instant> {
+        let has_entry = |seen: &SeenSession| {
+            state.owned.values().any(|lease| lease.owner.as_ref() == Some(&seen.lease.name))
         };
-        let crowded_until = expiries().nth(MAX_OVERDUE_SESSIONS).and_then(|_| expiries().max());
-        blocked_until.filter(|_| !is_free()).max(crowded_until).map(|at| at - now)
+        let overdue = state.sessions.values().filter(|seen| self.is_overdue(seen, now) && has_entry(seen));
+        let expiries = overdue.map(|seen| seen.expires_at).filter(|at| *at <= now + self.ttl);
+
+        let is_crowded = expiries.clone().nth(MAX_OVERDUE_SESSIONS).is_some();
+        if is_crowded { expiries.max() } else { None }
+    }
+
+    /// A session is never overdue for itself.
+    fn is_overdue(&self, seen: &SeenSession, now: Instant) -> bool {
+        seen.overdue_at <= now && seen.lease.name != self.layout.session
     }
 }

@@ -9,11 +9,11 @@
 //! 3. A later listing shows every earlier entry. If there is none, the Lease is deleted, unless a
 //!    renewal has removed the mark. So a wrong clock can end an idle session, but no hold early.
 //! 4. Under a full quota, no session can open and observe. So the backend remembers the sessions
-//!    between its attempts, and deletes a session that has kept its revision for its TTL.
+//!    between its tries, and deletes a session that has kept its revision for its TTL.
 //! 5. A dropped future leaves at most marks, and the next opening continues from there.
 
 use std::collections::{HashMap, HashSet};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::try_join_all;
 use leasehold_core::backend::sync::Mutex;
@@ -33,6 +33,15 @@ const MAX_REMOVALS: usize = 64;
 /// The time at which a backend first saw each session, by uid and revision.
 pub(crate) type FirstSeen = Mutex<HashMap<(String, u64), Instant>>;
 
+/// The sessions of a listing that an opening may remove.
+#[derive(Default)]
+struct Leftovers<'a> {
+    /// The sessions that have kept their revision for their TTL.
+    expired: Vec<&'a Lease>,
+    /// The overdue or marked sessions without entries, each with the record that marks it.
+    idle: Vec<(&'a Lease, Record)>,
+}
+
 pub(super) fn is_marked(lease: &Lease) -> bool {
     matches!(lease.record, Some(Record::Session { renewal, .. }) if renewal & MARK != 0)
 }
@@ -50,60 +59,59 @@ impl LeaseSession {
     pub(super) async fn remove_leftovers(&self, call: &Call<'_>) -> Result<()> {
         let selector = self.layout.select_all_but_registers();
         let listing = call.list(&selector, 0, "").await?;
-        let leases = listing
-            .objects
-            .into_iter()
-            .map(|object| self.layout.decode(object))
-            .collect::<Result<Vec<_>>>()?;
-        let mut expired = Vec::new();
-        let mut idle = Vec::new();
-        let busy = owners(&leases);
-        {
-            let mut first_seen = self.first_seen.lock();
-            let earlier = std::mem::take(&mut *first_seen);
-            for lease in &leases {
-                let Some(Record::Session { ttl_ms, renewal }) = lease.record else { continue };
-                let key = (lease.uid.clone(), lease.revision);
-                let ttl = Duration::from_millis(ttl_ms);
-                let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
-                first_seen.insert(key, since);
-                let age = listing
-                    .server_time
-                    .zip(lease.written_at)
-                    .and_then(|(now, then)| now.duration_since(then).ok());
-                if since.elapsed() >= ttl {
-                    expired.push(lease);
-                } else if (age > Some(ttl) || is_marked(lease))
-                    && !busy.contains(&lease.name)
-                    && lease.name != self.layout.session
-                {
-                    idle.push((lease, Record::Session { ttl_ms, renewal: renewal | MARK }));
-                }
-            }
-        }
+        let leases = self.layout.decode_all(listing.objects)?;
+        let Leftovers { mut expired, mut idle } = self.observe_sessions(&leases, listing.server_time);
+
         expired.truncate(MAX_CALLS);
         delete_all(call, expired).await?;
         idle.truncate(MAX_REMOVALS);
         for batch in idle.chunks(MAX_CALLS) {
             let mut marks = Vec::new();
             for (lease, record) in batch {
-                marks.push(call.replace(lease, self.layout.encode(&lease.name, record)?));
+                let body = self.layout.encode(&lease.name, record)?;
+                marks.push(call.replace(lease, body));
             }
-            let marked = try_join_all(marks).await?.into_iter().flatten();
-            let marked = marked.map(|object| self.layout.decode(object)).collect::<Result<Vec<_>>>()?;
+            let replies = try_join_all(marks).await?;
+            let marked = self.layout.decode_all(replies.into_iter().flatten())?;
+
             let later = self.list(call, &selector).await?;
             let busy = owners(&later);
-            delete_all(
-                call,
-                marked.iter().filter(|lease| is_marked(lease) && !busy.contains(&lease.name)).collect(),
-            )
-            .await?;
+            let still_idle =
+                marked.iter().filter(|lease| is_marked(lease) && !busy.contains(&lease.name)).collect();
+            delete_all(call, still_idle).await?;
+
             // Another process is doing the same.
             if marked.len() < batch.len() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Notes when each listed session was first seen, and picks the leftovers among them.
+    fn observe_sessions<'a>(&self, leases: &'a [Lease], server_time: Option<SystemTime>) -> Leftovers<'a> {
+        let mut leftovers = Leftovers::default();
+        let busy = owners(leases);
+
+        let mut first_seen = self.first_seen.lock();
+        let earlier = std::mem::take(&mut *first_seen);
+        for lease in leases {
+            let Some(Record::Session { ttl_ms, renewal }) = lease.record else { continue };
+
+            let key = (lease.uid.clone(), lease.revision);
+            let since = earlier.get(&key).copied().unwrap_or_else(Instant::now);
+            first_seen.insert(key, since);
+
+            let ttl = Duration::from_millis(ttl_ms);
+            let looks_dead = lease.is_older_than(ttl, server_time) || is_marked(lease);
+            let is_own = lease.name == self.layout.session;
+            if since.elapsed() >= ttl {
+                leftovers.expired.push(lease);
+            } else if looks_dead && !is_own && !busy.contains(&lease.name) {
+                leftovers.idle.push((lease, Record::Session { ttl_ms, renewal: renewal | MARK }));
+            }
+        }
+        leftovers
     }
 }
 

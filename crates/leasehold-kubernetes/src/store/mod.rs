@@ -28,9 +28,11 @@ use self::session::LeaseSession;
 use crate::Result;
 use crate::connection::Api;
 use crate::layout::{entry_name, register_name};
-use crate::lease::Lease;
+use crate::lease::{Base64, Lease};
 
-pub(crate) struct KubernetesStore(Arc<LeaseSession>);
+pub(crate) struct KubernetesStore {
+    session: Arc<LeaseSession>,
+}
 
 /// Marks an error that follows a write, whatever the failed request has done.
 fn after_write(error: BackendError) -> BackendError {
@@ -46,7 +48,8 @@ fn without_effect(error: BackendError) -> BackendError {
 fn resyncs<T>(mut signals: watch::Receiver<()>) -> impl Stream<Item = WatchEvent<T>> {
     signals.mark_changed();
     stream::unfold(signals, async |mut signals| {
-        signals.changed().await.ok().map(|()| (WatchEvent::Resync, signals))
+        signals.changed().await.ok()?;
+        Some((WatchEvent::Resync, signals))
     })
 }
 
@@ -60,7 +63,7 @@ impl KubernetesStore {
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
         let session = Arc::new(LeaseSession::new(api, first_seen, options, new));
         session.check_rights().await.map_err(without_effect)?;
-        Ok((Self(session.clone()), async move { session.serve().await }))
+        Ok((Self { session: session.clone() }, async move { session.serve().await }))
     }
 }
 
@@ -68,28 +71,29 @@ impl Store for KubernetesStore {
     const NAME: &'static str = "Kubernetes";
 
     async fn open(&self) -> Result<()> {
-        self.0.open().await.map_err(without_effect)
+        self.session.open().await.map_err(without_effect)
     }
 
     async fn renew(&self) -> Result<()> {
-        self.0.renew().await
+        self.session.renew().await
     }
 
     async fn close(&self) -> Result<()> {
-        self.0.close().await
+        self.session.close().await
     }
 
     async fn sweep(&self, _is_awaited: bool) -> Result<Option<Duration>> {
-        self.0.sweep().await?;
-        Ok(self.0.next_expiry())
+        self.session.sweep().await?;
+        Ok(self.session.next_expiry())
     }
 
     async fn wait_reconnected(&self) {
-        self.0.cache.reconnected.notified().await;
+        self.session.cache.reconnected.notified().await;
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
-        self.0.enqueue(&self.0.call("creation of an entry")?, queue, entry).await
+        let call = self.session.call("creation of an entry")?;
+        self.session.enqueue(&call, queue, entry).await
     }
 
     async fn withdraw(
@@ -98,22 +102,26 @@ impl Store for KubernetesStore {
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>> {
-        let call = self.0.api.call("removal of an entry");
-        self.0.check_alive(&self.0.cache.state.lock(), call.what)?;
-        self.0.withdraw(&call, queue, attempt, status).await
+        let call = self.session.api.call("removal of an entry");
+        self.session.check_alive(&self.session.cache.state.lock(), call.what)?;
+        self.session.withdraw(&call, queue, attempt, status).await
     }
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
-        self.0.update_entry(&self.0.call("change of an entry")?, queue, change).await
+        let call = self.session.call("change of an entry")?;
+        self.session.update_entry(&call, queue, change).await
     }
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
-        let call = self.0.call("read of an entry")?;
-        Ok(self.0.read_entry(&call, &entry_name(queue, attempt)).await?.and_then(|lease| lease.entry()))
+        let call = self.session.call("read of an entry")?;
+        let lease = self.session.read_entry(&call, &entry_name(queue, attempt)).await?;
+        Ok(lease.as_ref().and_then(Lease::entry))
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
-        let leases = self.0.read_queue(&self.0.call("listing of entries")?, queue).await?;
+        let call = self.session.call("listing of entries")?;
+        let leases = self.session.read_queue(&call, queue).await?;
+
         let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
         entries.sort_by_key(|entry| entry.order);
         Ok(entries)
@@ -121,14 +129,19 @@ impl Store for KubernetesStore {
 
     /// Fails after the end of the session, because its entries outlive it and must not be granted.
     async fn load_queue(&self, queue: &KeyPath, _scope: ReplicaScope) -> Result<LoadedQueue> {
-        self.0.cache.check_access()?;
-        let state = self.0.cache.state.lock();
+        self.session.cache.check_access()?;
+        let state = self.session.cache.state.lock();
         let now = Instant::now();
-        self.0.check_alive(&state, "listing of a queue")?;
+        self.session.check_alive(&state, "listing of a queue")?;
+
         let listed =
             |lease: &Lease| Some(ListedEntry { contender: lease.contender()?, version: lease.version() });
         let entries = state.entries(queue.as_str()).filter_map(listed).collect();
-        let time_left = |lease| state.owner_of(lease).map_or(Duration::ZERO, |owner| owner.expires_at - now);
+
+        let time_left = |lease| match state.owner_of(lease) {
+            Some(owner) => owner.expires_at - now,
+            None => Duration::ZERO,
+        };
         let next_expiry = state.entries(queue.as_str()).map(time_left).min();
         Ok(LoadedQueue {
             snapshot: QueueSnapshot { revision: state.revision, entries },
@@ -139,11 +152,11 @@ impl Store for KubernetesStore {
 
     async fn reload(&self) {
         // After an error, the cache keeps trying.
-        let _ = self.0.cache.refresh(&self.0.api.upkeep("listing of a queue")).await;
+        let _ = self.session.cache.refresh(&self.session.api.upkeep("listing of a queue")).await;
     }
 
     fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
-        self.0.pending_expiry(queue, mode)
+        self.session.pending_expiry(queue, mode)
     }
 
     fn confirm_grant<'a>(
@@ -159,68 +172,73 @@ impl Store for KubernetesStore {
         queue: &KeyPath,
         _scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send {
-        resyncs(self.0.cache.state.lock().queue_signals.subscribe(queue.to_string()))
+        resyncs(self.session.cache.state.lock().queue_signals.subscribe(queue.to_string()))
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
-        let call = self.0.call("listing of queues")?;
-        self.0.cache.refresh(&call).await?;
-        self.0.sweep_during(&call).await;
-        let state = self.0.cache.state.lock();
-        let start = KeyPath::prefix(&self.0.layout.namespace, kind);
+        let call = self.session.call("listing of queues")?;
+        self.session.cache.refresh(&call).await?;
+        self.session.sweep_during(&call).await;
+
+        let state = self.session.cache.state.lock();
+        let start = KeyPath::prefix(&self.session.layout.namespace, kind);
         let segments = state.queues.keys().filter_map(|path| path.strip_prefix(&start));
         Ok(segments.filter(|segment| segment.starts_with(prefix)).map(str::to_owned).collect())
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
-        let call = self.0.api.upkeep("listing of the session's entries");
-        let leases = self.0.list(&call, &self.0.layout.select_owned()).await?;
+        let call = self.session.api.upkeep("listing of the session's entries");
+        let leases = self.session.list(&call, &self.session.layout.select_owned()).await?;
+
         let own = leases.iter().filter_map(Lease::entry_record).filter_map(|record| {
-            let queue = KeyPath::parse_queue(&self.0.layout.namespace, &record.path)?;
+            let queue = KeyPath::parse_queue(&self.session.layout.namespace, &record.path)?;
             Some(OwnEntry { queue, attempt: record.attempt })
         });
         Ok(own.collect())
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        let call = self.0.api.call("read of a register");
-        let lease = self.0.read_register(&call, &register_name(register)).await?;
-        Ok(lease.and_then(|lease| {
-            Some(VersionedValue {
-                value: lease.register_record()?.value.clone()?.0,
-                version: lease.version(),
-            })
-        }))
+        let call = self.session.api.call("read of a register");
+        let lease = self.session.read_register(&call, &register_name(register)).await?;
+
+        let Some(lease) = lease else { return Ok(None) };
+        let Some(record) = lease.register_record() else { return Ok(None) };
+        Ok(record.value.clone().map(|Base64(value)| VersionedValue { value, version: lease.version() }))
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
-        let call = self.0.call("write of a register")?;
+        let call = self.session.call("write of a register")?;
         match &write.if_held {
-            Some(held) => self.0.write_if_held(&call, register, &write, held).await,
-            None => self.0.write(&call, register, &write).await,
+            Some(held) => self.session.write_if_held(&call, register, &write, held).await,
+            None => self.session.write(&call, register, &write).await,
         }
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
-        let call = self.0.call("deletion of a register")?;
+        let call = self.session.call("deletion of a register")?;
         let name = register_name(register);
-        while let Some(lease) =
-            self.0.read_register(&call, &name).await?.filter(|lease| lease.version() == version)
-        {
-            if call.delete(&lease).await? {
+
+        loop {
+            let lease = match self.session.read_register(&call, &name).await? {
+                Some(lease) if lease.version() == version => lease,
+                _ => return Ok(DeleteOutcome::VersionDiffers),
+            };
+
+            let is_deleted = call.delete(&lease).await?;
+            if is_deleted {
                 return Ok(DeleteOutcome::Deleted);
             }
         }
-        Ok(DeleteOutcome::VersionDiffers)
     }
 
     async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>> {
-        let call = self.0.api.call("listing of registers");
-        registers::list_keys(&call, &self.0.layout, Some(&self.0), kind, &page.after, page.limit).await
+        let call = self.session.api.call("listing of registers");
+        registers::list_keys(&call, &self.session.layout, Some(&self.session), kind, &page.after, page.limit)
+            .await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {
-        let before = self.0.cache.revision();
+        let before = self.session.cache.revision();
         let version = self.read(register).await?.map_or(0, |read| read.version);
         Ok(RegisterState { version, revision: before.max(version) })
     }
@@ -229,6 +247,6 @@ impl Store for KubernetesStore {
         &self,
         register: &KeyPath,
     ) -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send {
-        resyncs(self.0.cache.state.lock().register_signals.subscribe(register_name(register)))
+        resyncs(self.session.cache.state.lock().register_signals.subscribe(register_name(register)))
     }
 }

@@ -15,7 +15,7 @@ use leasehold_core::backend::{
 use super::registers::{list_keys, record_of};
 use crate::connection::Api;
 use crate::layout::{Layout, register_name};
-use crate::lease::{Lease, Record};
+use crate::lease::{Base64, Lease, Record};
 
 /// Above this number of sessions, listing all sessions replaces reading each.
 const MAX_SINGLE_READS: usize = 4;
@@ -30,26 +30,20 @@ impl KubernetesReader {
     async fn living(&self, what: &'static str, selector: &str) -> Result<Vec<Lease>, BackendError> {
         let call = self.api.call(what);
         let listing = call.list(selector, 0, "").await?;
-        let mut leases = listing
-            .objects
-            .into_iter()
-            .map(|object| self.layout.decode(object))
-            .collect::<Result<Vec<_>, _>>()?;
+        let mut leases = self.layout.decode_all(listing.objects)?;
+
         let owners: HashSet<_> = leases.iter().filter_map(|lease| lease.owner.clone()).collect();
         let sessions = if owners.len() > MAX_SINGLE_READS {
             call.list(&self.layout.select_kind("session"), 0, "").await?.objects
         } else {
-            try_join_all(owners.iter().map(|owner| call.get(owner))).await?.into_iter().flatten().collect()
+            let replies = try_join_all(owners.iter().map(|owner| call.get(owner))).await?;
+            replies.into_iter().flatten().collect()
         };
         let mut alive = HashSet::new();
         for object in sessions {
             let lease = self.layout.decode(object)?;
-            let age = listing
-                .server_time
-                .zip(lease.written_at)
-                .and_then(|(now, then)| now.duration_since(then).ok());
-            if matches!(lease.record, Some(Record::Session { ttl_ms, .. }) if age <= Some(Duration::from_millis(ttl_ms)))
-            {
+            let Some(Record::Session { ttl_ms, .. }) = lease.record else { continue };
+            if !lease.is_older_than(Duration::from_millis(ttl_ms), listing.server_time) {
                 alive.insert(lease.name);
             }
         }
@@ -65,9 +59,9 @@ impl Reader for KubernetesReader {
         let paths = leases
             .iter()
             .filter_map(|lease| KeyPath::parse_queue(&self.layout.namespace, &lease.entry_record()?.path));
-        Ok(paths
-            .filter(|path| path.native_kind() == Some(kind) && path.last_segment().starts_with(prefix))
-            .collect())
+        let is_wanted =
+            |path: &KeyPath| path.native_kind() == Some(kind) && path.last_segment().starts_with(prefix);
+        Ok(paths.filter(is_wanted).collect())
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
@@ -82,7 +76,7 @@ impl Reader for KubernetesReader {
         let Some(object) = call.get(&register_name(register)).await? else { return Ok(None) };
         let lease = self.layout.decode(object)?;
         let value = record_of(&call, &lease)?.value.clone();
-        Ok(value.map(|value| VersionedValue { value: value.0, version: lease.version() }))
+        Ok(value.map(|Base64(value)| VersionedValue { value, version: lease.version() }))
     }
 
     async fn registers(

@@ -28,18 +28,30 @@ use crate::lease::{Base64, Lease, Record, RegisterRecord, StagedWrite};
 
 const PAGE_SIZE: usize = 500;
 
+/// The outcome of a try to finish a staged write.
+enum FinishOutcome {
+    /// The entry still matched, so the register has the new value.
+    Committed,
+    /// The entry no longer matched, so the register is as it was before the staging.
+    Aborted,
+    /// The Lease has changed since it was read, so this try had no effect.
+    Conflict,
+}
+
 fn version_of(register: Option<&Lease>) -> u64 {
     register.map_or(0, Lease::version)
 }
 
 /// Returns the record in a Lease that has the name of a register.
 pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a RegisterRecord> {
-    let (kind, problem, remedy) = match lease.register_record() {
-        Some(record) => return Ok(record),
-        None if lease.is_deleted => {
-            (BackendErrorKind::Unavailable, "is being deleted", "remove its finalizers")
-        }
-        None => (BackendErrorKind::Corrupt, "is damaged or foreign", "undo the edit, or delete the Lease"),
+    if let Some(record) = lease.register_record() {
+        return Ok(record);
+    }
+
+    let (kind, problem, remedy) = if lease.is_deleted {
+        (BackendErrorKind::Unavailable, "is being deleted", "remove its finalizers")
+    } else {
+        (BackendErrorKind::Corrupt, "is damaged or foreign", "undo the edit, or delete the Lease")
     };
     Err(call.error(kind, &format!("the Lease {} {problem}", lease.name)).with_remedy(kind, remedy))
 }
@@ -70,20 +82,27 @@ impl LeaseSession {
             staged: None,
         });
         // Most writes need no read.
-        let mut written = match write.if_version {
-            Some(0) => self.put(call, None, self.layout.encode(&name, &record)?).await?,
-            version => self
-                .decode(call.patch(&name, &self.layout.encode_overwrite(&name, &record, version)?).await?)?,
+        let mut written = if write.if_version == Some(0) {
+            let body = self.layout.encode(&name, &record)?;
+            self.put(call, None, body).await?
+        } else {
+            let patch = self.layout.encode_overwrite(&name, &record, write.if_version)?;
+            let reply = call.patch(&name, &patch).await?;
+            self.decode(reply)?
         };
         loop {
-            if let Some(lease) = written.filter(|lease| lease.record.is_some()) {
+            if let Some(lease) = written
+                && lease.record.is_some()
+            {
                 return Ok(Written { version: lease.revision });
             }
             let old = self.read_register(call, &name).await?;
             if write.if_version.is_some_and(|version| version != version_of(old.as_ref())) {
                 return Ok(VersionDiffers);
             }
-            written = self.put(call, old.as_ref(), self.layout.encode(&name, &record)?).await?;
+
+            let body = self.layout.encode(&name, &record)?;
+            written = self.put(call, old.as_ref(), body).await?;
         }
     }
 
@@ -101,7 +120,8 @@ impl LeaseSession {
         loop {
             let old = self.read_register(call, &name).await?;
             // Keeps a former holder from disturbing the register.
-            if !self.is_held(call, &staged).await? {
+            let is_held = self.is_held(call, &staged).await?;
+            if !is_held {
                 return Ok(NotHeld);
             }
             if write.if_version.is_some_and(|version| version != version_of(old.as_ref())) {
@@ -113,65 +133,79 @@ impl LeaseSession {
                 version: old.as_ref().map(Lease::version),
                 staged: Some(staged.clone()),
             };
-            let new = self.layout.encode(&name, &Record::Register(record.clone()))?;
-            if let Some(lease) = self.put(call, old.as_ref(), new).await? {
-                let is_written =
-                    self.finish_own(call, &lease, &record, &staged).await.map_err(after_write)?;
-                return Ok(if is_written { Written { version: lease.revision } } else { NotHeld });
-            }
+            let body = self.layout.encode(&name, &Record::Register(record.clone()))?;
+            let Some(lease) = self.put(call, old.as_ref(), body).await? else { continue };
+
+            return self.finish_own(call, &lease, &record, &staged).await.map_err(after_write);
         }
     }
 
-    /// Returns `true` if the staged write is committed, by any session.
+    /// Finishes this session's staged write, or finds out how another session has finished it.
     async fn finish_own(
         &self,
         call: &Call<'_>,
         lease: &Lease,
         record: &RegisterRecord,
         staged: &StagedWrite,
-    ) -> Result<bool> {
-        if let Some(is_committed) = self.finish(call, lease, record, staged).await? {
-            return Ok(is_committed);
+    ) -> Result<RegisterWriteOutcome> {
+        let written = Written { version: lease.revision };
+        match self.finish(call, lease, record, staged).await? {
+            FinishOutcome::Committed => return Ok(written),
+            FinishOutcome::Aborted => return Ok(NotHeld),
+            FinishOutcome::Conflict => {}
         }
-        let version = version_of(self.read_register(call, &lease.name).await?.as_ref());
+
+        let current = self.read_register(call, &lease.name).await?;
+        let version = version_of(current.as_ref());
         if Some(version) == record.version {
-            return Ok(false);
+            return Ok(NotHeld);
         }
-        if version == lease.revision || self.is_held(call, staged).await? {
-            return Ok(true);
+        if version == lease.revision {
+            return Ok(written);
+        }
+
+        let is_still_held = self.is_held(call, staged).await?;
+        if is_still_held {
+            return Ok(written);
         }
         Err(call.error(BackendErrorKind::Indeterminate, "the hold ended during the write"))
     }
 
-    /// Commits (`true`) or aborts (`false`) a staged write. Returns `None` after a conflict.
+    /// Commits a staged write if its entry still matches, and otherwise aborts it.
     async fn finish(
         &self,
         call: &Call<'_>,
         lease: &Lease,
         record: &RegisterRecord,
         staged: &StagedWrite,
-    ) -> Result<Option<bool>> {
+    ) -> Result<FinishOutcome> {
         let is_held = self.is_held(call, staged).await?;
         let mut record = RegisterRecord { staged: None, ..record.clone() };
         if is_held {
             record.value = Some(staged.value.clone());
             record.version = Some(lease.revision);
         }
-        let is_done = match record.value {
-            Some(_) => call
-                .replace(lease, self.layout.encode(&lease.name, &Record::Register(record))?)
-                .await?
-                .is_some(),
-            None => call.delete(lease).await?,
+
+        let is_done = if record.value.is_some() {
+            let body = self.layout.encode(&lease.name, &Record::Register(record))?;
+            call.replace(lease, body).await?.is_some()
+        } else {
+            call.delete(lease).await?
         };
-        Ok(is_done.then_some(is_held))
+
+        if !is_done {
+            Ok(FinishOutcome::Conflict)
+        } else if is_held {
+            Ok(FinishOutcome::Committed)
+        } else {
+            Ok(FinishOutcome::Aborted)
+        }
     }
 
     async fn is_held(&self, call: &Call<'_>, staged: &StagedWrite) -> Result<bool> {
-        let entry = self.get(call, &staged.entry).await?.and_then(|lease| lease.contender());
-        Ok(entry.is_some_and(|entry| {
-            entry.position == staged.order && entry.mode.without_hint() == staged.mode.without_hint()
-        }))
+        let Some(lease) = self.get(call, &staged.entry).await? else { return Ok(false) };
+        let Some(entry) = lease.contender() else { return Ok(false) };
+        Ok(entry.position == staged.order && entry.mode.without_hint() == staged.mode.without_hint())
     }
 }
 
@@ -197,25 +231,31 @@ pub(super) async fn list_keys(
         for object in listing.objects {
             let lease = layout.decode(object)?;
             let Some(record) = lease.register_record() else { continue };
-            let Some(key) = record.path.strip_prefix(&prefix).filter(|key| key.as_bytes() > after) else {
+            let Some(key) = record.path.strip_prefix(&prefix) else { continue };
+            if key.as_bytes() <= after {
                 continue;
-            };
-            let exists = match (&record.value, session) {
-                (None, Some(session)) => session.read_register(call, &lease.name).await?.is_some(),
-                (value, _) => value.is_some(),
-            };
+            }
+
+            let mut exists = record.value.is_some();
+            if !exists && let Some(session) = session {
+                let finished = session.read_register(call, &lease.name).await?;
+                exists = finished.is_some();
+            }
             if exists {
                 keys.push(key.into());
             }
         }
         page = listing.next_page;
-        let last_wanted = keys.get(limit.saturating_sub(1)).filter(|_| is_ranked);
-        if page.is_empty()
-            || last_wanted.zip(keys.last()).is_some_and(|(wanted, last)| rank(wanted) < rank(last))
-        {
+        if page.is_empty() || (is_ranked && has_passed_last_rank(&keys, limit)) {
             keys.sort();
             keys.truncate(limit);
             return Ok(keys);
         }
     }
+}
+
+/// Returns `true` if `keys` continue beyond the rank of the last of their first `limit` keys.
+fn has_passed_last_rank(keys: &[Vec<u8>], limit: usize) -> bool {
+    let Some(last_wanted) = keys.get(limit.saturating_sub(1)) else { return false };
+    keys.last().is_some_and(|last| rank(last_wanted) < rank(last))
 }

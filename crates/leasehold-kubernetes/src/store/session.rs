@@ -72,30 +72,27 @@ impl LeaseSession {
     }
 
     pub(super) fn check_alive(&self, state: &State, what: &str) -> Result<()> {
-        let is_alive = state
-            .sessions
-            .get(&self.layout.session)
-            .is_some_and(|own| Some(&own.lease.uid) == self.uid.get() && !is_marked(&own.lease));
-        if is_alive { Ok(()) } else { Err(BackendError::session_ended(what)) }
+        match state.sessions.get(&self.layout.session) {
+            Some(own) if Some(&own.lease.uid) == self.uid.get() && !is_marked(&own.lease) => Ok(()),
+            _ => Err(BackendError::session_ended(what)),
+        }
     }
 
     /// Starts a call, unless the session is known to have ended.
     pub(super) fn call(&self, what: &'static str) -> Result<Call<'_>> {
         let call = self.api.call(what);
-        self.check_alive(&self.cache.state.lock(), what).map(|()| call)
+        self.check_alive(&self.cache.state.lock(), what)?;
+        Ok(call)
     }
 
     pub(super) async fn get(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
-        call.get(name).await?.map(|object| self.layout.decode(object)).transpose()
+        let reply = call.get(name).await?;
+        self.decode(reply)
     }
 
     pub(super) async fn list(&self, call: &Call<'_>, selector: &str) -> Result<Vec<Lease>> {
-        call.list(selector, 0, "")
-            .await?
-            .objects
-            .into_iter()
-            .map(|object| self.layout.decode(object))
-            .collect()
+        let listing = call.list(selector, 0, "").await?;
+        self.layout.decode_all(listing.objects)
     }
 
     /// Replaces `old` with `new`, or creates `new` if `old` is `None`. Returns `None` if the server
@@ -144,10 +141,10 @@ impl LeaseSession {
 
     pub(super) async fn open(&self) -> Result<()> {
         let call = self.opening();
-        let created =
-            self.put(&call, None, self.layout.encode(&self.layout.session, &self.next_record())?).await;
+        let body = self.layout.encode(&self.layout.session, &self.next_record())?;
+        let created = self.put(&call, None, body).await;
         if created.as_ref().is_err_and(|error| error.message().contains("quota: ")) {
-            // The next attempt may find room.
+            // The next try may find room.
             let _ = Box::pin(self.remove_leftovers(&call)).await;
         }
         let lease = created?.ok_or_else(|| call.error(BackendErrorKind::Unavailable, "the name is taken"))?;
@@ -159,8 +156,10 @@ impl LeaseSession {
         *self.first_watch.lock() = Some(watch?);
         if self.has_leftovers() {
             // No renewal is sent meanwhile.
-            let limit = ((self.open_by - Instant::now()) / 3).min(self.ttl / 6);
-            let _ = Box::pin(self.remove_leftovers(&self.api.upkeep_within(call.what, limit))).await;
+            let time_left = self.open_by - Instant::now();
+            let limit = (time_left / 3).min(self.ttl / 6);
+            let cleanup = self.api.upkeep_within(call.what, limit);
+            let _ = Box::pin(self.remove_leftovers(&cleanup)).await;
         }
         Ok(())
     }
@@ -172,7 +171,9 @@ impl LeaseSession {
         self.check_alive(&self.cache.state.lock(), call.what)?;
         let mut patch = self.layout.encode(&self.layout.session, &record)?;
         patch["metadata"]["uid"] = self.uid.get().cloned().into();
-        match self.decode(call.patch(&self.layout.session, &patch).await?)? {
+        let reply = call.patch(&self.layout.session, &patch).await?;
+
+        match self.decode(reply)? {
             Some(lease) if lease.record == Some(record) => {
                 self.renewed.send_replace((before, lease.revision));
                 Ok(())
@@ -193,7 +194,8 @@ impl LeaseSession {
     pub(super) async fn serve(&self) {
         let first_watch = self.first_watch.lock().take();
         let report_end = async {
-            self.cache.wait_until(|| self.check_alive(&self.cache.state.lock(), "").is_err()).await;
+            let has_ended = || self.check_alive(&self.cache.state.lock(), "").is_err();
+            self.cache.wait_until(has_ended).await;
             self.renew_now.notify_one();
         };
         let follow = self.cache.follow(&self.api, &self.layout, first_watch, &self.renew_now);
@@ -207,9 +209,10 @@ impl LeaseSession {
             let (before, revision) = *renewals.borrow_and_update();
             let call = self.api.upkeep("check of the watch");
             // After an error, the cache keeps trying.
-            let _ = match revision > before {
-                true => self.cache.reach(&call, revision).await,
-                false => self.cache.restart(&call).await,
+            let _ = if revision > before {
+                self.cache.reach(&call, revision).await
+            } else {
+                self.cache.restart(&call).await
             };
         }
     }
