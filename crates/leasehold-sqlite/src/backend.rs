@@ -75,7 +75,9 @@ impl LockBackend for SqliteBackend {
         report.role = Some("as linked into this program".into());
         let mut add = |severity, what, remedy| report.findings.push(Finding::new(severity, what, remedy));
         // "The WAL-Reset Bug" in https://www.sqlite.org/wal.html
-        if !matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..) {
+        let has_wal_fix =
+            matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..);
+        if !has_wal_fix {
             let what = "this SQLite has a rare race between checkpoints, which can damage the file";
             add(Severity::Warning, what, "use SQLite 3.51.3 or later in all processes");
         }
@@ -113,6 +115,7 @@ impl Scheme for SqliteScheme {
     }
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
-        Ok(Arc::new(SqliteBackend::new(url.take_file_path()?)?))
+        let path = url.take_file_path()?;
+        Ok(Arc::new(SqliteBackend::new(path)?))
     }
 }

@@ -4,7 +4,7 @@ use leasehold_core::backend::{
     AttemptId, Contender, Entry, KeyKind, KeyPage, KeyPath, Namespace, VersionedValue,
 };
 
-use crate::database::{Transaction, Work};
+use crate::database::{SessionState, Transaction, Work};
 use crate::error::Result;
 
 /// A row of `entries`, without its value.
@@ -22,7 +22,9 @@ fn entry_rows(tx: &Transaction<'_>, condition: &str, with: impl rusqlite::Params
         let contender = Contender { attempt: attempt.parse().ok()?, position, mode: mode.parse().ok()? };
         Some(EntryRow { contender, version: version.try_into().ok()?, session })
     };
-    Ok(tx.rows(&sql, with)?.into_iter().filter_map(parse).collect())
+
+    let rows = tx.rows(&sql, with)?;
+    Ok(rows.into_iter().filter_map(parse).collect())
 }
 
 pub(crate) fn queue_rows(tx: &Transaction<'_>, queue: &KeyPath) -> Result<Vec<EntryRow>> {
@@ -30,7 +32,8 @@ pub(crate) fn queue_rows(tx: &Transaction<'_>, queue: &KeyPath) -> Result<Vec<En
 }
 
 pub(crate) fn find(tx: &Transaction<'_>, queue: &KeyPath, attempt: AttemptId) -> Result<Option<EntryRow>> {
-    Ok(entry_rows(tx, "queue = ? AND attempt = ?", (queue.as_str(), attempt.to_string()))?.pop())
+    let mut rows = entry_rows(tx, "queue = ? AND attempt = ?", (queue.as_str(), attempt.to_string()))?;
+    Ok(rows.pop())
 }
 
 pub(crate) fn with_value(tx: &Transaction<'_>, row: EntryRow) -> Result<Entry> {
@@ -52,11 +55,12 @@ pub(crate) fn queue_names(
         let sql = "SELECT DISTINCT session, queue FROM entries WHERE queue >= ?1 AND queue < ?1 || char(127) ORDER BY session";
         let rows = tx.rows::<(String, String)>(sql, [&first])?;
         let mut names = Vec::new();
-        for of_session in rows.chunk_by(|row, next| row.0 == next.0) {
-            if tx.is_over(&of_session[0].0)? == Some(false) {
-                names.extend(
-                    of_session.iter().filter_map(|(_, path)| Some(path.strip_prefix(&start)?.to_owned())),
-                );
+        for of_session in rows.chunk_by(|(session, _), (next, _)| session == next) {
+            let (session, _) = &of_session[0];
+            let state = tx.session_state(session)?;
+            if state == SessionState::Alive {
+                let queues = of_session.iter().filter_map(|(_, path)| path.strip_prefix(&start));
+                names.extend(queues.map(str::to_owned));
             }
         }
         Ok(names)
@@ -68,8 +72,9 @@ pub(crate) fn register(path: KeyPath) -> impl Work<Option<VersionedValue>> {
     move |tx: &Transaction<'_>| {
         let sql = "SELECT version, CAST(value AS BLOB) FROM registers WHERE path = ?";
         let row = tx.rows::<(i64, Vec<u8>)>(sql, [path.as_str()])?.pop();
-        Ok(row
-            .map(|(version, value)| VersionedValue { value: value.into(), version: version.unsigned_abs() }))
+        let Some((version, value)) = row else { return Ok(None) };
+
+        Ok(Some(VersionedValue { value: value.into(), version: version.unsigned_abs() }))
     }
 }
 

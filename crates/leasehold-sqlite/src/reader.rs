@@ -13,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::database::{Transaction, Work, snapshot};
+use crate::database::{SessionState, Transaction, Work, snapshot};
 use crate::error::Failure;
 use crate::queries;
 
@@ -53,7 +53,9 @@ impl SqliteReader {
             });
             read.await.unwrap_or(Err(Failure::SessionEnded))
         };
-        timeout(limit, request).await.unwrap_or(Err(Failure::Busy)).map_err(|failure| {
+
+        let result = timeout(limit, request).await.unwrap_or(Err(Failure::Busy));
+        result.map_err(|failure| {
             let error = failure.describe(what, &self.path, Idempotency::ReadOnly);
             error.with_remedy(BackendErrorKind::PermissionDenied, "this user must be able to read the file")
         })
@@ -73,7 +75,8 @@ impl Reader for SqliteReader {
         let read = move |tx: &Transaction<'_>| {
             let mut entries = Vec::new();
             for row in queries::queue_rows(tx, &queue)? {
-                if tx.is_over(&row.session)? != Some(true) {
+                let state = tx.session_state(&row.session)?;
+                if state != SessionState::Over {
                     entries.push(queries::with_value(tx, row)?);
                 }
             }

@@ -20,13 +20,13 @@ use leasehold_core::backend::store::{
 };
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, DeleteOutcome, EnqueueStatus, Entry,
-    GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, Namespace, NewEntry, OwnEntry,
-    RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
+    GrantConfirmation, HeldEntry, Idempotency, KeyKind, KeyPage, KeyPath, Mode, Namespace, NewEntry,
+    OwnEntry, RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::net::unix::pipe;
 
 use crate::backend::SqliteBackend;
-use crate::database::{Access, Database, Transaction, Work};
+use crate::database::{Access, Database, SessionState, Transaction, Work};
 use crate::error::{self, Failure};
 use crate::queries::{self, EntryRow, find, queue_rows, with_value};
 use crate::watches::Watches;
@@ -99,12 +99,66 @@ impl SqliteStore {
 
     /// Runs a change, unless the session has ended.
     async fn change<T: Send + 'static>(&self, what: &str, access: Access, work: impl Work<T>) -> Result<T> {
-        self.database.run(what, access, move |tx| tx.check_session().and_then(|()| work(tx))).await
+        let checked_work = move |tx: &Transaction<'_>| {
+            tx.check_session()?;
+            work(tx)
+        };
+        self.database.run(what, access, checked_work).await
+    }
+
+    /// Removes the sessions that are over, if a sample contains one.
+    async fn remove_dead_sessions(&self) -> Result<()> {
+        const WHAT: &str = "removal of sessions";
+        // Every session sweeps, so a sample suffices.
+        let check_sample = |tx: &Transaction<'_>| {
+            let sample = tx.texts("SELECT id FROM sessions ORDER BY random() LIMIT 8", [])?;
+            tx.is_any_over(&sample)
+        };
+
+        let is_any_over = self.select(WHAT, check_sample).await?;
+        if is_any_over {
+            self.database.run(WHAT, Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
+        }
+        Ok(())
     }
 }
 
 fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> error::Result<u64> {
     tx.number("SELECT version FROM registers WHERE path = ?", [register.as_str()])
+}
+
+/// Returns `true` if the entry is unchanged, and its session lives.
+fn is_held(tx: &Transaction<'_>, held: &HeldEntry) -> error::Result<bool> {
+    let Some(row) = find(tx, &held.queue, held.attempt)? else { return Ok(false) };
+    if !held.matches(row.contender.position, row.contender.mode) {
+        return Ok(false);
+    }
+
+    let state = tx.session_state(&row.session)?;
+    Ok(state == SessionState::Alive)
+}
+
+fn read_contenders(tx: &Transaction<'_>, queue: &KeyPath) -> error::Result<Contenders> {
+    let rows = queue_rows(tx, queue)?;
+    Ok(rows.iter().map(|row| row.contender).collect())
+}
+
+/// Returns `true` if the queue admits `mode`, if necessary after the removal of dead sessions.
+fn make_room(tx: &Transaction<'_>, queue: &KeyPath, mode: Mode) -> error::Result<bool> {
+    let contenders = read_contenders(tx, queue)?;
+    if contenders.admits(mode) {
+        return Ok(true);
+    }
+
+    let owners = tx.texts("SELECT DISTINCT session FROM entries WHERE queue = ?", [queue.as_str()])?;
+    let is_any_over = tx.is_any_over(&owners)?;
+    if is_any_over {
+        tx.remove_sessions_that_are_over()?;
+        tx.check_session()?;
+    }
+
+    let remaining = read_contenders(tx, queue)?;
+    Ok(remaining.admits(mode))
 }
 
 fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Result<EnqueueReply> {
@@ -113,37 +167,33 @@ fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Re
     if let Some(EntryRow { contender, version, .. }) = find(tx, queue, entry.attempt)? {
         return Ok(EnqueueReply::Placed { order: contender.position, version, len: None, contenders: None });
     }
-    if tx.number("SELECT 1 FROM tombstones WHERE queue = ? AND attempt = ?", (path, &attempt))? == 1 {
+
+    let has_tombstone =
+        tx.number("SELECT 1 FROM tombstones WHERE queue = ? AND attempt = ?", (path, &attempt))? == 1;
+    if has_tombstone {
         return Ok(EnqueueReply::Withdrawn);
     }
-    let contenders =
-        || Ok::<Contenders, Failure>(queue_rows(tx, queue)?.iter().map(|row| row.contender).collect());
-    if entry.only_if_free && !contenders()?.admits(entry.mode) {
-        if tx.is_any_over(&tx.texts("SELECT DISTINCT session FROM entries WHERE queue = ?", [path])?)? {
-            tx.remove_sessions_that_are_over()?;
-            tx.check_session()?;
-        }
-        if !contenders()?.admits(entry.mode) {
+
+    if entry.only_if_free {
+        let has_room = make_room(tx, queue, entry.mode)?;
+        if !has_room {
             return Ok(EnqueueReply::Busy);
         }
     }
     tx.raise_revision()?;
-    tx.execute(
-        "INSERT INTO entries VALUES (?1, ?2, ?3, ?4, ?1, ?5, ?6)",
-        (
-            tx.revision()?.cast_signed() + 1,
-            path,
-            &attempt,
-            tx.session,
-            entry.mode.to_string(),
-            &entry.value[..],
-        ),
-    )?;
+    let next_revision = tx.revision()?.cast_signed() + 1;
+    let row = (next_revision, path, &attempt, tx.session, entry.mode.to_string(), &entry.value[..]);
+    tx.execute("INSERT INTO entries VALUES (?1, ?2, ?3, ?4, ?1, ?5, ?6)", row)?;
+
     let order = tx.revision()?;
     let len = tx.number("SELECT count(*) FROM entries WHERE queue = ?", [path])?;
-    let mut contenders =
-        (entry.only_if_free || len <= MAX_REPLIED_CONTENDERS as u64).then(contenders).transpose()?;
-    contenders.iter_mut().for_each(|contenders| contenders.set_revision(order));
+    let contenders = if entry.only_if_free || len <= MAX_REPLIED_CONTENDERS as u64 {
+        let mut contenders = read_contenders(tx, queue)?;
+        contenders.set_revision(order);
+        Some(contenders)
+    } else {
+        None
+    };
     Ok(EnqueueReply::Placed { order, version: order, len: None, contenders })
 }
 
@@ -167,12 +217,7 @@ impl Store for SqliteStore {
 
     /// Returns no time, because the watches probe the awaited sessions.
     async fn sweep(&self, _is_awaited: bool) -> Result<Option<Duration>> {
-        const WHAT: &str = "removal of sessions";
-        // Every session sweeps, so a sample suffices.
-        let sample = "SELECT id FROM sessions ORDER BY random() LIMIT 8";
-        if self.select(WHAT, |tx| tx.is_any_over(&tx.texts(sample, [])?)).await? {
-            self.database.run(WHAT, Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
-        }
+        self.remove_dead_sessions().await?;
         Ok(None)
     }
 
@@ -228,13 +273,16 @@ impl Store for SqliteStore {
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
         let queue = queue.clone();
-        let read =
-            move |tx: &Transaction<'_>| find(tx, &queue, attempt)?.map(|row| with_value(tx, row)).transpose();
+        let read = move |tx: &Transaction<'_>| {
+            let Some(row) = find(tx, &queue, attempt)? else { return Ok(None) };
+            with_value(tx, row).map(Some)
+        };
         self.select("read of an entry", read).await
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
-        self.sweep(true).await?;
+        self.remove_dead_sessions().await?;
+
         let queue = queue.clone();
         let read = move |tx: &Transaction<'_>| {
             queue_rows(tx, &queue)?.into_iter().map(|row| with_value(tx, row)).collect()
@@ -247,19 +295,20 @@ impl Store for SqliteStore {
         let watches = self.watches.clone();
         let load = move |tx: &Transaction<'_>| {
             let rows = queue_rows(tx, &queue)?;
-            let is_own = |at: usize| rows.get(at).is_some_and(|row| row.session == tx.session);
-            let awaited =
-                (0..rows.len()).filter(|at| !is_own(*at) && (scope == ReplicaScope::Whole || is_own(at + 1)));
-            watches.set_awaited(&queue, scope, awaited.map(|at| rows[at].session.clone()).collect());
+
+            let is_own = |index: usize| rows.get(index).is_some_and(|row| row.session == tx.session);
+            let is_awaited =
+                |&index: &usize| !is_own(index) && (scope == ReplicaScope::Whole || is_own(index + 1));
+            let awaited = (0..rows.len()).filter(is_awaited).map(|index| rows[index].session.clone());
+            watches.set_awaited(&queue, scope, awaited.collect());
+
             let entries =
                 rows.iter().map(|row| ListedEntry { contender: row.contender, version: row.version });
             Ok(QueueSnapshot { revision: tx.revision()?, entries: entries.collect() })
         };
-        Ok(LoadedQueue {
-            snapshot: self.select("listing of a queue", load).await?,
-            next_expiry: None,
-            entries_ahead: 0,
-        })
+
+        let snapshot = self.select("listing of a queue", load).await?;
+        Ok(LoadedQueue { snapshot, next_expiry: None, entries_ahead: 0 })
     }
 
     async fn reload(&self) {}
@@ -285,7 +334,7 @@ impl Store for SqliteStore {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
-        self.sweep(true).await?;
+        self.remove_dead_sessions().await?;
         self.select("listing of queues", queries::queue_names(&self.namespace, kind, prefix)).await
     }
 
@@ -309,11 +358,9 @@ impl Store for SqliteStore {
         let register = register.clone();
         let write = move |tx: &Transaction<'_>| {
             if let Some(held) = &write.if_held {
-                match find(tx, &held.queue, held.attempt)? {
-                    Some(EntryRow { contender, session, .. })
-                        if held.matches(contender.position, contender.mode)
-                            && tx.is_over(&session)? == Some(false) => {}
-                    _ => return Ok(RegisterWriteOutcome::NotHeld),
+                let is_held = is_held(tx, held)?;
+                if !is_held {
+                    return Ok(RegisterWriteOutcome::NotHeld);
                 }
             }
             let version = register_version(tx, &register)?;
@@ -331,9 +378,15 @@ impl Store for SqliteStore {
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
         let register = register.clone();
         let delete = move |tx: &Transaction<'_>| {
-            if version == 0 || register_version(tx, &register)? != version {
+            if version == 0 {
                 return Ok(DeleteOutcome::VersionDiffers);
             }
+
+            let stored_version = register_version(tx, &register)?;
+            if stored_version != version {
+                return Ok(DeleteOutcome::VersionDiffers);
+            }
+
             tx.execute("DELETE FROM registers WHERE path = ?", [register.as_str()])?;
             Ok(DeleteOutcome::Deleted)
         };

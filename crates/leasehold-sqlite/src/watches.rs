@@ -72,6 +72,11 @@ fn key(path: &KeyPath, scope: ReplicaScope) -> Key {
     (path.as_str().to_owned(), scope == ReplicaScope::Whole)
 }
 
+/// Empties the pipe, because a single check serves all wake-ups so far.
+fn drain(wake_ups: &pipe::Receiver) {
+    while let Ok(1..) = wake_ups.try_read(&mut [0; 512]) {}
+}
+
 impl Watches {
     pub(crate) fn watch<T>(
         &self,
@@ -85,7 +90,8 @@ impl Watches {
         watch.has_row = false;
         self.added.notify_one();
         stream::unfold(events, async |mut events| {
-            events.changed().await.ok().map(|()| (WatchEvent::Resync, events))
+            events.changed().await.ok()?;
+            Some((WatchEvent::Resync, events))
         })
     }
 
@@ -102,16 +108,17 @@ impl Watches {
             let is_idle = self.all.lock().is_empty();
             let intervals = (seen.entries_ahead / ENTRIES_PER_INTERVAL).clamp(1, MAX_INTERVALS);
             tokio::select! {
-                _ = wake_ups.readable() => while matches!(wake_ups.try_read(&mut [0; 512]), Ok(1..)) {},
+                _ = wake_ups.readable() => drain(&wake_ups),
                 () = self.added.notified() => {}
                 () = sleep(CHECK_INTERVAL * intervals), if !is_idle => {}
             }
-            let results = [self.update_rows(database).await, self.check(database, &mut seen).await];
+
+            let updated = self.update_rows(database).await;
+            let checked = self.check(database, &mut seen).await;
+
             // The renewal reports the loss.
-            if results
-                .iter()
-                .any(|result| result.as_ref().is_err_and(|e| e.kind() == BackendErrorKind::SessionLost))
-            {
+            let is_loss = |error: BackendError| error.kind() == BackendErrorKind::SessionLost;
+            if updated.is_err_and(is_loss) || checked.is_err_and(is_loss) {
                 renew_now.notify_one();
             }
         }
@@ -119,7 +126,11 @@ impl Watches {
 
     async fn update_rows(&self, database: &Database) -> Result<(), BackendError> {
         let is_outdated = |watch: &Watch| watch.events.is_closed() || !watch.has_row;
-        let updates: Arc<[(Key, bool)]> = (self.all.lock().iter().filter(|(_, watch)| is_outdated(watch)))
+        let updates: Arc<[(Key, bool)]> = self
+            .all
+            .lock()
+            .iter()
+            .filter(|(_, watch)| is_outdated(watch))
             .map(|(key, watch)| (key.clone(), !watch.events.is_closed()))
             .collect();
         if updates.is_empty() {
@@ -128,25 +139,27 @@ impl Watches {
         let rows = updates.clone();
         let update = move |tx: &Transaction<'_>| {
             tx.check_session()?;
-            rows.iter().try_for_each(|((path, is_whole), is_open)| {
-                let sql = match is_open {
-                    true => "INSERT OR IGNORE INTO watches (path, is_whole, session) VALUES (?, ?, ?)",
-                    false => "DELETE FROM watches WHERE path = ? AND is_whole = ? AND session = ?",
+
+            for ((path, is_whole), is_open) in rows.iter() {
+                let sql = if *is_open {
+                    "INSERT OR IGNORE INTO watches (path, is_whole, session) VALUES (?, ?, ?)"
+                } else {
+                    "DELETE FROM watches WHERE path = ? AND is_whole = ? AND session = ?"
                 };
-                tx.execute(sql, (path, is_whole, tx.session))
-            })
+                tx.execute(sql, (path, is_whole, tx.session))?;
+            }
+            Ok(())
         };
         database.run("change of the watches", Access::Write, update).await?;
         let mut all = self.all.lock();
         for (key, is_open) in updates.iter() {
-            match all.get_mut(key) {
-                Some(watch) if *is_open => {
-                    watch.has_row = true;
-                    watch.events.send_replace(());
-                }
-                // A new stream may have come meanwhile.
-                Some(watch) if watch.events.is_closed() => drop(all.remove(key)),
-                _ => {}
+            let Some(watch) = all.get_mut(key) else { continue };
+            if *is_open {
+                watch.has_row = true;
+                watch.events.send_replace(());
+            } else if watch.events.is_closed() {
+                // Checked again, because a new stream may have come meanwhile.
+                all.remove(key);
             }
         }
         Ok(())
@@ -158,32 +171,44 @@ impl Watches {
         let before = *seen;
         let only_mutex = {
             let all = self.all.lock();
-            all.keys()
-                .next()
-                .filter(|(_, is_whole)| !is_whole && all.len() == 1 && !awaited.is_empty())
-                .cloned()
+            let has_single_wait = all.len() == 1 && !awaited.is_empty();
+            match all.keys().next() {
+                Some((path, is_whole)) if has_single_wait && !is_whole => Some(path.clone()),
+                _ => None,
+            }
         };
         let read = move |tx: &Transaction<'_>| {
             tx.check_session()?;
             let sql = "SELECT path, is_whole FROM watches WHERE changed_at > ? AND session = ?";
             let changed: Vec<Key> = tx.rows(sql, (before.revision.cast_signed(), tx.session))?;
-            let entries_ahead =
-                only_mutex.as_ref().map_or(Ok(0), |(path, _)| tx.number(AHEAD, (path, tx.session)))? as u32;
+
+            let entries_ahead = match &only_mutex {
+                Some(path) => tx.number(AHEAD, (path, tx.session))? as u32,
+                None => 0,
+            };
             let now = Seen {
                 revision: tx.revision()?,
                 schema_version: tx.number("PRAGMA schema_version", [])?,
                 entries_ahead,
             };
-            Ok((changed, now, tx.is_any_over(&awaited)?))
+
+            let is_any_over = tx.is_any_over(&awaited)?;
+            Ok((changed, now, is_any_over))
         };
         let (changed, now, is_any_over) = database.run("check of the watches", Access::Read, read).await?;
         *seen = now;
-        if before.schema_version != 0 && before.schema_version != now.schema_version {
-            self.all.lock().values_mut().for_each(|watch| watch.has_row = false);
+
+        let is_restored = before.schema_version != 0 && before.schema_version != now.schema_version;
+        if is_restored {
+            for watch in self.all.lock().values_mut() {
+                watch.has_row = false;
+            }
             self.restored.notify_one();
         }
         for key in changed {
-            self.all.lock().get(&key).inspect(|watch| watch.events.send_replace(()));
+            if let Some(watch) = self.all.lock().get(&key) {
+                watch.events.send_replace(());
+            }
         }
         if is_any_over {
             database

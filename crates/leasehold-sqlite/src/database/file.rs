@@ -57,6 +57,11 @@ const CHECKPOINT_TIME: Duration = Duration::from_millis(250);
 /// The database, its log and the log's index.
 type Identity = [Option<FileId>; 3];
 
+/// The places of the three files in an [`Identity`], and in an array of their paths.
+const MAIN: usize = 0;
+pub(super) const LOG: usize = 1;
+pub(super) const INDEX: usize = 2;
+
 /// The files of this process's connections.
 static OPEN: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
 
@@ -78,11 +83,7 @@ pub(super) struct DatabaseFile {
 
 impl DatabaseFile {
     pub(super) fn open(path: &Path) -> Result<Self> {
-        let is_new = |file: Metadata| {
-            let age = file.modified().ok().and_then(|time| time.elapsed().ok());
-            file.len() == 0 && age.is_some_and(|age| age < CREATION_TIME)
-        };
-        let was_new = path.metadata().map_or(true, is_new);
+        let was_new = is_missing_or_new(path);
         match Self::try_open(path) {
             Err(failure) if failure.is_denied() && was_new && path.exists() => Err(Failure::Busy),
             opened => opened,
@@ -103,32 +104,33 @@ impl DatabaseFile {
         let paths = [path.to_owned(), beside("-wal"), beside("-shm")];
         let sessions = SessionFiles::open(beside("-sessions"), found.clone())?;
         let opening = sessions.lock_directory()?;
-        // SQLite would apply a log or a journal that a stranger has placed.
-        let is_planted =
-            |suffix: &&str| beside(suffix).symlink_metadata().is_ok_and(|file| !sessions.is_trusted(&file));
-        if real.parent().is_some_and(location::is_public)
-            && let Some(suffix) = ["-journal", "-wal", "-shm"].into_iter().find(is_planted)
-        {
-            let cause = format!("its file with the suffix {suffix} belongs to another user");
-            return Err(Failure::Refused(
-                PermissionDenied,
-                cause,
-                "use a directory that only trusted users can write",
-            ));
+        if real.parent().is_some_and(location::is_public) {
+            check_nothing_planted(&real, &sessions)?;
         }
         remove_stale_log(&paths, &sessions)?;
         let before = paths.each_ref().map(|path| FileId::at(path));
-        if OPEN.lock().iter().filter_map(Weak::upgrade).any(|open| open[0] == before[0] && *open != before) {
+        let has_older_connection = OPEN
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|open| open[MAIN] == before[MAIN] && *open != before);
+        if has_older_connection {
             return Err(Failure::Busy);
         }
-        if let [_, Some(_), None] = before {
-            open_log(&paths[1])?.try_lock()?;
+
+        let has_log = before[LOG].is_some();
+        if has_log && before[INDEX].is_none() {
+            open_log(&paths[LOG])?.try_lock()?;
         }
-        let connection = connect(&real, before[1].is_some())?;
-        let log_lock = open_log(&paths[1])?;
+
+        let connection = connect(&real, has_log)?;
+        let log_lock = open_log(&paths[LOG])?;
         log_lock.try_lock_shared()?;
         // SQLite copies only the mode of the database.
-        paths[1..].iter().for_each(|path| drop(lchown(path, None, Some(found.gid()))));
+        for path in [&paths[LOG], &paths[INDEX]] {
+            let _ = lchown(path, None, Some(found.gid()));
+        }
+
         let identity = register_open(&paths);
         let file = Self {
             connection,
@@ -163,14 +165,19 @@ impl DatabaseFile {
             if bytes < self.stuck_log_bytes {
                 self.stuck_log_bytes = 0;
             }
-            if bytes <= MAX_LOG_BYTES.max(self.stuck_log_bytes + MAX_LOG_BYTES / 4) {
+
+            let limit = MAX_LOG_BYTES.max(self.stuck_log_bytes + MAX_LOG_BYTES / 4);
+            if bytes <= limit {
                 return Ok(());
             }
             if Instant::now() >= give_up_at {
                 self.stuck_log_bytes = bytes;
-            } else if self.connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))
-                != Ok(0)
-            {
+                continue;
+            }
+
+            let busy_flag =
+                self.connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0));
+            if busy_flag != Ok(0) {
                 std::thread::sleep(Duration::from_millis(2));
             }
         }
@@ -178,12 +185,20 @@ impl DatabaseFile {
 
     /// Checks that the file has not been deleted, replaced or overwritten with foreign data.
     pub(super) fn check_in_place(&mut self) -> Result<()> {
-        let main = self.paths[0].metadata().map_err(|_| Failure::SessionEnded)?;
-        let present = [Some(FileId::of(&main)), FileId::at(&self.paths[1]), FileId::at(&self.paths[2])];
-        let modified = main.modified().ok();
-        if present != *self.identity || (modified != self.checked_at && !is_ours(&self.paths[0])?) {
+        let main = self.paths[MAIN].metadata().map_err(|_| Failure::SessionEnded)?;
+        let present = [Some(FileId::of(&main)), FileId::at(&self.paths[LOG]), FileId::at(&self.paths[INDEX])];
+        if present != *self.identity {
             return Err(Failure::SessionEnded);
         }
+
+        let modified = main.modified().ok();
+        if modified != self.checked_at {
+            let has_our_header = is_ours(&self.paths[MAIN])?;
+            if !has_our_header {
+                return Err(Failure::SessionEnded);
+            }
+        }
+
         self.checked_at = modified;
         Ok(())
     }
@@ -192,10 +207,33 @@ impl DatabaseFile {
 impl Drop for DatabaseFile {
     /// The last connection would copy its log into the database, and delete the log by name.
     fn drop(&mut self) {
-        if self.check_in_place().is_err() {
+        let is_in_place = self.check_in_place().is_ok();
+        if !is_in_place {
             let _ = self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         }
     }
+}
+
+/// Returns `true` if the creator of the database may still be setting the modes of its files.
+fn is_missing_or_new(path: &Path) -> bool {
+    let Ok(file) = path.metadata() else { return true };
+    let Ok(modified) = file.modified() else { return false };
+    let Ok(age) = modified.elapsed() else { return false };
+
+    file.len() == 0 && age < CREATION_TIME
+}
+
+/// SQLite would apply a log or a journal that a stranger has placed.
+fn check_nothing_planted(database: &Path, sessions: &SessionFiles) -> Result<()> {
+    for suffix in ["-journal", "-wal", "-shm"] {
+        let Ok(file) = with_suffix(database, suffix).symlink_metadata() else { continue };
+        if !sessions.is_trusted(&file) {
+            let cause = format!("its file with the suffix {suffix} belongs to another user");
+            let remedy = "use a directory that only trusted users can write";
+            return Err(Failure::Refused(PermissionDenied, cause, remedy));
+        }
+    }
+    Ok(())
 }
 
 /// Records that this process has the files open, until the result is dropped.
@@ -213,8 +251,9 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 /// Connects for reading. `option` is a parameter of SQLite's URIs.
 pub(super) fn connect_read_only(path: &Path, option: &str) -> Result<Connection> {
-    let uri = format!("file:{}?{option}", percent_encode(path.as_os_str().as_bytes(), NON_ALPHANUMERIC));
-    Ok(Connection::open_with_flags(uri, OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI)?)
+    let encoded = percent_encode(path.as_os_str().as_bytes(), NON_ALPHANUMERIC);
+    let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
+    Ok(Connection::open_with_flags(format!("file:{encoded}?{option}"), flags)?)
 }
 
 pub(super) fn check_ours(path: &Path) -> Result<()> {
@@ -227,7 +266,8 @@ pub(super) fn check_ours(path: &Path) -> Result<()> {
 
 /// Returns `false` if the file has no tables yet. Fails for another format.
 pub(super) fn has_tables(connection: &Connection) -> Result<bool> {
-    match connection.query_row("PRAGMA user_version", [], |row| row.get::<_, i64>(0))? {
+    let format: i64 = connection.query_row("PRAGMA user_version", [], |row| row.get(0))?;
+    match format {
         0 => Ok(false),
         found if found == i64::from(FORMAT) => Ok(true),
         found => {
@@ -239,19 +279,28 @@ pub(super) fn has_tables(connection: &Connection) -> Result<bool> {
 
 /// The last connection deletes the log when it closes, which can happen at any time.
 fn open_log(path: &Path) -> Result<File> {
-    File::open(path)
-        .map_err(|error| if error.kind() == io::ErrorKind::NotFound { Failure::Busy } else { error.into() })
+    match File::open(path) {
+        Ok(log) => Ok(log),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Failure::Busy),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn create_if_missing(path: &Path) -> Result<()> {
-    let _open = OPEN.lock();
-    let Some(directory) = path.parent().filter(|_| !path.is_symlink() && !path.exists()) else {
-        return Ok(());
-    };
-    location::check_directory(directory, Access::WRITE_OK)?;
+    /// The setgid bit, and the group's permission to write.
     const FOR_GROUP: u32 = 0o2020;
+
+    let _open = OPEN.lock();
+    let Some(directory) = path.parent() else { return Ok(()) };
+    if path.is_symlink() || path.exists() {
+        return Ok(());
+    }
+
+    location::check_directory(directory, Access::WRITE_OK)?;
     let directory = directory.metadata()?;
-    let mode = if directory.mode() & FOR_GROUP == FOR_GROUP { 0o660 } else { 0o600 };
+    let is_for_group = directory.mode() & FOR_GROUP == FOR_GROUP;
+    let mode = if is_for_group { 0o660 } else { 0o600 };
+
     match File::options().write(true).create_new(true).mode(mode).open(path) {
         Ok(file) => {
             // Only root succeeds. A command of an administrator must not lock the owner out.
@@ -269,9 +318,12 @@ fn is_ours(path: &Path) -> Result<bool> {
     let connection = connect_read_only(path, "immutable=1")?;
     // Tolerates a header that a checkpoint has written before the last page.
     connection.execute_batch("PRAGMA writable_schema = ON")?;
-    match connection.query_row("PRAGMA application_id", [], |row| row.get::<_, i64>(0)) {
+
+    let id = connection.query_row("PRAGMA application_id", [], |row| row.get::<_, i64>(0));
+    match id {
+        Ok(id) => Ok(id == APPLICATION_ID),
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::NotADatabase) => Ok(false),
-        id => Ok(id? == APPLICATION_ID),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -283,9 +335,16 @@ fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) 
         !index.exists() && log.metadata().is_ok_and(|log| log.len() == 0 && !sessions.is_trusted(&log));
     let is_stale =
         |log| main.len() == 0 || is_of_a_reader || sessions.is_log_of_another_file(log, FileId::of(&main));
-    if FileId::at(log).is_none_or(is_stale) {
-        for path in [index, log] {
-            fs::remove_file(path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })?;
+    if let Some(log) = FileId::at(log)
+        && !is_stale(log)
+    {
+        return Ok(());
+    }
+
+    for path in [index, log] {
+        match fs::remove_file(path) {
+            Err(error) if path.exists() => return Err(error.into()),
+            _ => {}
         }
     }
     Ok(())

@@ -10,18 +10,28 @@ use rustix::fs::{Access, AtFlags, CWD, accessat, statfs};
 
 use crate::error::{Failure, Result};
 
+/// The type of tmpfs in statfs(2).
+const TMPFS_MAGIC: u64 = 0x0102_1994;
+
 /// Checks an existing file. SQLite finds the log by the file's name, so a second name would split
 /// the sessions into two groups.
 pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
+    let refuse = |cause: &str, remedy| Err(Failure::Refused(InvalidConfig, cause.into(), remedy));
+
     let metadata = path.metadata()?;
-    let (cause, remedy) = match () {
-        () if !metadata.is_file() => ("this is not a regular file", "name a file, such as locks.db"),
-        () if metadata.nlink() > 1 => ("the file has several hard links", "use symbolic links"),
-        () if is_mount_point(path) => ("the file is a mount point", "mount its directory instead"),
-        // SQLite would open the file for reading, and leave a log without write permission.
-        () => return Ok(accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?),
-    };
-    Err(Failure::Refused(InvalidConfig, cause.into(), remedy))
+    if !metadata.is_file() {
+        return refuse("this is not a regular file", "name a file, such as locks.db");
+    }
+    if metadata.nlink() > 1 {
+        return refuse("the file has several hard links", "use symbolic links");
+    }
+    if is_mount_point(path) {
+        return refuse("the file is a mount point", "mount its directory instead");
+    }
+
+    // SQLite would open the file for reading, and leave a log without write permission.
+    accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?;
+    Ok(())
 }
 
 /// Checks that the directory permits `access`, and that no second machine can share it.
@@ -30,7 +40,9 @@ pub(super) fn check_directory(path: &Path, access: Access) -> Result<()> {
         let cause = format!("the file system ({name}) may be shared with another machine");
         return Err(Failure::Refused(InvalidConfig, cause, "use a local disk, or a service with a server"));
     }
-    Ok(accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?)
+
+    accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?;
+    Ok(())
 }
 
 fn is_mount_point(_path: &Path) -> bool {
@@ -48,7 +60,7 @@ pub(crate) fn is_public(directory: &Path) -> bool {
 
 /// Returns `true` for Linux's tmpfs.
 pub(crate) fn is_in_memory(directory: &Path) -> bool {
-    statfs(directory).is_ok_and(|status| status.f_type as u64 == 0x0102_1994)
+    statfs(directory).is_ok_and(|status| status.f_type as u64 == TMPFS_MAGIC)
 }
 
 /// Returns the milliseconds by which a container shifts this process's clock; see
@@ -64,5 +76,7 @@ pub(super) fn clock_shift() -> Result<i64> {
     };
     let line = offsets.lines().find_map(|line| line.strip_prefix("boottime")).unwrap_or_default();
     let mut numbers = line.split_whitespace().filter_map(|number| number.parse::<i64>().ok());
-    Ok(numbers.next().unwrap_or(0) * 1000 + numbers.next().unwrap_or(0) / 1_000_000)
+    let seconds = numbers.next().unwrap_or(0);
+    let nanoseconds = numbers.next().unwrap_or(0);
+    Ok(seconds * 1000 + nanoseconds / 1_000_000)
 }

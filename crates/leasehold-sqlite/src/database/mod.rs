@@ -30,7 +30,7 @@ use tokio::time::timeout;
 
 use self::file::DatabaseFile;
 pub(crate) use self::file::FORMAT;
-pub(crate) use self::transaction::Transaction;
+pub(crate) use self::transaction::{SessionState, Transaction};
 use crate::error::{Failure, Result};
 
 /// The most time that a long wait adds to each pause, so that many writers do not occupy the CPU.
@@ -81,7 +81,9 @@ impl Database {
         let database = Self { path: path.clone(), jobs, turn: Arc::default(), request_timeout };
         thread::Builder::new().name("leasehold-sqlite".into()).spawn(move || {
             let mut state = ThreadState { path, session, file: None, was_opened: false };
-            received.into_iter().for_each(|job| job(&mut state));
+            for job in received {
+                job(&mut state);
+            }
         })?;
         Ok(database)
     }
@@ -113,7 +115,8 @@ impl Database {
             }
             let (reply, replied) = oneshot::channel();
             let _ = self.jobs.send(Box::new(move |state| {
-                let _ = reply.send(state.run(access, give_up_at, &work));
+                let result = state.run(access, give_up_at, &work);
+                let _ = reply.send(result);
                 drop(turn);
             }));
             replied.await.unwrap_or(Err(Failure::SessionEnded))
@@ -136,15 +139,20 @@ impl ThreadState {
         loop {
             match self.transact(access, work) {
                 Err(Failure::Busy) if Instant::now() < give_up_at => {
-                    thread::sleep(backoff.next_delay() + (begun.elapsed() / 32).min(MAX_EXTRA_PAUSE))
+                    let pause = backoff.next_delay();
+                    let extra_pause = (begun.elapsed() / 32).min(MAX_EXTRA_PAUSE);
+                    thread::sleep(pause + extra_pause);
                 }
                 // After a checkpoint, the next commit overwrites the log instead of extending it.
-                Err(failure) if failure.is_disk_full() && std::mem::take(&mut may_reuse_log) => {
+                Err(failure) if failure.is_disk_full() && may_reuse_log => {
+                    may_reuse_log = false;
                     let Some(file) = &self.file else { return Err(failure) };
                     let _ = file.connection.query_row("PRAGMA wal_checkpoint", [], |_| Ok(()));
                 }
                 result => {
-                    self.file.take_if(|_| access == Access::Last && result.is_ok());
+                    if access == Access::Last && result.is_ok() {
+                        self.file = None;
+                    }
                     return result;
                 }
             }
@@ -194,10 +202,15 @@ fn commit<T>(tx: &Transaction<'_>, access: Access, work: &impl Work<T>) -> Resul
     tx.execute("BEGIN IMMEDIATE", [])?;
     let before = tx.revision()?.cast_signed();
     let value = work(tx)?;
-    let affected =
-        BTreeSet::from_iter(tx.texts("SELECT session FROM watches WHERE changed_at > ?", [before])?);
+    let watchers = tx.texts("SELECT session FROM watches WHERE changed_at > ?", [before])?;
+    let affected = BTreeSet::from_iter(watchers);
     tx.execute("COMMIT", [])?;
-    affected.iter().for_each(|session| tx.sessions.wake(session));
-    tx.removed.take().iter().for_each(|session| tx.sessions.remove(session));
+
+    for session in &affected {
+        tx.sessions.wake(session);
+    }
+    for session in tx.removed.take() {
+        tx.sessions.remove(&session);
+    }
     Ok(value)
 }

@@ -23,6 +23,24 @@ use crate::error::{Failure, Result};
 /// The file that names the last log and its database.
 const LOG_RECORD: &str = "log";
 
+/// The most that is read of the [`LOG_RECORD`].
+const MAX_RECORD_BYTES: u64 = 200;
+
+/// The number of hexadecimal digits in the ID of a session.
+const SESSION_ID_DIGITS: usize = 32;
+
+const ROOT_UID: u32 = 0;
+
+/// The state of a session's file lock.
+pub(super) enum FileLockState {
+    /// A process has the lock.
+    Locked,
+    /// The session's own file has no lock, which proves that the session has ended.
+    Released,
+    /// The file is missing, has been replaced, or cannot be probed.
+    Unknown,
+}
+
 /// The open files of a session.
 pub(crate) struct OwnFiles {
     pub(crate) lock: File,
@@ -46,10 +64,14 @@ impl SessionFiles {
         let files = Self { directory, database };
         if files.is_trusted(&found) && found.is_dir() {
             // The database may have got another owner or mode. Not every user can follow.
-            let _ = open(&files.directory, OFlags::DIRECTORY).and_then(|directory| files.share(&directory));
+            if let Ok(directory) = open(&files.directory, OFlags::DIRECTORY) {
+                let _ = files.share(&directory);
+            }
+
             match accessat(CWD, &files.directory, Access::WRITE_OK, AtFlags::EACCESS) {
+                Ok(()) => return Ok(files),
                 Err(Errno::ACCESS) => {}
-                result => return Ok(result.map(|()| files).map_err(io::Error::from)?),
+                Err(error) => return Err(Failure::Io(error.into())),
             }
         }
         let cause = "its directory with the suffix -sessions belongs to another user".into();
@@ -63,10 +85,12 @@ impl SessionFiles {
     /// Returns `true` if the owner of a file may also write the database.
     pub(super) fn is_trusted(&self, file: &Metadata) -> bool {
         let database = &self.database;
-        let mode = self.database.mode();
-        [0, database.uid()].contains(&file.uid())
-            || (mode & 0o020 != 0 && (file.gid() == database.gid() || file.uid() == geteuid().as_raw()))
-            || mode & 0o002 != 0
+        let group_may_write = database.mode() & 0o020 != 0;
+        let all_may_write = database.mode() & 0o002 != 0;
+
+        let is_root_or_owner = [ROOT_UID, database.uid()].contains(&file.uid());
+        let is_in_group = || file.gid() == database.gid() || file.uid() == geteuid().as_raw();
+        is_root_or_owner || (group_may_write && is_in_group()) || all_may_write
     }
 
     /// Excludes all further openings of the database, until the result is dropped.
@@ -87,13 +111,17 @@ impl SessionFiles {
     }
 
     pub(super) fn is_log_of_another_file(&self, log: FileId, database: FileId) -> bool {
-        self.recorded_log().strip_prefix(&format!("{log} ")).is_some_and(|id| id != database.to_string())
+        let record = self.recorded_log();
+        let Some(recorded_database) = record.strip_prefix(&format!("{log} ")) else { return false };
+        recorded_database != database.to_string()
     }
 
     fn recorded_log(&self) -> String {
         let mut record = String::new();
         let file = open(&self.directory.join(LOG_RECORD), OFlags::RDONLY);
-        let _ = file.and_then(|file| file.take(200).read_to_string(&mut record));
+        if let Ok(file) = file {
+            let _ = file.take(MAX_RECORD_BYTES).read_to_string(&mut record);
+        }
         record
     }
 
@@ -106,26 +134,42 @@ impl SessionFiles {
         Ok(OwnFiles { lock, pipe })
     }
 
-    /// Returns whether a process has the session's file lock, or `None` if this is unknown.
-    pub(super) fn probe(&self, session: &str, lock_file: &str) -> Option<bool> {
-        let file = open(&self.path(session, "lock"), OFlags::RDONLY).ok()?;
-        file_lock::probe(&file).filter(|is_locked| {
-            *is_locked || file.metadata().is_ok_and(|found| FileId::of(&found).to_string() == lock_file)
-        })
+    /// Probes the session's file lock. `lock_file` is the file's identity in the session's row.
+    pub(super) fn probe(&self, session: &str, lock_file: &str) -> FileLockState {
+        let Ok(file) = open(&self.path(session, "lock"), OFlags::RDONLY) else {
+            return FileLockState::Unknown;
+        };
+        let Some(is_locked) = file_lock::probe(&file) else { return FileLockState::Unknown };
+        if is_locked {
+            return FileLockState::Locked;
+        }
+
+        let is_same_file = file.metadata().is_ok_and(|found| FileId::of(&found).to_string() == lock_file);
+        if is_same_file { FileLockState::Released } else { FileLockState::Unknown }
     }
 
     pub(super) fn wake(&self, session: &str) {
-        let _ = self.open_pipe(session).and_then(|mut pipe| pipe.write(&[0]));
+        if let Ok(mut pipe) = self.open_pipe(session) {
+            let _ = pipe.write(&[0]);
+        }
     }
 
     pub(super) fn remove(&self, session: &str) {
-        if session.len() == 32 && session.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            let _ = ["lock", "pipe"].map(|extension| fs::remove_file(self.path(session, extension)));
+        let is_session_id =
+            session.len() == SESSION_ID_DIGITS && session.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if !is_session_id {
+            return;
+        }
+
+        for extension in ["lock", "pipe"] {
+            let _ = fs::remove_file(self.path(session, extension));
         }
     }
 
     pub(super) fn remove_except(&self, kept: &[String]) {
-        for file in fs::read_dir(&self.directory).into_iter().flatten().flatten() {
+        let Ok(files) = fs::read_dir(&self.directory) else { return };
+
+        for file in files.flatten() {
             if let Some((session, _)) = file.file_name().to_string_lossy().split_once('.')
                 && !kept.iter().any(|id| id == session)
             {
@@ -141,7 +185,8 @@ impl SessionFiles {
     /// Opens both ends, so a reader never sees the end and a writer never gets SIGPIPE.
     fn open_pipe(&self, session: &str) -> io::Result<File> {
         let pipe = open(&self.path(session, "pipe"), OFlags::RDWR)?;
-        if pipe.metadata()?.file_type().is_fifo() { Ok(pipe) } else { Err(io::ErrorKind::InvalidData.into()) }
+        let is_fifo = pipe.metadata()?.file_type().is_fifo();
+        if is_fifo { Ok(pipe) } else { Err(io::ErrorKind::InvalidData.into()) }
     }
 
     fn create(&self, path: &Path) -> io::Result<File> {
@@ -154,8 +199,13 @@ impl SessionFiles {
     fn share(&self, file: &File) -> io::Result<()> {
         let owner = Some(self.database.uid());
         let group = Some(self.database.gid());
-        let _ = fchown(file, owner, group).or_else(|_| fchown(file, None, group));
+        let changed = fchown(file, owner, group);
+        if changed.is_err() {
+            let _ = fchown(file, None, group);
+        }
+
         let mode = self.database.mode() & 0o666;
+        // Whoever may read a directory must also be able to search it.
         let search = if file.metadata()?.is_dir() { (mode & 0o444) >> 2 } else { 0 };
         file.set_permissions(Permissions::from_mode(mode | search))
     }

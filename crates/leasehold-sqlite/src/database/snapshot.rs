@@ -23,7 +23,7 @@ use rustix::process::geteuid;
 
 use leasehold_core::backend::file_lock::FileId;
 
-use super::file::{check_ours, connect_read_only, has_tables, register_open, with_suffix};
+use super::file::{INDEX, LOG, check_ours, connect_read_only, has_tables, register_open, with_suffix};
 use super::location;
 use super::session_files::SessionFiles;
 use super::transaction::Transaction;
@@ -31,11 +31,14 @@ use crate::error::{Failure, Result};
 
 /// Runs `work` in a read transaction. A missing or empty file gives the default value.
 pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> Result<T>) -> Result<T> {
-    let real = match (path.canonicalize(), path.parent()) {
-        (Err(error), Some(directory)) if error.kind() == io::ErrorKind::NotFound => {
-            return location::check_directory(directory, Access::EXEC_OK).map(|()| T::default());
+    let real = match path.canonicalize() {
+        Ok(real) => real,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let Some(directory) = path.parent() else { return Err(error.into()) };
+            location::check_directory(directory, Access::EXEC_OK)?;
+            return Ok(T::default());
         }
-        (real, _) => real?,
+        Err(error) => return Err(error.into()),
     };
     location::check_file(&real, Access::READ_OK)?;
     location::check_directory(real.parent().unwrap_or(&real), Access::EXEC_OK)?;
@@ -47,31 +50,23 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
     let paths = ["", "-wal", "-shm"].map(|suffix| with_suffix(&real, suffix));
     let before = register_open(&paths);
     let is_current = |log| !sessions.is_log_of_another_file(log, FileId::of(&sessions.database));
-    let has_log = before[1].is_some_and(is_current)
-        && (before[2].is_some() || paths[1].metadata().is_ok_and(|log| log.len() > 0));
+    let is_in_use = || before[INDEX].is_some() || paths[LOG].metadata().is_ok_and(|log| log.len() > 0);
+    let has_log = before[LOG].is_some_and(is_current) && is_in_use();
     let may_write = location::check_file(&real, Access::WRITE_OK).is_ok();
-    let option = match (has_log, may_write) {
-        (false, _) => "immutable=1",
-        (true, false) => "readonly_shm=1",
-        (true, true) => "mode=ro",
+    let option = if !has_log {
+        "immutable=1"
+    } else if may_write {
+        "mode=ro"
+    } else {
+        "readonly_shm=1"
     };
-    let result = check_ours(&real).and_then(|()| {
-        let connection = &connect_read_only(&real, option)?;
-        let clock_shift = location::clock_shift()?;
-        connection.busy_timeout(Duration::ZERO)?;
-        let tx = Transaction { connection, sessions, clock_shift, session: "", removed: Default::default() };
-        tx.execute("BEGIN", [])?;
-        if has_tables(connection)? { work(&tx) } else { Ok(T::default()) }
-    });
-    if paths.each_ref().map(|path| FileId::at(path)) != *before {
-        for path in &paths[1..] {
-            match path.symlink_metadata() {
-                Ok(file) if file.uid() != geteuid().as_raw() => {}
-                // SQLite copies only the mode of the database.
-                Ok(_) if may_write => drop(lchown(path, None, Some(sessions.database.gid()))),
-                Ok(file) if file.len() == 0 && !sessions.is_trusted(&file) => drop(fs::remove_file(path)),
-                _ => {}
-            }
+
+    let result = connect_and_read(&real, option, sessions, &work);
+
+    let after = paths.each_ref().map(|path| FileId::at(path));
+    if after != *before {
+        for path in [&paths[LOG], &paths[INDEX]] {
+            share_or_remove(path, sessions, may_write);
         }
         return Err(Failure::Busy);
     }
@@ -84,5 +79,36 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
             Err(Failure::Busy)
         }
         result => result,
+    }
+}
+
+fn connect_and_read<T: Default>(
+    path: &Path,
+    option: &str,
+    sessions: &SessionFiles,
+    work: &impl Fn(&Transaction<'_>) -> Result<T>,
+) -> Result<T> {
+    check_ours(path)?;
+    let connection = &connect_read_only(path, option)?;
+    let clock_shift = location::clock_shift()?;
+    connection.busy_timeout(Duration::ZERO)?;
+
+    let tx = Transaction { connection, sessions, clock_shift, session: "", removed: Default::default() };
+    tx.execute("BEGIN", [])?;
+    if has_tables(connection)? { work(&tx) } else { Ok(T::default()) }
+}
+
+/// Keeps a log or an index that the read may have created from locking the writers out.
+fn share_or_remove(path: &Path, sessions: &SessionFiles, may_write: bool) {
+    let Ok(file) = path.symlink_metadata() else { return };
+    if file.uid() != geteuid().as_raw() {
+        return;
+    }
+
+    if may_write {
+        // SQLite copies only the mode of the database.
+        let _ = lchown(path, None, Some(sessions.database.gid()));
+    } else if file.len() == 0 && !sessions.is_trusted(&file) {
+        let _ = fs::remove_file(path);
     }
 }

@@ -15,8 +15,22 @@ use leasehold_core::backend::Clock;
 use leasehold_core::backend::file_lock::FileId;
 use rusqlite::{Connection, Params, Row};
 
-use super::session_files::{OwnFiles, SessionFiles};
+use super::session_files::{FileLockState, OwnFiles, SessionFiles};
 use crate::error::{Failure, Result};
+
+/// The most that the wall clock can raise the revision to. Leaves room for further changes.
+const MAX_RAISED_REVISION: u128 = 1 << 60;
+
+/// The verdict on a session.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionState {
+    /// The session has time left, and its process may live.
+    Alive,
+    /// Its time has passed or its process is dead, but its rows still exist.
+    Over,
+    /// The session has no row.
+    Removed,
+}
 
 /// A tuple with the columns of a row.
 pub(crate) trait Columns: for<'a> TryFrom<&'a Row<'a>, Error = rusqlite::Error> {}
@@ -46,12 +60,14 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn texts(&self, sql: &str, parameters: impl Params) -> Result<Vec<String>> {
-        Ok(self.rows(sql, parameters)?.into_iter().map(|(text,)| text).collect())
+        let rows = self.rows(sql, parameters)?;
+        Ok(rows.into_iter().map(|(text,)| text).collect())
     }
 
     /// Returns the number in the first row, or 0 without a row.
     pub(crate) fn number(&self, sql: &str, parameters: impl Params) -> Result<u64> {
-        Ok(self.rows::<(i64,)>(sql, parameters)?.first().map_or(0, |(number,)| number.unsigned_abs()))
+        let rows = self.rows::<(i64,)>(sql, parameters)?;
+        Ok(rows.first().map_or(0, |(number,)| number.unsigned_abs()))
     }
 
     /// Returns the revision of the last change.
@@ -63,7 +79,8 @@ impl Transaction<'_> {
     /// new, or has been restored from a backup.
     pub(crate) fn raise_revision(&self) -> Result<()> {
         let micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
-        self.execute("UPDATE sequence SET revision = max(revision, ?)", [micros.min(1 << 60) as i64])
+        let revision = micros.min(MAX_RAISED_REVISION) as i64;
+        self.execute("UPDATE sequence SET revision = max(revision, ?)", [revision])
     }
 
     pub(crate) fn open_session(&self, ttl: Duration) -> Result<OwnFiles> {
@@ -91,7 +108,8 @@ impl Transaction<'_> {
     /// Removes dead sessions and their files. Beyond eight sessions, does so only sometimes, so the
     /// average time in the transaction does not grow with the sessions.
     fn clean_up(&self) -> Result<()> {
-        if self.number("SELECT abs(random() % (count(*) + 1)) <= 8 FROM sessions", [])? == 0 {
+        let is_due = self.number("SELECT abs(random() % (count(*) + 1)) <= 8 FROM sessions", [])? != 0;
+        if !is_due {
             return Ok(());
         }
         let mut known = self.texts("SELECT id FROM sessions", [])?;
@@ -101,30 +119,44 @@ impl Transaction<'_> {
     }
 
     pub(crate) fn check_session(&self) -> Result<()> {
-        if self.is_over(self.session)? == Some(false) { Ok(()) } else { Err(Failure::SessionEnded) }
+        match self.session_state(self.session)? {
+            SessionState::Alive => Ok(()),
+            SessionState::Over | SessionState::Removed => Err(Failure::SessionEnded),
+        }
     }
 
-    /// Returns `None` if the session has been removed.
-    pub(crate) fn is_over(&self, session: &str) -> Result<Option<bool>> {
+    pub(crate) fn session_state(&self, session: &str) -> Result<SessionState> {
         let sql = "SELECT ttl, expires_at, lock_file FROM sessions WHERE id = ?";
-        Ok(self.rows(sql, [session])?.pop().map(|(ttl, expires_at, lock_file): (i64, i64, String)| {
-            let left = expires_at.saturating_sub(self.now());
-            let is_own = session == self.session;
-            match if is_own { Some(true) } else { self.sessions.probe(session, &lock_file) } {
-                Some(is_locked) => left <= 0 || !is_locked,
-                // More than the TTL can remain only from an earlier boot.
-                None => left <= 0 || left > ttl,
-            }
-        }))
+        let row = self.rows::<(i64, i64, String)>(sql, [session])?.pop();
+        let Some((ttl, expires_at, lock_file)) = row else { return Ok(SessionState::Removed) };
+
+        let left = expires_at.saturating_sub(self.now());
+        let is_own = session == self.session;
+        let file_lock = if is_own { FileLockState::Locked } else { self.sessions.probe(session, &lock_file) };
+
+        let is_over = match file_lock {
+            FileLockState::Locked => left <= 0,
+            FileLockState::Released => true,
+            // More than the TTL can remain only from an earlier boot.
+            FileLockState::Unknown => left <= 0 || left > ttl,
+        };
+        Ok(if is_over { SessionState::Over } else { SessionState::Alive })
     }
 
     pub(crate) fn is_any_over(&self, sessions: &[String]) -> Result<bool> {
-        sessions.iter().try_fold(false, |found, session| Ok(found || self.is_over(session)? == Some(true)))
+        for session in sessions {
+            let state = self.session_state(session)?;
+            if state == SessionState::Over {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(crate) fn remove_sessions_that_are_over(&self) -> Result<()> {
         for session in self.texts("SELECT id FROM sessions", [])? {
-            if self.is_over(&session)? == Some(true) {
+            let state = self.session_state(&session)?;
+            if state == SessionState::Over {
                 self.remove_session(session)?;
             }
         }
