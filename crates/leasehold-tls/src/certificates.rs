@@ -64,7 +64,8 @@ impl Certificates {
             Some([chain, key]) => {
                 let key = PrivateKeyDer::from_pem_slice(key)
                     .map_err(|error| invalid("the client key is not a private key in PEM", error))?;
-                let identity = certified_key(certificates("the client certificate", chain)?, key, &provider)
+                let chain = certificates("the client certificate", chain)?;
+                let identity = certified_key(chain, key, &provider)
                     .map_err(|error| invalid("the client certificate and key cannot be used", error))?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
@@ -94,7 +95,8 @@ impl Certificates {
     pub fn identity_flaw(&self) -> Option<CertificateFlaw> {
         let (chain, _) = self.identity()?;
         let own = CertificateDer::from_pem_slice(chain).ok()?;
-        CertificateFlaw::of(&ParsedCertificate::try_from(&own).err()?)
+        let refusal = ParsedCertificate::try_from(&own).err()?;
+        CertificateFlaw::of(&refusal)
     }
 }
 

@@ -83,29 +83,22 @@ impl TlsClient {
         verification: Option<Verification>,
     ) -> Result<Self, BackendError> {
         let verification = if tls.is_pinned() { Some(Verification::Pinned) } else { verification };
-        let system: Arc<[_]> = match (&tls.authorities, verification) {
-            (Some(_), _) | (_, Some(Verification::None)) => Arc::default(),
-            (None, _) => rustls_native_certs::load_native_certs().certs.into(),
-        };
+        let uses_system = tls.authorities.is_none() && verification != Some(Verification::None);
+        let system: Arc<[_]> =
+            if uses_system { rustls_native_certs::load_native_certs().certs.into() } else { Arc::default() };
+
         let protocols: Arc<[_]> = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-        let current = Arc::new(Mutex::new(Arc::new(Certificates::parse(
-            tls.contents(),
-            &system,
-            &protocols,
-            verification,
-        )?)));
-        let server_name = tls.server_name.clone().map(|name| {
-            let message = format!("invalid TLS server name {name:?}");
-            ServerName::try_from(name).map_err(|error| invalid(message, error))
-        });
-        Ok(Self {
-            tls: tls.clone(),
-            system,
-            protocols,
-            verification,
-            current,
-            server_name: server_name.transpose()?,
-        })
+        let certificates = Certificates::parse(tls.contents(), &system, &protocols, verification)?;
+        let current = Arc::new(Mutex::new(Arc::new(certificates)));
+
+        let mut server_name = None;
+        if let Some(name) = &tls.server_name {
+            let parsed = ServerName::try_from(name.clone())
+                .map_err(|error| invalid(format!("invalid TLS server name {name:?}"), error))?;
+            server_name = Some(parsed);
+        }
+
+        Ok(Self { tls: tls.clone(), system, protocols, verification, current, server_name })
     }
 
     /// Reads the files again, and returns the last usable certificates.
@@ -156,7 +149,9 @@ impl TlsClient {
                 invalid(format!("{server}: the host is not a valid TLS server name"), error)
             })?,
         };
-        let connector = TlsConnector::from(self.certificates().await.config.clone());
+
+        let config = self.certificates().await.config.clone();
+        let connector = TlsConnector::from(config);
         connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
     }
 
@@ -217,7 +212,9 @@ impl TlsClient {
         let limit = DIAGNOSIS_TIMEOUT.min(limit);
         let probes =
             endpoints.iter().map(|endpoint| timeout(limit, self.diagnose_server(what, endpoint, greeting)));
-        join_all(probes).await.into_iter().flatten().flatten().next()
+
+        let answered_in_time = join_all(probes).await.into_iter().filter_map(Result::ok);
+        answered_in_time.flatten().next()
     }
 
     async fn diagnose_server(
@@ -236,12 +233,14 @@ impl TlsClient {
                 };
                 // Read even if the write fails: the server may have sent an alert and disconnected.
                 let _ = greeted.await;
-                stream.read(&mut [0; 1]).await.map_err(|error| self.handshake_error(server, &error)).err()?
+
+                let Err(error) = stream.read(&mut [0; 1]).await else { return None };
+                self.handshake_error(server, &error)
             }
             Err(error) => error,
         };
         // The caller already knows that the server is unavailable.
-        (refused.kind() != BackendErrorKind::Unavailable).then_some(refused)
+        if refused.kind() == BackendErrorKind::Unavailable { None } else { Some(refused) }
     }
 }
 

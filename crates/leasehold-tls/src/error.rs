@@ -40,7 +40,10 @@ impl TlsErrorKind {
     /// `has_identity` is `true` if a client certificate is configured.
     pub fn of(error: &io::Error, has_identity: bool) -> Self {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
-        cause.map_or(TlsErrorKind::Interrupted, |cause| Self::of_rustls(cause, has_identity))
+        match cause {
+            Some(cause) => Self::of_rustls(cause, has_identity),
+            None => TlsErrorKind::Interrupted,
+        }
     }
 
     fn of_rustls(error: &rustls::Error, has_identity: bool) -> Self {

@@ -28,10 +28,8 @@ impl CertificateFlaw {
                 Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
                 None => (*cause).source(),
             });
-        let rustls::Error::InvalidCertificate(refusal) = causes.find_map(|cause| cause.downcast_ref())?
-        else {
-            return None;
-        };
+        let of_rustls = causes.find_map(|cause| cause.downcast_ref::<rustls::Error>())?;
+        let rustls::Error::InvalidCertificate(refusal) = of_rustls else { return None };
 
         match refusal {
             CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {

@@ -16,12 +16,17 @@ const ENABLED: &[fn() -> CryptoProvider] = &[
 
 /// Returns the installed provider, or else the provider of a feature.
 pub(crate) fn provider() -> Result<Arc<CryptoProvider>, BackendError> {
-    let installed = crypto::CryptoProvider::get_default().cloned();
-    installed.or_else(|| ENABLED.first().map(|create| Arc::new(create()))).ok_or_else(|| {
-        let kind = BackendErrorKind::InvalidConfig;
-        let remedy = "enable the feature ring or aws-lc-rs of leasehold, or first call CryptoProvider::install_default";
-        BackendError::new(kind, "TLS needs a crypto provider of rustls").with_remedy(kind, remedy)
-    })
+    if let Some(installed) = crypto::CryptoProvider::get_default() {
+        return Ok(installed.clone());
+    }
+    if let Some(create) = ENABLED.first() {
+        return Ok(Arc::new(create()));
+    }
+
+    let kind = BackendErrorKind::InvalidConfig;
+    let remedy =
+        "enable the feature ring or aws-lc-rs of leasehold, or first call CryptoProvider::install_default";
+    Err(BackendError::new(kind, "TLS needs a crypto provider of rustls").with_remedy(kind, remedy))
 }
 
 /// Installs the provider of the feature `ring` or `aws-lc-rs` for the process, unless a provider is

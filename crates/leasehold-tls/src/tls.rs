@@ -131,7 +131,9 @@ impl Tls {
         certificates: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, BackendError> {
-        Ok(Self { identity: Some((Pem::open(certificates.as_ref())?, Pem::open(key.as_ref())?)), ..self })
+        let certificates = Pem::open(certificates.as_ref())?;
+        let key = Pem::open(key.as_ref())?;
+        Ok(Self { identity: Some((certificates, key)), ..self })
     }
 
     /// Creates settings from a URL's TLS options, and removes these options from the URL.
@@ -164,10 +166,14 @@ impl Tls {
     /// Reads the files again.
     pub(crate) async fn read_files(&self) {
         let identity = self.identity.iter().flat_map(|(certificates, key)| [certificates, key]);
-        let files: Vec<_> = (self.authorities.iter().chain(identity))
-            .filter_map(|pem| if let Pem::File(file) = pem { Some(file.read()) } else { None })
-            .collect();
-        futures_util::future::join_all(files).await;
+        let mut reads = Vec::new();
+        for pem in self.authorities.iter().chain(identity) {
+            if let Pem::File(file) = pem {
+                reads.push(file.read());
+            }
+        }
+
+        futures_util::future::join_all(reads).await;
     }
 
     /// Returns the contents as of the last read.

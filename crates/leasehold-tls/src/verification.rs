@@ -53,13 +53,14 @@ impl ServerCertVerifier for Verifier {
             Verification::Issuer | Verification::IssuerAndHost => {}
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
-        match verify_server_cert_signed_by_trust_anchor(
+        let verified = verify_server_cert_signed_by_trust_anchor(
             &parsed,
             &self.trusted,
             chain,
             now,
             self.algorithms.all,
-        ) {
+        );
+        match verified {
             Err(error) if is_authority(&error) && self.authorities.contains(certificate) => {}
             verified => verified?,
         }
@@ -104,15 +105,18 @@ pub(crate) fn public_key(
     certificate: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
     const SEQUENCE: u8 = 0x30;
+    const ONE_LENGTH_BYTE: u8 = 0x81;
+    const TWO_LENGTH_BYTES: u8 = 0x82;
+
     let mut store = RootCertStore::empty();
     store.add(certificate.clone())?;
     // The store drops the tag and the length.
     let content = &*store.roots[0].subject_public_key_info;
-    let header = match u16::try_from(content.len()).map_err(|_| CertificateError::BadEncoding)?.to_be_bytes()
-    {
+    let length = u16::try_from(content.len()).map_err(|_| CertificateError::BadEncoding)?;
+    let header = match length.to_be_bytes() {
         [0, length @ ..0x80] => vec![SEQUENCE, length],
-        [0, length] => vec![SEQUENCE, 0x81, length],
-        [high, low] => vec![SEQUENCE, 0x82, high, low],
+        [0, length] => vec![SEQUENCE, ONE_LENGTH_BYTE, length],
+        [high, low] => vec![SEQUENCE, TWO_LENGTH_BYTES, high, low],
     };
     Ok([&header, content].concat().into())
 }
