@@ -2,6 +2,8 @@
 
 use clap::{Parser, Subcommand};
 
+#[cfg(feature = "postgres")]
+use crate::commands::schema;
 use crate::commands::{
     ask, completions, cron, doctor, elect, force_release, forget, get, history, leader, ls, once, run,
     schedule, watch, who, why,
@@ -46,7 +48,7 @@ pub(crate) enum Command {
     Watch(watch::Arguments),
     Doctor(doctor::Arguments),
     #[cfg(feature = "postgres")]
-    Schema(crate::commands::schema::Arguments),
+    Schema(schema::Arguments),
     Completions(completions::Arguments),
     /// Print the manual page, for man -l or a file in man1
     Man,

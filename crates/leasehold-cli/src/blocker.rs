@@ -45,7 +45,8 @@ impl Blocker {
         loop {
             sleep(begun.elapsed().clamp(FIRST_NOTE, MAX_GAP)).await;
             let waited = format_duration(begun.elapsed());
-            note(&format!("still waiting for {:?} after {waited}{}", self.name, self.read().await));
+            let holders = self.read().await;
+            note(&format!("still waiting for {:?} after {waited}{holders}", self.name));
         }
     }
 
@@ -53,7 +54,10 @@ impl Blocker {
     async fn read(&self) -> String {
         let status = self.status.borrow();
         if status.state != SessionState::Live {
-            return status.last_error.as_ref().map(|error| format!("; {error}")).unwrap_or_default();
+            return match &status.last_error {
+                Some(error) => format!("; {error}"),
+                None => String::new(),
+            };
         }
         match timeout(READ_TIMEOUT, self.admin.contenders(self.recipe, &self.name)).await {
             Ok(contenders) => holders_text(&contenders.unwrap_or_default()),
@@ -66,9 +70,11 @@ impl Blocker {
 pub(crate) fn holders_text(contenders: &[ContenderInfo]) -> String {
     let mut holders =
         contenders.iter().filter(|contender| contender.holds() && !contender.is_of_this_process());
-    match (holders.next().map(describe), holders.count()) {
-        (None, _) => String::new(),
-        (Some(first), 0) => format!("; held by {first}"),
-        (Some(first), more) => format!("; held by {first} and {more} more"),
+    let Some(first) = holders.next() else { return String::new() };
+
+    let first = describe(first);
+    match holders.count() {
+        0 => format!("; held by {first}"),
+        more => format!("; held by {first} and {more} more"),
     }
 }

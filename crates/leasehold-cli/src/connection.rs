@@ -14,6 +14,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 const URL_FORMS: &str = "as in etcd://127.0.0.1:2379, or sqlite:///path/to/locks.db for this machine alone";
 
+/// The prefix of every scheme.
+const ANY_SCHEME: &str = "";
+
 /// The service.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
@@ -31,21 +34,24 @@ pub(crate) struct ConnectionArgs {
 
 /// Rejects a plain word. With `--url $EMPTY`, the next argument takes the URL's place.
 fn parse_url(text: &str) -> Result<String, &'static str> {
-    match text.is_empty() || text.contains(':') {
-        true => Ok(text.to_owned()),
-        false => Err("--url, or LEASEHOLD_URL, takes a URL such as etcd://HOST:PORT or sqlite:///PATH"),
+    if text.is_empty() || text.contains(':') {
+        Ok(text.to_owned())
+    } else {
+        Err("--url, or LEASEHOLD_URL, takes a URL such as etcd://HOST:PORT or sqlite:///PATH")
     }
 }
 
 impl ConnectionArgs {
     /// Returns the URL, if it names a service that processes can share.
     pub(crate) fn url(&self) -> Result<&str, CliError> {
-        let Some(url) = self.url.as_deref().filter(|url| !url.is_empty()) else {
+        let url = self.url.as_deref().unwrap_or_default();
+        if url.is_empty() {
             // A default file would let two machines run the same job.
             return Err(CliError::usage(format!(
                 "no service is named; give --url or set LEASEHOLD_URL, {URL_FORMS}"
             )));
-        };
+        }
+
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if scheme.eq_ignore_ascii_case("memory") {
             let problem = "memory:// exists in one process only, so its locks cannot be shared";
@@ -83,35 +89,45 @@ impl ConnectionArgs {
     /// stop the application's logical replication. A recovery directory would belong to the
     /// operator's user, and not to the application's.
     pub(crate) fn without_setup(&self) -> Result<Self, CliError> {
-        let without_schema = Self { url: Some(self.url_with("postgres", "create_schema", Some("false"))?) };
-        Ok(Self { url: Some(without_schema.url_with("", "recovery_dir", None)?) })
+        let without_schema = self.with_option("postgres", "create_schema", Some("false"))?;
+        without_schema.with_option(ANY_SCHEME, "recovery_dir", None)
     }
 
     /// Returns the same service, but with a URL that only reads.
     pub(crate) fn read_only(&self) -> Result<Self, CliError> {
-        Ok(Self { url: Some(self.url_with("", "read_only", Some("true"))?) })
+        self.with_option(ANY_SCHEME, "read_only", Some("true"))
     }
 
-    /// Returns the URL. If it starts with `scheme`, the option `name` is set to `value`, or
-    /// removed.
-    fn url_with(&self, scheme: &str, name: &str, value: Option<&str>) -> Result<String, CliError> {
+    /// Returns the same service. If its URL starts with `scheme`, the option `name` is set to
+    /// `value`, or removed.
+    fn with_option(&self, scheme: &str, name: &str, value: Option<&str>) -> Result<Self, CliError> {
         let url = self.url()?;
         if !url.to_ascii_lowercase().starts_with(scheme) {
-            return Ok(url.to_owned());
+            return Ok(Self { url: Some(url.to_owned()) });
         }
-        // After a `?` in a password, the `@` comes before any `=`.
-        let mut splits = url.match_indices('?').map(|(at, _)| (&url[..at], &url[at + 1..]));
-        let (address, options) =
-            splits.find(|(_, rest)| rest.matches(['@', '=']).next() != Some("@")).unwrap_or((url, ""));
-        let options = options.split_terminator('&').filter(|option| option.split('=').next() != Some(name));
+
+        let (address, options) = split_off_options(url);
+        let kept = options.split_terminator('&').filter(|option| option.split('=').next() != Some(name));
         let added = value.map(|value| format!("{name}={value}"));
-        Ok(format!("{address}?{}", options.chain(added.as_deref()).collect::<Vec<_>>().join("&")))
+        let options: Vec<_> = kept.chain(added.as_deref()).collect();
+
+        Ok(Self { url: Some(format!("{address}?{}", options.join("&"))) })
     }
 
     /// Connects with the URL's options, for a command that acts only on existing data.
     pub(crate) async fn connect(&self) -> Result<Coordinator, CliError> {
-        Ok(self.without_setup()?.builder(None, None)?.connect().await?)
+        let builder = self.without_setup()?.builder(None, None)?;
+        Ok(builder.connect().await?)
     }
+}
+
+/// Splits a URL at the `?` before its options.
+fn split_off_options(url: &str) -> (&str, &str) {
+    // After a `?` in a password, the `@` comes before any `=`.
+    let is_in_password = |rest: &str| rest.matches(['@', '=']).next() == Some("@");
+
+    let mut splits = url.match_indices('?').map(|(at, _)| (&url[..at], &url[at + 1..]));
+    splits.find(|(_, rest)| !is_in_password(rest)).unwrap_or((url, ""))
 }
 
 /// Closes the session. Locks that are not released in time expire after the TTL.

@@ -39,12 +39,18 @@ impl RecipeArg {
 
     /// Returns the chosen recipe, or all recipes.
     pub(crate) fn or_all(chosen: Option<RecipeArg>) -> Vec<RecipeArg> {
-        chosen.map_or_else(|| RecipeArg::value_variants().to_vec(), |kind| vec![kind])
+        match chosen {
+            Some(kind) => vec![kind],
+            None => RecipeArg::value_variants().to_vec(),
+        }
     }
 
     pub(crate) fn name_of(recipe: Recipe) -> String {
         let kind = RecipeArg::value_variants().iter().find(|kind| kind.recipe() == recipe);
-        kind.map_or_else(|| recipe.to_string(), |kind| kind.cli_name())
+        match kind {
+            Some(kind) => kind.cli_name(),
+            None => recipe.to_string(),
+        }
     }
 
     pub(crate) fn cli_name(self) -> String {
@@ -85,22 +91,23 @@ fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<St
         ]),
         None => row.extend(["?".to_owned(), "?".to_owned(), "?".to_owned()]),
     }
-    row.extend([mode(contender.mode), contender.fencing_token.to_string()]);
-    row.push(match &contender.details {
-        Some(details) => {
-            let mut text = details.holder.purpose.escape_debug().to_string();
-            for (what, who) in
-                [("asked to release", &details.asked_to_release), ("broken", &details.released_by_force)]
-            {
-                if let Some(who) = who {
-                    text += &format!(" ({what} by {})", who.escape_debug());
-                }
-            }
-            text
-        }
-        None => "(written by another program)".to_owned(),
-    });
+
+    row.extend([mode(contender.mode), contender.fencing_token.to_string(), purpose_cell(contender)]);
     row
+}
+
+/// Returns a contender's purpose, and who has asked for its lock or has taken it.
+fn purpose_cell(contender: &ContenderInfo) -> String {
+    let Some(details) = &contender.details else { return "(written by another program)".to_owned() };
+
+    let mut text = details.holder.purpose.escape_debug().to_string();
+    if let Some(requester) = &details.asked_to_release {
+        text += &format!(" (asked to release by {})", requester.escape_debug());
+    }
+    if let Some(requester) = &details.released_by_force {
+        text += &format!(" (broken by {})", requester.escape_debug());
+    }
+    text
 }
 
 fn claims(contender: &ContenderInfo) -> Option<ClaimsInfo> {
@@ -133,17 +140,16 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
     if let Some(position) = position {
         document["place"] = position.into();
     }
-    if let (Some(fields), Some(details)) = (document.as_object_mut(), &contender.details) {
-        fields.extend([
-            ("host".to_owned(), json!(details.holder.host)),
-            ("pid".to_owned(), json!(details.holder.pid)),
-            ("purpose".to_owned(), json!(details.holder.purpose)),
-            ("since".to_owned(), json!(format_timestamp(details.since))),
-            ("queued_seconds".to_owned(), json!(details.age.as_secs_f64())),
-            ("value".to_owned(), json!(String::from_utf8_lossy(&details.value))),
-            ("asked_to_release_by".to_owned(), json!(details.asked_to_release)),
-            ("released_by_force_by".to_owned(), json!(details.released_by_force)),
-        ]);
+
+    if let Some(details) = &contender.details {
+        document["host"] = json!(details.holder.host);
+        document["pid"] = json!(details.holder.pid);
+        document["purpose"] = json!(details.holder.purpose);
+        document["since"] = json!(format_timestamp(details.since));
+        document["queued_seconds"] = json!(details.age.as_secs_f64());
+        document["value"] = json!(String::from_utf8_lossy(&details.value));
+        document["asked_to_release_by"] = json!(details.asked_to_release);
+        document["released_by_force_by"] = json!(details.released_by_force);
     }
     if let Some(claims) = claims(contender) {
         let state = claims.state.to_string();

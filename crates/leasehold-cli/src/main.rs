@@ -22,6 +22,9 @@ use std::process::ExitCode;
 use args::{Cli, Command};
 use exit::{CliError, CliResult, Exit};
 
+/// The number of pipes whose descriptors suffice for the setup of the runtime.
+const PROBE_PIPES: usize = 4;
+
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let outcome = match arguments.next() {
@@ -33,12 +36,16 @@ fn main() -> ExitCode {
             Err(ending) => ending,
         },
     };
-    let exit = outcome.unwrap_or_else(|error| {
-        if !error.message.is_empty() {
-            output::note(&error.message);
+
+    let exit = match outcome {
+        Ok(exit) => exit,
+        Err(error) => {
+            if !error.message.is_empty() {
+                output::note(&error.message);
+            }
+            Exit::Status(error.status)
         }
-        Exit::Status(error.status)
-    });
+    };
     output::flush_notes();
     match exit {
         Exit::Status(status) => status.into(),
@@ -57,10 +64,12 @@ fn start(cli: Cli) -> CliResult {
     }
     let cannot_start = |error| CliError::os("cannot start", error);
     // Tokio panics if its setup runs out of descriptors.
-    drop((0..4).map(|_| std::io::pipe()).collect::<Result<Vec<_>, _>>().map_err(cannot_start)?);
+    let pipes: Result<Vec<_>, _> = (0..PROBE_PIPES).map(|_| std::io::pipe()).collect();
+    drop(pipes.map_err(cannot_start)?);
+
     // The library renews sessions on its own thread. This runtime only waits.
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(cannot_start)?.block_on(dispatch(cli))
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
+    runtime.block_on(dispatch(cli))
 }
 
 async fn dispatch(Cli { connection, command }: Cli) -> CliResult {

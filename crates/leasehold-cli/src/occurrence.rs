@@ -14,7 +14,10 @@ pub(crate) const MAX_SHOWN_RECORDS: usize = 5;
 /// Returns a handle to the job `name`, or to its occurrence.
 pub(crate) fn select(coordinator: &Coordinator, name: &str, occurrence: Option<&str>) -> Once {
     let job = coordinator.once(name);
-    occurrence.map(|occurrence| job.occurrence(occurrence)).unwrap_or(job)
+    match occurrence {
+        Some(occurrence) => job.occurrence(occurrence),
+        None => job,
+    }
 }
 
 /// Names the job or its occurrence in a message.
@@ -37,7 +40,10 @@ pub(crate) fn completed_at(occurrence: &Occurrence) -> Option<SystemTime> {
 pub(crate) fn keep_latest(history: &mut Vec<Occurrence>, count: usize) -> usize {
     // A history starts with the completed occurrences, sorted by time.
     let completed = history.iter().filter_map(completed_at).count();
-    history.drain(..completed.saturating_sub(count)).count()
+    let surplus = completed.saturating_sub(count);
+
+    history.drain(..surplus);
+    surplus
 }
 
 fn state_name(state: &OccurrenceState) -> &'static str {
@@ -82,24 +88,27 @@ fn occurrence_json(name: &str, occurrence: &Occurrence) -> Value {
 
 pub(crate) fn table(history: &[Occurrence]) -> String {
     let headers = ["OCCURRENCE", "STATE", "TIME", "HOST", "DURATION", "EXPIRES"].map(str::to_owned);
-    output::table(&[headers.to_vec()].into_iter().chain(history.iter().map(row)).collect::<Vec<_>>())
+    let mut rows = vec![headers.to_vec()];
+    rows.extend(history.iter().map(row));
+    output::table(&rows)
 }
 
 fn row(occurrence: &Occurrence) -> Vec<String> {
     // Another process wrote the names, so escape line breaks and terminal commands.
     let name = occurrence.name.as_deref().unwrap_or("-").escape_debug().to_string();
-    let run = |time: SystemTime, host: &str, duration: Duration| {
+    let run_cells = |time: SystemTime, host: &str, duration: Duration| {
         vec![format_timestamp(time), host.escape_debug().to_string(), format_duration(duration)]
     };
     let mut row = vec![name, state_name(&occurrence.state).to_owned()];
     match &occurrence.state {
         OccurrenceState::Completed(completion) => {
-            row.extend(run(completion.completed_at(), completion.host(), completion.duration()));
+            row.extend(run_cells(completion.completed_at(), completion.host(), completion.duration()));
             row.push(completion.expires_at().map_or("never".to_owned(), format_timestamp));
         }
         OccurrenceState::Running(runner) => {
-            let details = runner.details.iter();
-            row.extend(details.flat_map(|details| run(details.since, &details.holder.host, details.age)));
+            if let Some(details) = &runner.details {
+                row.extend(run_cells(details.since, &details.holder.host, details.age));
+            }
         }
         _ => {}
     }

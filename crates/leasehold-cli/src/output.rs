@@ -53,18 +53,26 @@ pub(crate) fn write(text: &str) -> Result<(), CliError> {
 /// Prints `bytes` unchanged.
 pub(crate) fn write_bytes(bytes: &[u8]) -> Result<(), CliError> {
     let mut stdout = io::stdout().lock();
-    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(CliError::broken_pipe()),
-        Err(error) => Err(CliError::new(OS, format!("cannot write to the standard output: {error}"))),
-        Ok(()) => Ok(()),
+    stdout.write_all(bytes).map_err(write_error)?;
+    stdout.flush().map_err(write_error)
+}
+
+fn write_error(error: io::Error) -> CliError {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => CliError::broken_pipe(),
+        _ => CliError::new(OS, format!("cannot write to the standard output: {error}")),
     }
 }
 
 /// Prints a line of data on a separate thread. Dropping the future does not stop the thread.
 pub(crate) async fn line_aside(text: String) -> Result<(), CliError> {
     let (done, printed) = oneshot::channel();
-    spawn_printer(move || drop(done.send(line(&text))))
-        .map_err(|error| CliError::os("cannot print", error))?;
+    let print = move || {
+        let written = line(&text);
+        let _ = done.send(written);
+    };
+
+    spawn_printer(print).map_err(|error| CliError::os("cannot print", error))?;
     printed.await.unwrap_or(Ok(()))
 }
 
@@ -82,16 +90,24 @@ pub(crate) fn note(text: &str) {
 
 /// Starts a thread that prints all later notes, in order.
 pub(crate) fn print_notes_aside() -> io::Result<()> {
-    let (notes, queue) = mpsc::channel();
-    spawn_printer(move || queue.into_iter().for_each(|print: Print| print()))?;
+    let (notes, queue) = mpsc::channel::<Print>();
+    spawn_printer(move || {
+        for print in queue {
+            print();
+        }
+    })?;
+
     NOTES.get_or_init(|| notes);
     Ok(())
 }
 
 /// Waits until all notes are printed, but at most for [`FLUSH_TIMEOUT`].
 pub(crate) fn flush_notes() {
+    let Some(notes) = NOTES.get() else { return };
+
     let (done, flushed) = mpsc::channel::<()>();
-    if NOTES.get().is_some_and(|notes| notes.send(Box::new(move || drop(done))).is_ok()) {
+    let queued = notes.send(Box::new(move || drop(done)));
+    if queued.is_ok() {
         let _ = flushed.recv_timeout(FLUSH_TIMEOUT);
     }
 }
@@ -126,11 +142,12 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
     let mut text = String::new();
     for row in rows {
         // `format!` panics at a width above 65,535.
-        let cells = row
+        let cells: Vec<_> = row
             .iter()
             .zip(&widths)
-            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count()));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+            .map(|(cell, width)| cell.clone() + &" ".repeat(width - cell.chars().count()))
+            .collect();
+        text.push_str(cells.join("  ").trim_end());
         text.push('\n');
     }
     text

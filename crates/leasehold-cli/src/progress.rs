@@ -12,6 +12,8 @@ use crate::exit::CliError;
 use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::request::{AnyGuard, LockRequest};
 use crate::lock::service::Service;
+#[cfg(feature = "redis")]
+use crate::lock::single_key;
 use crate::lock::target::LockTarget;
 use crate::status_line::StatusLine;
 use crate::supervise::Signals;
@@ -30,39 +32,47 @@ pub(crate) enum WaitOutcome {
 /// Waits for the lock or for a terminating signal.
 pub(crate) async fn acquire_with_progress(
     service: &Service,
-    place: &LockTarget,
+    lock_target: &LockTarget,
     request: &LockRequest,
     acquire_timeout: AcquireTimeout,
     quiet: bool,
     signals: &mut Signals,
 ) -> Result<WaitOutcome, CliError> {
-    let name = place.name_or_path();
+    let name = lock_target.name_or_path();
     let line = StatusLine::new();
     let blocker = match service {
         Service::Queues(coordinator) => {
-            Some(Blocker::new(coordinator, place.admin(coordinator), request.recipe(), name))
+            Some(Blocker::new(coordinator, lock_target.admin(coordinator), request.recipe(), name))
         }
         #[cfg(feature = "redis")]
         Service::SingleKey(_) => None,
     };
-    let notes = blocker.as_ref().filter(|_| !quiet && !line.is_visible()).map(Blocker::keep_noting);
+    let notes = match &blocker {
+        Some(blocker) if !quiet && !line.is_visible() => Some(blocker.keep_noting()),
+        _ => None,
+    };
+
     let acquired = tokio::select! {
-        acquired = request.acquire(service, place, acquire_timeout) => acquired?,
+        acquired = request.acquire(service, lock_target, acquire_timeout) => acquired?,
         signal = signals.next_terminating(|| line.clear()) => return Ok(WaitOutcome::Signalled(signal)),
-        never = show_progress(service, place, request, &line), if !quiet => never?,
+        never = show_progress(service, lock_target, request, &line), if !quiet => never?,
         Some(never) = OptionFuture::from(notes) => match never {},
     };
-    match (acquired, blocker) {
-        (Some(guard), _) => Ok(WaitOutcome::Acquired(guard)),
-        (None, Some(blocker)) => Err(blocker.explain(acquire_timeout.error(name, quiet)).await),
-        (None, None) => Err(acquire_timeout.error(name, quiet)),
+    if let Some(guard) = acquired {
+        return Ok(WaitOutcome::Acquired(guard));
+    }
+
+    let error = acquire_timeout.error(name, quiet);
+    match blocker {
+        Some(blocker) => Err(blocker.explain(error).await),
+        None => Err(error),
     }
 }
 
 /// Shows progress on a terminal until dropped. Without a terminal, only waits.
 async fn show_progress<T>(
     service: &Service,
-    place: &LockTarget,
+    lock_target: &LockTarget,
     request: &LockRequest,
     line: &StatusLine,
 ) -> Result<T, CliError> {
@@ -73,9 +83,10 @@ async fn show_progress<T>(
     let coordinator = match service {
         Service::Queues(coordinator) => coordinator,
         #[cfg(feature = "redis")]
-        Service::SingleKey(lock) => return crate::lock::single_key::show_waiting(lock, line).await,
+        Service::SingleKey(lock) => return single_key::show_waiting(lock, line).await,
     };
-    let mut queue = place.admin(coordinator).watch(request.recipe(), place.name_or_path())?;
+
+    let mut queue = lock_target.admin(coordinator).watch(request.recipe(), lock_target.name_or_path())?;
     let mut seen = None;
     loop {
         tokio::select! {
@@ -86,18 +97,18 @@ async fn show_progress<T>(
             () = sleep(REFRESH_INTERVAL) => {}
         }
         if let Some(contenders) = &seen {
-            line.show(&progress_text(place.name_or_path(), contenders));
+            line.show(&progress_text(lock_target.name_or_path(), contenders));
         }
     }
 }
 
 /// Describes our queue position and the holder.
 fn progress_text(name: &str, contenders: &[ContenderInfo]) -> String {
+    let is_our_wait = |contender: &ContenderInfo| contender.is_of_this_process() && !contender.holds();
+
     let mut text = format!("waiting for {name:?}");
-    if let Some(place) =
-        contenders.iter().position(|contender| contender.is_of_this_process() && !contender.holds())
-    {
-        text += &format!(", place {} of {}", place + 1, contenders.len());
+    if let Some(index) = contenders.iter().position(is_our_wait) {
+        text += &format!(", place {} of {}", index + 1, contenders.len());
     }
     text + &holders_text(contenders)
 }

@@ -35,12 +35,16 @@ fn row(job: &ScheduleInfo) -> Vec<String> {
     }
 
     // Another process wrote the texts, so escape line breaks.
+    let runner = match &job.running {
+        Some(run) => run.host.escape_debug().to_string(),
+        None => "-".to_owned(),
+    };
     vec![
         job.name.clone(),
         state,
         job.timetable.escape_debug().to_string(),
         time(job.next_run),
-        job.running.as_ref().map_or("-".to_owned(), |run| run.host.escape_debug().to_string()),
+        runner,
         job.replicas.len().to_string(),
         end(&job.last_success),
         end(&job.last_failure),

@@ -23,17 +23,21 @@ impl StatusLine {
 
     /// Replaces the line. Does nothing in the background, where output would mix with typed input.
     pub(crate) fn show(&self, text: &str) {
-        if !self.is_visible() || tcgetpgrp(stderr()).is_ok_and(|foreground| Some(foreground) != own_group()) {
+        if !self.is_visible() || is_in_background() {
             return;
         }
-        let text = truncate_to_width(text, tcgetwinsize(stderr()).map_or(0, |size| size.ws_col));
+
+        let columns = tcgetwinsize(stderr()).map_or(0, |size| size.ws_col);
+        let text = truncate_to_width(text, columns);
+
         // Go to the left margin, write the text, and clear the rest of the line.
         let _ = write_now(&format!("\r{text}\x1b[K"));
         self.shown.set(true);
     }
 
     pub(crate) fn clear(&self) {
-        if self.shown.take() {
+        let was_shown = self.shown.take();
+        if was_shown {
             let _ = write_now("\r\x1b[K");
         }
     }
@@ -45,6 +49,10 @@ impl Drop for StatusLine {
     }
 }
 
+fn is_in_background() -> bool {
+    tcgetpgrp(stderr()).is_ok_and(|foreground| Some(foreground) != own_group())
+}
+
 fn write_now(text: &str) -> io::Result<()> {
     let mut terminal = stderr().lock();
     terminal.write_all(text.as_bytes())?;
@@ -53,12 +61,13 @@ fn write_now(text: &str) -> io::Result<()> {
 
 /// Truncates `text`, because a wrapped line cannot be erased. A width of 0 means unknown.
 pub(crate) fn truncate_to_width(text: &str, columns: u16) -> String {
-    match usize::from(columns).checked_sub(1) {
-        Some(room) if text.chars().count() > room => {
-            text.chars().take(room.saturating_sub(1)).chain(['\u{2026}']).collect()
-        }
-        _ => text.to_owned(),
+    let Some(room) = usize::from(columns).checked_sub(1) else { return text.to_owned() };
+    if text.chars().count() <= room {
+        return text.to_owned();
     }
+
+    let kept = text.chars().take(room.saturating_sub(1));
+    kept.chain(['…']).collect()
 }
 
 #[cfg(test)]

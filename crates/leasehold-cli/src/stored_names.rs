@@ -10,7 +10,9 @@ use crate::output;
 
 /// The names of a namespace's stored data, sorted within each kind.
 #[derive(Debug, Default)]
-pub(crate) struct StoredNames(Vec<(Stored, String)>);
+pub(crate) struct StoredNames {
+    names: Vec<(Stored, String)>,
+}
 
 impl StoredNames {
     /// Reads the names that start with `prefix`, of the chosen recipe or of all kinds.
@@ -24,37 +26,51 @@ impl StoredNames {
         };
         let mut names = Vec::new();
         for &kind in kinds {
-            names.extend(admin.stored(kind, prefix).await?.into_iter().map(|name| (kind, name)));
+            let names_of_kind = admin.stored(kind, prefix).await?;
+            names.extend(names_of_kind.into_iter().map(|name| (kind, name)));
         }
-        Ok(Self(names))
+        Ok(Self { names })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.names.is_empty()
     }
 
     /// Returns a document per name.
     pub(crate) fn json(&self) -> impl Iterator<Item = Value> {
-        self.0.iter().map(|(kind, name)| json!({ "stored": cli_name(*kind), "name": name }))
+        self.names.iter().map(|(kind, name)| json!({ "stored": cli_name(*kind), "name": name }))
     }
 
     /// Returns a table with a single row for a job with many records, or `None` without names.
     pub(crate) fn table(&self) -> Option<String> {
+        if self.is_empty() {
+            return None;
+        }
+
         let row = |kind: Stored, name: &str| vec![cli_name(kind), name.escape_debug().to_string()];
         let mut rows = vec![vec!["STORED".to_owned(), "NAME".to_owned()]];
-        for names in self.0.chunk_by(|a, b| job_of(a).is_some() && job_of(a) == job_of(b)) {
-            match names.first().and_then(job_of).filter(|_| names.len() > MAX_SHOWN_RECORDS) {
-                Some(job) => rows.push(row(Stored::Record, &format!("{job}/* ({} records)", names.len()))),
-                None => rows.extend(names.iter().map(|(kind, name)| row(*kind, name))),
+        for names in self.names.chunk_by(|a, b| job_of(a).is_some() && job_of(a) == job_of(b)) {
+            if names.len() > MAX_SHOWN_RECORDS
+                && let Some(job) = names.first().and_then(job_of)
+            {
+                rows.push(row(Stored::Record, &format!("{job}/* ({} records)", names.len())));
+            } else {
+                rows.extend(names.iter().map(|(kind, name)| row(*kind, name)));
             }
         }
-        (!self.0.is_empty()).then(|| output::table(&rows))
+
+        Some(output::table(&rows))
     }
 }
 
 /// Returns the part of a record's name before the occurrence.
 fn job_of((kind, name): &(Stored, String)) -> Option<&str> {
-    name.split_once('/').filter(|_| *kind == Stored::Record).map(|(job, _)| job)
+    if *kind != Stored::Record {
+        return None;
+    }
+
+    let (job, _occurrence) = name.split_once('/')?;
+    Some(job)
 }
 
 /// Returns a single word, like the name of a recipe.

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory, Parser};
+use clap::{Command, CommandFactory, Parser};
 
 use crate::args::Cli;
 use crate::exit::{CliError, CliResult, Exit, USAGE};
@@ -28,19 +28,27 @@ pub(crate) fn parse_args() -> Result<Cli, CliResult> {
 /// Formats the error and its hint as a single line, without clap's usage text.
 fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> String {
     let arguments: Vec<OsString> = arguments.collect();
-    let message = error.render().to_string();
-    let usage = message.find("\n\nUsage: ");
     let cli = Cli::command();
-    if arguments.windows(2).any(|two| two[0] == "--url" && cli.find_subcommand(&two[1]).is_some()) {
+
+    let lacks_url =
+        arguments.windows(2).any(|pair| pair[0] == "--url" && cli.find_subcommand(&pair[1]).is_some());
+    if lacks_url {
         return "--url has no URL; a variable before the subcommand may be empty".into();
     }
-    let is_known = error.kind() != ErrorKind::InvalidSubcommand;
-    let subcommand = arguments.iter().filter(|_| is_known).find_map(|word| cli.find_subcommand(word));
-    let command =
-        subcommand.map_or("leasehold".to_owned(), |found| format!("leasehold {}", found.get_name()));
-    if let (ErrorKind::UnknownArgument, Some(ContextValue::String(word))) =
-        (error.kind(), error.get(ContextKind::InvalidArg))
-        && ["leasehold run", "leasehold once", "leasehold elect"].contains(&&*command)
+
+    let subcommand = match error.kind() {
+        ErrorKind::InvalidSubcommand => None,
+        _ => arguments.iter().find_map(|word| cli.find_subcommand(word)),
+    };
+    let command = match subcommand {
+        Some(subcommand) => format!("leasehold {}", subcommand.get_name()),
+        None => "leasehold".to_owned(),
+    };
+
+    let runs_command = matches!(command.as_str(), "leasehold run" | "leasehold once" | "leasehold elect");
+    if runs_command
+        && error.kind() == ErrorKind::UnknownArgument
+        && let Some(word) = context_text(error, ContextKind::InvalidArg)
         && !word.starts_with('-')
     {
         if arguments.iter().any(|word| word == "--") {
@@ -52,16 +60,28 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
             "the command to run comes after --, as in: {command} NAME -- {word} (see {command} --help)"
         );
     }
-    let end = usage.or_else(|| message.find("\n\nFor more information"));
-    let summary = &message[..end.unwrap_or(message.len())];
-    let summary = summary.strip_prefix("error: ").unwrap_or(summary);
-    // After a misspelt option, clap also explains how to run a command of that name.
-    let is_close = match (error.get(ContextKind::InvalidArg), error.get(ContextKind::SuggestedArg)) {
-        (Some(ContextValue::String(wrong)), Some(ContextValue::String(right))) => {
-            strsim::osa_distance(wrong, right) * 4 < wrong.len()
-        }
-        _ => true,
+
+    let text = if let Some(subcommand) = subcommand
+        && let Some(word) = context_text(error, ContextKind::InvalidArg)
+        && let Some(ours) = equivalent_option(subcommand, word)
+    {
+        format!("unexpected argument '{word}' found; this option is called --{ours} here")
+    } else {
+        summarize(error)
     };
+    format!("{text} (see {command} --help)")
+}
+
+/// Joins clap's message and its helpful tips.
+fn summarize(error: &clap::Error) -> String {
+    let message = error.render().to_string();
+    let footer =
+        ["\n\nUsage: ", "\n\nFor more information"].into_iter().find_map(|start| message.find(start));
+    let summary = &message[..footer.unwrap_or(message.len())];
+    let summary = summary.strip_prefix("error: ").unwrap_or(summary);
+
+    let is_close = is_suggestion_close(error);
+    // After a misspelt option, clap also explains how to run a command of that name.
     let is_shown = |line: &&str| {
         !line.is_empty()
             && !line.contains("as a value, use")
@@ -75,13 +95,29 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
         }
         text.push_str(line.strip_prefix("tip: ").unwrap_or(line));
     }
-    if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
-        && let Some((_, ours)) = OTHER_TOOLS.iter().find(|(theirs, _)| theirs == word)
-        && subcommand.is_some_and(|found| found.get_arguments().any(|option| option.get_long() == Some(ours)))
-    {
-        text = format!("unexpected argument '{word}' found; this option is called --{ours} here");
+    text
+}
+
+/// Returns `false` if clap suggests an option that differs in a quarter of the characters or more.
+fn is_suggestion_close(error: &clap::Error) -> bool {
+    let Some(wrong) = context_text(error, ContextKind::InvalidArg) else { return true };
+    let Some(suggested) = context_text(error, ContextKind::SuggestedArg) else { return true };
+
+    strsim::osa_distance(wrong, suggested) * 4 < wrong.len()
+}
+
+fn context_text(error: &clap::Error, kind: ContextKind) -> Option<&str> {
+    match error.get(kind) {
+        Some(ContextValue::String(text)) => Some(text),
+        _ => None,
     }
-    format!("{text} (see {command} --help)")
+}
+
+/// Returns the option of `subcommand` that another tool calls `word`.
+fn equivalent_option(subcommand: &Command, word: &str) -> Option<&'static str> {
+    let (_, ours) = OTHER_TOOLS.into_iter().find(|(theirs, _)| *theirs == word)?;
+    let is_available = subcommand.get_arguments().any(|option| option.get_long() == Some(ours));
+    if is_available { Some(ours) } else { None }
 }
 
 /// Options of `flock`, `etcdctl` and `timeout`, with their leasehold equivalents.

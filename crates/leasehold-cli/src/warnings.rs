@@ -49,25 +49,23 @@ pub(crate) fn print_problems(coordinator: &Coordinator) {
         let mut printed = None;
         loop {
             let current = status.borrow_and_update();
-            match current.state {
-                SessionState::Draining | SessionState::Closed => return,
-                _ if current.is_healthy() => {
-                    if printed.take().is_some() {
-                        output::note("the problem is over");
-                    }
-                }
-                _ => {
-                    if let Some(error) = current.last_error.as_ref().filter(|_| printed != current.last_error)
-                    {
-                        output::note(&format!("warning: {error}; still trying"));
-                        printed = Some(error.clone());
-                    }
-                }
-            }
-
-            if status.changed().await.is_err() {
+            if matches!(current.state, SessionState::Draining | SessionState::Closed) {
                 return;
             }
+
+            if current.is_healthy() {
+                if printed.is_some() {
+                    printed = None;
+                    output::note("the problem is over");
+                }
+            } else if let Some(error) = &current.last_error
+                && printed != current.last_error
+            {
+                output::note(&format!("warning: {error}; still trying"));
+                printed = Some(error.clone());
+            }
+
+            let Ok(()) = status.changed().await else { return };
         }
     });
 }

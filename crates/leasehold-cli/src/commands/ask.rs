@@ -51,11 +51,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.format.json {
         output::json(&json!({ "name": name, "asked": asked }))?;
     } else {
-        output::line(&match asked {
+        let text = match asked {
             0 => format!("{name:?} has no holder"),
             1 => format!("{name:?}: its holder was asked to release it"),
             _ => format!("{name:?}: its {asked} holders were asked to release it"),
-        })?;
+        };
+        output::line(&text)?;
     }
-    Ok(if asked > 0 { Exit::SUCCESS } else { Exit::Status(NO_HOLDER) })
+
+    if asked > 0 { Ok(Exit::SUCCESS) } else { Ok(Exit::Status(NO_HOLDER)) }
 }

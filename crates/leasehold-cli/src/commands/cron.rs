@@ -32,7 +32,7 @@ use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, status_of};
 use crate::lock::request::AnyGuard;
 use crate::output::{self, note};
-use crate::supervise::{Limits, Outcome, Signals, find_executable, supervise};
+use crate::supervise::{JobPolicy, Limits, Outcome, Signals, find_executable, supervise};
 use crate::warnings;
 
 /// Run a command periodically, on one of several machines
@@ -114,11 +114,7 @@ leasehold cron <NAME> --schedule <EXPRESSION> --zone <ZONE> -- <CMD>...
 
 const TIMEOUT_HELP: &str = "Terminate the command after this time, which spends an attempt";
 
-pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -> CliResult {
-    arguments.limits.max_hold_option = "--timeout";
-    arguments.limits.is_retried = true;
-    arguments.limits.finish_time = arguments.finish;
-
+pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
     let timetable = arguments.timetable()?;
     if timetable.counts_seconds() {
         note("warning: the expression has six fields, so its first field counts seconds");
@@ -130,7 +126,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -
 
     // A machine may start before the service, so the first session is awaited like any later one.
     let mut signals = Signals::listen()?;
-    let builder = connection.builder(arguments.ttl, Some(&purpose_of(&arguments.command)))?;
+    let purpose = purpose_of(&arguments.command);
+    let builder = connection.builder(arguments.ttl, Some(&purpose))?;
     let coordinator = builder.alerts(print_alerts(timetable.clone())).connect_lazy()?;
     warnings::print(&coordinator);
     warnings::print_problems(&coordinator);
@@ -145,11 +142,23 @@ pub(crate) async fn run(connection: &ConnectionArgs, mut arguments: Arguments) -
 
 impl Arguments {
     fn timetable(&self) -> Result<Timetable, CliError> {
-        Ok(match (self.every, &self.schedule, &self.zone) {
-            (Some(period), ..) => Timetable::every(period)?,
-            (None, Some(expression), Some(zone)) => Timetable::cron(expression, zone)?,
-            _ => return Err(CliError::usage("give --schedule with --zone, or --every")),
-        })
+        if let Some(period) = self.every {
+            return Ok(Timetable::every(period)?);
+        }
+
+        let (Some(expression), Some(zone)) = (&self.schedule, &self.zone) else {
+            return Err(CliError::usage("give --schedule with --zone, or --every"));
+        };
+        Ok(Timetable::cron(expression, zone)?)
+    }
+
+    fn job_policy(&self) -> JobPolicy<'_> {
+        JobPolicy {
+            limits: &self.limits,
+            max_hold_option: "--timeout",
+            is_retried: true,
+            finish_time: self.finish,
+        }
     }
 
     fn check_limits(&self) -> Result<(), CliError> {
@@ -213,10 +222,16 @@ fn report_start(schedule: &Schedule, arguments: &Arguments) {
 }
 
 fn print_next(timetable: &Timetable, count: usize, as_json: bool) -> CliResult {
-    let times = successors(timetable.next_after(SystemTime::now()), |time| timetable.next_after(*time));
+    let first = timetable.next_after(SystemTime::now());
+    let times = successors(first, |time| timetable.next_after(*time));
+
     for time in times.take(count) {
         let due = timetable.format_time(time);
-        if as_json { output::json(&json!({ "due": due }))? } else { output::line(&due)? }
+        if as_json {
+            output::json(&json!({ "due": due }))?;
+        } else {
+            output::line(&due)?;
+        }
     }
     Ok(Exit::SUCCESS)
 }
@@ -238,7 +253,10 @@ async fn take_part(schedule: &Schedule, arguments: &Arguments, signals: &mut Sig
 
         tokio::select! {
             biased;
-            ended = &mut running => return Ok(ended.map(|()| Exit::SUCCESS)?),
+            ended = &mut running => {
+                ended?;
+                return Ok(Exit::SUCCESS);
+            }
             Some((run, finish)) = runs.recv() => {
                 let result = run_and_report(schedule, run, arguments, signals).await;
 
@@ -286,28 +304,26 @@ async fn run_command(
     let guard = AnyGuard::Job(run.held().clone());
     let variables =
         [("LEASEHOLD_DUE", Some(due.to_owned())), ("LEASEHOLD_ATTEMPT", Some(run.attempt().to_string()))];
-    let supervised =
-        supervise(run.name(), &guard, &arguments.command, &variables, &arguments.limits, None, signals);
+    let policy = arguments.job_policy();
+    let outcome = supervise(run.name(), &guard, &arguments.command, &variables, policy, None, signals).await;
 
-    let outcome = supervised.await;
-    if !matches!(outcome, Ok(Outcome { is_interrupted: true, .. } | Outcome { exit: Exit::SUCCESS, .. })) {
+    let has_failed = match &outcome {
+        Ok(outcome) => outcome.exit != Exit::SUCCESS && !outcome.is_interrupted,
+        Err(_) => true,
+    };
+    if has_failed {
         run.mark_failed();
     }
 
-    match outcome.map_err(|error| error.message)? {
+    let Outcome { exit, is_interrupted } = outcome.map_err(|error| error.message)?;
+    match exit {
         // Many programs exit with 0 after a graceful stop, although their work is unfinished.
-        Outcome { exit: Exit::SUCCESS, is_interrupted: true } => {
-            Err("the command was interrupted".to_owned())
-        }
-        Outcome { exit: Exit::SUCCESS, .. } => {
-            run.held().check_ignoring_stop().map_err(|lost| lost.detail().to_owned())
-        }
-        Outcome { exit: Exit::Status(status), .. } if status == status_of(Signal::KILL.as_raw()) => {
+        Exit::SUCCESS if is_interrupted => Err("the command was interrupted".to_owned()),
+        Exit::SUCCESS => run.held().check_ignoring_stop().map_err(|lost| lost.detail().to_owned()),
+        Exit::Status(status) if status == status_of(Signal::KILL.as_raw()) => {
             Err(format!("the command has exited with {status}, as after SIGKILL for a lack of memory"))
         }
-        Outcome { exit: Exit::Status(status), .. } => Err(format!("the command has exited with {status}")),
-        Outcome { exit: Exit::Signal(signal), .. } => {
-            Err(format!("the command was ended by signal {}", signal.as_raw()))
-        }
+        Exit::Status(status) => Err(format!("the command has exited with {status}")),
+        Exit::Signal(signal) => Err(format!("the command was ended by signal {}", signal.as_raw())),
     }
 }

@@ -53,32 +53,28 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
     let lock_target = &arguments.lock_target;
-    let value = arguments.value;
-    let request = LockRequest::Leadership { value };
+    let name = lock_target.name_or_path();
+    let request = LockRequest::Leadership { value: arguments.value };
     lock_target.check_supports(&request)?;
     let mut signals = Signals::listen()?;
     let purpose = purpose_of(&arguments.command);
+    let connect = Service::connect(connection, lock_target, arguments.ttl, &purpose, AcquireTimeout::Never);
     let service = tokio::select! {
-        connected = Service::connect(connection, lock_target, arguments.ttl, &purpose, AcquireTimeout::Never) => connected?,
+        connected = connect => connected?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
+
+    let quiet = false;
     let waited =
-        acquire_with_progress(&service, lock_target, &request, AcquireTimeout::Never, false, &mut signals)
+        acquire_with_progress(&service, lock_target, &request, AcquireTimeout::Never, quiet, &mut signals)
             .await;
     let outcome = match waited {
         Ok(WaitOutcome::Acquired(leadership)) if arguments.command.is_empty() => {
-            lead(lock_target.name_or_path(), leadership, arguments.format, &mut signals).await
+            lead(name, leadership, arguments.format, &mut signals).await
         }
         Ok(WaitOutcome::Acquired(leadership)) => {
-            supervise::run(
-                lock_target.name_or_path(),
-                leadership,
-                &arguments.command,
-                &arguments.limits,
-                Duration::ZERO,
-                &mut signals,
-            )
-            .await
+            let Arguments { command, limits, .. } = arguments;
+            supervise::run(name, leadership, &command, &limits, Duration::ZERO, &mut signals).await
         }
         Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
         Err(error) => Err(error),
@@ -113,7 +109,8 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
             () = wait_for_signal_or_release_request(&leadership, signals) => break None,
         }
     };
-    let (last, outcome) = match loss {
+
+    let (last_line, outcome) = match loss {
         Some(reason) => {
             let mut lost = event("lost");
             lost["reason"] = reason.to_string().into();
@@ -129,7 +126,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         if !leading.is_terminated() {
             leading.await?;
         }
-        last.await
+        last_line.await
     };
     timeout(FLUSH_TIMEOUT, printed).await.unwrap_or(Ok(()))?;
     outcome

@@ -62,16 +62,19 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 async fn release(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = arguments.lock_target.admin(coordinator).grace(arguments.grace);
     let name = arguments.lock_target.name_or_path();
-    let outcome = match arguments.lock_target.held_lock(&admin, arguments.recipe).await? {
-        None => Released::WasFree,
-        Some(lock) => {
-            if !arguments.yes && !prompt_for_confirmation(&contender::table(&lock.holders))? {
-                output::note("nothing was released");
-                return Ok(Exit::SUCCESS);
-            }
-            admin.force_release(lock.kind.recipe(), lock.name, requester_name("force-release")).await?
-        }
+    let Some(lock) = arguments.lock_target.held_lock(&admin, arguments.recipe).await? else {
+        return print_outcome(name, Released::WasFree, arguments.format);
     };
+
+    if !arguments.yes {
+        let is_confirmed = prompt_for_confirmation(&contender::table(&lock.holders))?;
+        if !is_confirmed {
+            output::note("nothing was released");
+            return Ok(Exit::SUCCESS);
+        }
+    }
+
+    let outcome = admin.force_release(lock.kind.recipe(), lock.name, requester_name("force-release")).await?;
     print_outcome(name, outcome, arguments.format)
 }
 
@@ -84,14 +87,19 @@ async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) 
     let Some(holder) = lock.holder().await? else {
         return print_outcome(lock.key(), Released::WasFree, arguments.format);
     };
-    let shown = format!("{:?} is held by {}\n", lock.key(), summary(&holder));
-    if !arguments.yes && !prompt_for_confirmation(&shown)? {
-        output::note("nothing was released");
-        return Ok(Exit::SUCCESS);
+
+    if !arguments.yes {
+        let shown = format!("{:?} is held by {}\n", lock.key(), summary(&holder));
+        let is_confirmed = prompt_for_confirmation(&shown)?;
+        if !is_confirmed {
+            output::note("nothing was released");
+            return Ok(Exit::SUCCESS);
+        }
     }
     // The holder of a single key cannot be asked, so there is no grace period.
-    let removed = lock.force_release(&holder).await?;
-    print_outcome(lock.key(), if removed { Released::ByForce } else { Released::ByHolder }, arguments.format)
+    let is_removed = lock.force_release(&holder).await?;
+    let outcome = if is_removed { Released::ByForce } else { Released::ByHolder };
+    print_outcome(lock.key(), outcome, arguments.format)
 }
 
 /// Returns the name of this process for a release request.
@@ -117,8 +125,11 @@ fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
 fn prompt_for_confirmation(holders: &str) -> Result<bool, CliError> {
     let refused = |error| CliError::os("cannot ask on the terminal", error);
     let mut terminal = io::stderr().lock();
-    write!(terminal, "{holders}Release it? [y/N] ").and_then(|()| terminal.flush()).map_err(refused)?;
+    write!(terminal, "{holders}Release it? [y/N] ").map_err(refused)?;
+    terminal.flush().map_err(refused)?;
+
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer).map_err(refused)?;
-    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+    let answer = answer.trim().to_lowercase();
+    Ok(answer == "y" || answer == "yes")
 }

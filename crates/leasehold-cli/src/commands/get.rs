@@ -40,7 +40,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
     if arguments.format.json {
         let text = str::from_utf8(&stored.value).ok();
-        let hex = text.is_none().then(|| hex(&stored.value));
+        let hex = if text.is_none() { Some(hex(&stored.value)) } else { None };
         output::json(&json!({ "name": name, "version": stored.version, "value": text, "hex": hex }))?;
     } else if io::stdout().is_terminal() {
         output::line(&printable(&stored.value))?;

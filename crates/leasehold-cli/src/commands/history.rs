@@ -50,7 +50,9 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     close_session(&coordinator).await;
 
     let mut history = history?;
-    if let Some(start) = within.and_then(|within| SystemTime::now().checked_sub(within)) {
+    if let Some(within) = within
+        && let Some(start) = SystemTime::now().checked_sub(*within)
+    {
         history.retain(|occurrence| completed_at(occurrence).is_none_or(|time| time >= start));
     }
     let status = arguments.status(&history);
@@ -62,10 +64,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         output::line(&format!("{name:?} is a schedule, which keeps no history; see leasehold schedule ls"))?;
     } else if is_empty {
         let period = within.map(|within| format!(" within {}", format_duration(within))).unwrap_or_default();
-        output::line(&format!(
-            "{} has no record{period}, and is not running",
-            subject(name, occurrence.as_deref())
-        ))?;
+        let subject = subject(name, occurrence.as_deref());
+        output::line(&format!("{subject} has no record{period}, and is not running"))?;
     } else {
         output::write(&occurrence::table(&history))?;
     }
@@ -74,16 +74,18 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
 impl Arguments {
     fn status(&self, history: &[Occurrence]) -> u8 {
-        let has =
-            |is_wanted: fn(&OccurrenceState) -> bool| history.iter().any(|found| is_wanted(&found.state));
         let is_question = self.occurrence.is_some() || self.within.is_some();
-        if (!is_question && !history.is_empty())
-            || has(|state| matches!(state, OccurrenceState::Completed(_)))
-        {
+        if !is_question && !history.is_empty() {
+            return 0;
+        }
+
+        let states = || history.iter().map(|found| &found.state);
+        if states().any(|state| matches!(state, OccurrenceState::Completed(_))) {
             0
-        } else if has(|state| matches!(state, OccurrenceState::Running(_))) {
+        } else if states().any(|state| matches!(state, OccurrenceState::Running(_))) {
             NOT_OBTAINED
-        } else if self.occurrence.is_some() && has(|state| matches!(state, OccurrenceState::Damaged)) {
+        } else if self.occurrence.is_some() && states().any(|state| matches!(state, OccurrenceState::Damaged))
+        {
             SOFTWARE
         } else {
             NO_RECORD

@@ -4,8 +4,8 @@ use clap::Args;
 use leasehold::election::Candidate;
 use serde_json::{Value, json};
 
-use crate::connection::ConnectionArgs;
-use crate::exit::{CliResult, Exit};
+use crate::connection::{ConnectionArgs, close_session};
+use crate::exit::{CliError, CliResult, Exit};
 use crate::lock::target::LockTarget;
 use crate::output::{self, Format, format_timestamp};
 
@@ -29,19 +29,22 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     }
     let coordinator = connection.read_only()?.connect().await?;
     let election = arguments.lock_target.election(&coordinator)?;
+    let name = arguments.lock_target.name_or_path();
+
     if !arguments.watch {
-        print(arguments.lock_target.name_or_path(), election.leader().await?.as_ref(), arguments.format)?;
-        crate::connection::close_session(&coordinator).await;
+        let leader = election.leader().await?;
+        print(name, leader.as_ref(), arguments.format)?;
+        close_session(&coordinator).await;
         return Ok(Exit::SUCCESS);
     }
     let mut leaders = election.watch()?;
     while let Some(leader) = leaders.next().await {
-        print(arguments.lock_target.name_or_path(), leader.as_ref(), arguments.format)?;
+        print(name, leader.as_ref(), arguments.format)?;
     }
     Ok(Exit::SUCCESS)
 }
 
-fn print(name: &str, leader: Option<&Candidate>, format: Format) -> Result<(), crate::exit::CliError> {
+fn print(name: &str, leader: Option<&Candidate>, format: Format) -> Result<(), CliError> {
     if format.json {
         return output::json(&json!({ "name": name, "leader": leader.map(leader_json) }));
     }

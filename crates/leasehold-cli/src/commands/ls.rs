@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use leasehold::Coordinator;
 use leasehold::admin::{Admin, ContenderInfo};
+use leasehold::{Coordinator, FencingToken};
 use leasehold_core::backend::Backoff;
 use rustix::termios::tcgetwinsize;
 use tokio::time::sleep;
@@ -18,6 +18,9 @@ use crate::exit::{CliError, CliResult, Exit, UNAVAILABLE};
 use crate::output::{self, Format, format_duration, format_timestamp};
 use crate::progress::REFRESH_INTERVAL;
 use crate::stored_names::StoredNames;
+
+/// The number of queues that are read at the same time.
+const CONCURRENT_READS: usize = 16;
 
 /// List the names that have a holder, a waiter or stored data
 ///
@@ -58,6 +61,31 @@ struct Queue {
     contenders: Vec<ContenderInfo>,
 }
 
+/// The parts that `--watch` compares. The ages are left out, because they always change.
+#[derive(PartialEq)]
+enum Fingerprint {
+    /// Each contender's entry and token, and whether it holds.
+    Entries(Vec<(String, FencingToken, bool)>),
+    /// The read has failed.
+    Unreadable,
+}
+
+impl Fingerprint {
+    fn of(queues: &Result<Vec<Queue>, CliError>) -> Self {
+        let Ok(queues) = queues else { return Self::Unreadable };
+
+        let entries = queues
+            .iter()
+            .flat_map(|queue| &queue.contenders)
+            .map(|contender| (contender.entry.to_string(), contender.fencing_token, contender.holds()));
+        Self::Entries(entries.collect())
+    }
+
+    fn is_empty(&self) -> bool {
+        matches!(self, Self::Entries(entries) if entries.is_empty())
+    }
+}
+
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     if let Some(layout) = &arguments.layout {
         return Err(CliError::usage(format!(
@@ -78,23 +106,26 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 async fn list(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = &coordinator.admin();
     let queues = read_queues(admin, arguments).await?;
-    let stored = match arguments.no_stored {
-        true => StoredNames::default(),
-        false => StoredNames::read(admin, arguments.recipe, &arguments.prefix).await?,
+    let stored = if arguments.no_stored {
+        StoredNames::default()
+    } else {
+        StoredNames::read(admin, arguments.recipe, &arguments.prefix).await?
     };
     if queues.is_empty() && stored.is_empty() {
         note_empty(coordinator, arguments);
     }
 
     if arguments.format.json {
-        queues
-            .iter()
-            .map(Queue::json)
-            .chain(stored.json())
-            .try_for_each(|document| output::json(&document))?;
+        for document in queues.iter().map(Queue::json).chain(stored.json()) {
+            output::json(&document)?;
+        }
     } else {
-        let tables = (!queues.is_empty()).then(|| table(&queues)).into_iter().chain(stored.table());
-        output::write(&tables.collect::<Vec<_>>().join("\n"))?;
+        let mut tables = Vec::new();
+        if !queues.is_empty() {
+            tables.push(table(&queues));
+        }
+        tables.extend(stored.table());
+        output::write(&tables.join("\n"))?;
     }
     Ok(Exit::SUCCESS)
 }
@@ -110,51 +141,52 @@ fn note_empty(coordinator: &Coordinator, arguments: &Arguments) {
 /// Polls, because the backends cannot watch a whole namespace.
 async fn watch(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let admin = &coordinator.admin();
-    let live = io::stdout().is_terminal() && !arguments.format.json;
+    let is_live = io::stdout().is_terminal() && !arguments.format.json;
+    let show = |body: String| {
+        let text = format!("names at {}\n{body}", format_timestamp(SystemTime::now()));
+        let text = if is_live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text };
+        output::write(&text)
+    };
+
     let retry_backoff = || Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
     let mut shown = None;
     let mut backoff = retry_backoff();
     loop {
         let queues = read_queues(admin, arguments).await;
-        let entries = queues.as_ref().ok().map(|queues| {
-            let contenders = queues.iter().flat_map(|queue| &queue.contenders);
-            contenders
-                .map(|contender| (contender.entry.to_string(), contender.fencing_token, contender.holds()))
-                .collect::<Vec<_>>()
-        });
-        let show = |body: String| {
-            let text = format!("names at {}\n{body}", format_timestamp(SystemTime::now()));
-            output::write(&if live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text })
-        };
-        if shown.is_none() && !live && entries.as_ref().is_some_and(Vec::is_empty) {
+        let fingerprint = Fingerprint::of(&queues);
+        if shown.is_none() && !is_live && fingerprint.is_empty() {
             note_empty(coordinator, arguments);
         }
 
+        let needs_output = is_live || shown.as_ref() != Some(&fingerprint);
         match queues {
             Err(error) if error.status != UNAVAILABLE => return Err(error),
-            _ if !live && shown.as_ref() == Some(&entries) => {}
-            Err(error) if live => show(error.message)?,
+            _ if !needs_output => {}
+            Err(error) if is_live => show(error.message)?,
             Err(error) => output::note(&error.message),
             Ok(queues) if arguments.format.json => output::json(&queues.iter().map(Queue::json).collect())?,
             Ok(queues) => show(table(&queues))?,
         }
-        if entries.is_some() {
+
+        if fingerprint == Fingerprint::Unreadable {
+            sleep(backoff.next_delay()).await;
+        } else {
             backoff = retry_backoff();
             sleep(REFRESH_INTERVAL).await;
-        } else {
-            sleep(backoff.next_delay()).await;
         }
-        shown = Some(entries);
+        shown = Some(fingerprint);
     }
 }
 
 async fn read_queues(admin: &Admin, arguments: &Arguments) -> Result<Vec<Queue>, CliError> {
     let mut queues = Vec::new();
     for kind in RecipeArg::or_all(arguments.recipe) {
-        let reads = stream::iter(admin.names(kind.recipe(), &arguments.prefix).await?).map(async |name| {
+        let names = admin.names(kind.recipe(), &arguments.prefix).await?;
+        let reads = stream::iter(names).map(async |name| {
             admin.contenders(kind.recipe(), &name).await.map(|contenders| Queue { kind, name, contenders })
         });
-        queues.extend(reads.buffered(16).try_collect::<Vec<_>>().await?);
+        let queues_of_kind: Vec<_> = reads.buffered(CONCURRENT_READS).try_collect().await?;
+        queues.extend(queues_of_kind);
     }
     queues.retain(|queue| !queue.contenders.is_empty());
     Ok(queues)
@@ -173,12 +205,13 @@ impl Queue {
 
     fn row(&self) -> Vec<String> {
         let (holders, waiters): (Vec<_>, Vec<_>) = self.contenders.iter().partition(|entry| entry.holds());
-        let (mut holder, age) = match holders.first().map(|holder| &holder.details) {
-            Some(Some(details)) => (
+
+        let (mut holder, age) = match holders.first() {
+            Some(ContenderInfo { details: Some(details), .. }) => (
                 format!("{}:{}", details.holder.host.escape_debug(), details.holder.pid),
                 format_duration(details.age),
             ),
-            Some(None) => ("?".to_owned(), "?".to_owned()),
+            Some(_) => ("?".to_owned(), "?".to_owned()),
             None => ("-".to_owned(), "-".to_owned()),
         };
         if holders.len() > 1 {

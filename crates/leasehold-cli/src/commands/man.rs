@@ -2,7 +2,7 @@
 
 use std::io;
 
-use clap::CommandFactory;
+use clap::{Command, CommandFactory};
 use clap_mangen::Man;
 use clap_mangen::roff::{Roff, roman};
 
@@ -51,28 +51,37 @@ fn page() -> io::Result<Vec<u8>> {
     man.render_synopsis_section(&mut page)?;
     man.render_description_section(&mut page)?;
     man.render_options_section(&mut page)?;
-    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
-        if subcommand.get_name() == "help" {
-            continue;
+
+    for subcommand in command.get_subcommands() {
+        if !subcommand.is_hide_set() && subcommand.get_name() != "help" {
+            subcommand_section(&mut page, subcommand)?;
         }
-        let title = format!("LEASEHOLD {}", subcommand.get_name().to_uppercase());
-        let mut heading = Roff::new();
-        heading.control("SH", [title.as_str()]);
-        heading.to_writer(&mut page)?;
-        let man = Man::new(subcommand.clone().bin_name(format!("leasehold {}", subcommand.get_name())));
-        let mut sections = Vec::new();
-        man.render_synopsis_section(&mut sections)?;
-        man.render_description_section(&mut sections)?;
-        man.render_options_section(&mut sections)?;
-        // Turn the sections into subsections of the subcommand.
-        let sections = String::from_utf8_lossy(&sections).replace(".SH ", ".SS ");
-        page.extend_from_slice(sections.as_bytes());
     }
     for (title, text) in [("EXIT STATUS", statuses()), ("ENVIRONMENT", ENVIRONMENT), ("EXAMPLES", EXAMPLES)] {
         section(&mut page, title, text)?;
     }
     man.render_version_section(&mut page)?;
     Ok(page)
+}
+
+/// Writes the section of a subcommand.
+fn subcommand_section(page: &mut Vec<u8>, subcommand: &Command) -> io::Result<()> {
+    let name = subcommand.get_name();
+    let title = format!("LEASEHOLD {}", name.to_uppercase());
+    let mut heading = Roff::new();
+    heading.control("SH", [title.as_str()]);
+    heading.to_writer(page)?;
+
+    let man = Man::new(subcommand.clone().bin_name(format!("leasehold {name}")));
+    let mut sections = Vec::new();
+    man.render_synopsis_section(&mut sections)?;
+    man.render_description_section(&mut sections)?;
+    man.render_options_section(&mut sections)?;
+
+    // Turn the sections into subsections of the subcommand.
+    let sections = String::from_utf8_lossy(&sections).replace(".SH ", ".SS ");
+    page.extend_from_slice(sections.as_bytes());
+    Ok(())
 }
 
 /// Returns the exit status help without its heading.

@@ -18,7 +18,7 @@ use clap::Args;
 use futures_util::future::OptionFuture;
 use leasehold::admin::Recipe;
 use leasehold::config::parse_duration;
-use leasehold::{Held, Once, OptionalExt};
+use leasehold::{Error, Held, Once, OptionalExt};
 use leasehold_core::backend::{Backoff, join_names};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -30,7 +30,7 @@ use crate::exit::{CliError, CliResult, Exit, LOST};
 use crate::lock::acquire_timeout::AcquireTimeout;
 use crate::lock::request::AnyGuard;
 use crate::output::{format_timestamp, note};
-use crate::supervise::{Limits, Outcome, Signals, supervise};
+use crate::supervise::{JobPolicy, Limits, Outcome, Signals, supervise};
 
 /// Run a job unless a machine has completed it
 ///
@@ -80,8 +80,11 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     fn report(&self, state: &str) {
+        if self.quiet {
+            return;
+        }
+
         match &self.occurrence {
-            _ if self.quiet => {}
             Some(occurrence) => note(&format!("occurrence {occurrence:?} of {:?} {state}", self.name)),
             None => note(&format!("{:?} {state}", self.name)),
         }
@@ -113,11 +116,24 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 /// The time that the record of a finished job still gets after a signal.
 const RECORD_GRACE: Duration = Duration::from_secs(5);
 
+/// The behaviour of a call while another process runs the job.
+#[derive(Clone, Copy)]
+enum IfBusy {
+    /// It waits for that run to end.
+    Wait,
+    /// It returns [`CallOutcome::Busy`].
+    Return,
+}
+
 /// The outcome of a call of the job. Only after `Ended` may the command have run.
 enum CallOutcome {
+    /// The job is complete, the command has run, or a signal has arrived.
     Ended(Exit),
+    /// Another process is running the job.
     Busy,
+    /// The service has failed, but a retry may succeed.
     Unavailable(CliError),
+    /// The time of `--wait` has passed.
     TimedOut,
 }
 
@@ -130,7 +146,8 @@ async fn run_within(
     signals: &mut Signals,
 ) -> CliResult {
     // Try first, so that status 75 always means another runner, and never a slow service.
-    let mut outcome = attempt(job, arguments, false, pending(), signals).await?;
+    let mut outcome = call_job(job, arguments, IfBusy::Return, pending(), signals).await?;
+
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
     let mut elapsed = pin!(async {
         match timeout {
@@ -155,22 +172,25 @@ async fn run_within(
                 () = sleep(backoff.next_delay()) => last_error = error,
             },
         }
-        let notes = (is_busy && !arguments.quiet).then(|| blocker.keep_noting());
+
+        let notes = if is_busy && !arguments.quiet { Some(blocker.keep_noting()) } else { None };
         let waiting = async {
             tokio::select! {
                 () = &mut elapsed => {}
                 Some(never) = OptionFuture::from(notes) => match never {},
             }
         };
-        outcome = attempt(job, arguments, is_busy, waiting, signals).await?;
+
+        let if_busy = if is_busy { IfBusy::Wait } else { IfBusy::Return };
+        outcome = call_job(job, arguments, if_busy, waiting, signals).await?;
     }
 }
 
-/// Calls the job once. Waits for another runner only if `waits` is `true`.
-async fn attempt(
+/// Calls the job once.
+async fn call_job(
     job: &Once,
     arguments: &Arguments,
-    waits: bool,
+    if_busy: IfBusy,
     elapsed: impl Future<Output = ()>,
     signals: &mut Signals,
 ) -> Result<CallOutcome, CliError> {
@@ -180,7 +200,13 @@ async fn attempt(
         let _ = grant.send(held);
         succeeded.await.map(|()| "")
     };
-    let mut completion = pin!(async { if waits { job.run(work).await } else { job.try_run(work).await } });
+    let mut completion = pin!(async {
+        match if_busy {
+            IfBusy::Wait => job.run(work).await,
+            IfBusy::Return => job.try_run(work).await,
+        }
+    });
+
     let held: Held = tokio::select! {
         biased;
         signal = signals.next_terminating(|| ()) => return Ok(CallOutcome::Ended(Exit::Signal(signal))),
@@ -198,33 +224,43 @@ async fn attempt(
         () = elapsed => return Ok(CallOutcome::TimedOut),
     };
     let Arguments { name, command, occurrence, limits, .. } = arguments;
-    let mut limits = limits.clone();
-    limits.is_retried = true;
+    let policy = JobPolicy { is_retried: true, ..JobPolicy::new(limits) };
     let guard = AnyGuard::Job(held.clone());
     let variables = [("LEASEHOLD_OCCURRENCE", occurrence.clone())];
     let Outcome { exit, is_interrupted } =
-        supervise(name, &guard, command, &variables, &limits, held.recovery_file(), signals).await?;
-    if exit == Exit::SUCCESS {
-        // Many programs exit with 0 after a graceful stop, although their work is unfinished.
-        if is_interrupted {
-            return Err(CliError::new(
-                LOST,
-                "the command was interrupted, so the job is not recorded as complete",
-            ));
-        }
-        let _ = succeed.send(());
-        let given_up = async {
-            signals.next_terminating(|| ()).await;
-            sleep(RECORD_GRACE).await;
-        };
-        let recorded = tokio::select! {
-            recorded = completion => recorded.map_err(CliError::from),
-            () = given_up => Err(CliError::new(LOST, "a signal has ended the wait for the service")),
-        };
-        if let Err(CliError { status, message }) = recorded {
-            let problem = "the command succeeded, but may run again: its completion is not confirmed";
-            return Err(CliError::new(status, format!("{problem}: {message}")));
-        }
+        supervise(name, &guard, command, &variables, policy, held.recovery_file(), signals).await?;
+
+    if exit != Exit::SUCCESS {
+        return Ok(CallOutcome::Ended(exit));
     }
+    // Many programs exit with 0 after a graceful stop, although their work is unfinished.
+    if is_interrupted {
+        let message = "the command was interrupted, so the job is not recorded as complete";
+        return Err(CliError::new(LOST, message));
+    }
+
+    let _ = succeed.send(());
+    wait_for_record(completion, signals).await?;
     Ok(CallOutcome::Ended(exit))
+}
+
+/// Waits until the completion is recorded, but at most for [`RECORD_GRACE`] after a signal.
+async fn wait_for_record<T>(
+    completion: impl Future<Output = Result<T, Error>>,
+    signals: &mut Signals,
+) -> Result<(), CliError> {
+    let given_up = async {
+        signals.next_terminating(|| ()).await;
+        sleep(RECORD_GRACE).await;
+    };
+    let recorded = tokio::select! {
+        recorded = completion => recorded.map_err(CliError::from),
+        () = given_up => Err(CliError::new(LOST, "a signal has ended the wait for the service")),
+    };
+
+    if let Err(CliError { status, message }) = recorded {
+        let problem = "the command succeeded, but may run again: its completion is not confirmed";
+        return Err(CliError::new(status, format!("{problem}: {message}")));
+    }
+    Ok(())
 }

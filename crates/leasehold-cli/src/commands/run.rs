@@ -64,7 +64,7 @@ pub(crate) struct Arguments {
     exclusive: bool,
     /// Acquire K of the N permits of the semaphore NAME; if N differs, the smallest applies
     #[arg(long, value_name = "K/N", value_parser = parse_permits)]
-    permits: Option<(u32, u32)>,
+    permits: Option<Permits>,
     /// Description shown with the lock; defaults to the command's name. Another program's layout
     /// cannot store it
     #[arg(long, value_name = "TEXT", conflicts_with = "layout")]
@@ -76,18 +76,28 @@ pub(crate) struct Arguments {
     command: Vec<OsString>,
 }
 
-fn parse_permits(text: &str) -> Result<(u32, u32), String> {
+/// The value of `--permits`.
+#[derive(Debug, Clone, Copy)]
+struct Permits {
+    count: u32,
+    limit: u32,
+}
+
+fn parse_permits(text: &str) -> Result<Permits, String> {
     let wrong = || "expected K/N with 1 ≤ K ≤ N, as in 1/3".to_owned();
     let (count, limit) = text.split_once('/').ok_or_else(wrong)?;
     let count = count.parse().map_err(|_| wrong())?;
     let limit = limit.parse().map_err(|_| wrong())?;
-    if (1..=limit).contains(&count) { Ok((count, limit)) } else { Err(wrong()) }
+
+    if (1..=limit).contains(&count) { Ok(Permits { count, limit }) } else { Err(wrong()) }
 }
 
 /// Returns the default purpose: the program's name. The arguments may contain secrets.
 pub(crate) fn purpose_of(command: &[OsString]) -> String {
-    let program = command.first().map(|program| Path::new(program).file_name().unwrap_or(program));
-    program.map(|program| program.to_string_lossy().into_owned()).unwrap_or_default()
+    let Some(program) = command.first() else { return String::new() };
+
+    let file_name = Path::new(program).file_name().unwrap_or(program);
+    file_name.to_string_lossy().into_owned()
 }
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
@@ -98,7 +108,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         ));
     }
     let request = match arguments.permits {
-        Some((count, limit)) => LockRequest::Permits { count, limit },
+        Some(Permits { count, limit }) => LockRequest::Permits { count, limit },
         None if arguments.shared => LockRequest::Shared,
         None if arguments.exclusive => LockRequest::Exclusive,
         None => LockRequest::Mutex,
@@ -113,26 +123,13 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         reached = connect => reached?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
-    let outcome = match acquire_with_progress(
-        &service,
-        lock_target,
-        &request,
-        acquire_timeout,
-        arguments.quiet,
-        &mut signals,
-    )
-    .await
-    {
+
+    let Arguments { quiet, command, limits, .. } = arguments;
+    let waited =
+        acquire_with_progress(&service, lock_target, &request, acquire_timeout, quiet, &mut signals).await;
+    let outcome = match waited {
         Ok(WaitOutcome::Acquired(guard)) => {
-            supervise::run(
-                lock_target.name_or_path(),
-                guard,
-                &arguments.command,
-                &arguments.limits,
-                min_hold,
-                &mut signals,
-            )
-            .await
+            supervise::run(lock_target.name_or_path(), guard, &command, &limits, min_hold, &mut signals).await
         }
         Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
         Err(error) => Err(error),

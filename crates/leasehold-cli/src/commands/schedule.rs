@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 use leasehold::admin::Admin;
-use leasehold::schedule::ScheduleInfo;
 use leasehold::{Error, ErrorKind};
 use serde_json::json;
 
@@ -86,13 +85,23 @@ pub(crate) async fn run(connection: &ConnectionArgs, Arguments { action }: Argum
 async fn act(admin: &Admin, action: Action) -> CliResult {
     match action {
         Action::Ls { name, format } => list(admin, name.as_deref(), format).await,
-        Action::RunNow(target) => target.report("requested", was_found(admin.run_now(&target.name).await)?),
-        Action::Pause(target) => target.report("paused", was_found(admin.pause(&target.name).await)?),
+        Action::RunNow(target) => {
+            let requested = admin.run_now(&target.name).await;
+            target.report("requested", was_found(requested)?)
+        }
+        Action::Pause(target) => {
+            let paused = admin.pause(&target.name).await;
+            target.report("paused", was_found(paused)?)
+        }
         Action::Resume { target, skip: true } => resume_skipping(admin, &target).await,
         Action::Resume { target, skip: false } => {
-            target.report("resumed", was_found(admin.resume(&target.name).await)?)
+            let resumed = admin.resume(&target.name).await;
+            target.report("resumed", was_found(resumed)?)
         }
-        Action::Delete(target) => target.report("deleted", admin.delete_schedule(&target.name).await?),
+        Action::Delete(target) => {
+            let existed = admin.delete_schedule(&target.name).await?;
+            target.report("deleted", existed)
+        }
     }
 }
 
@@ -115,7 +124,10 @@ async fn resume_skipping(admin: &Admin, Target { name, format }: &Target) -> Cli
         let skipped = skipped.map(schedule_listing::skip_to_json);
         output::json(&json!({ "name": name, "result": "resumed", "skipped": skipped }))?;
     } else {
-        let skipped = skipped.map_or("no run was waiting".to_owned(), schedule_listing::skip_to_text);
+        let skipped = match skipped {
+            Some(skipped) => schedule_listing::skip_to_text(skipped),
+            None => "no run was waiting".to_owned(),
+        };
         output::line(&format!("resumed {name:?}; {skipped}"))?;
     }
     Ok(Exit::SUCCESS)
@@ -123,20 +135,25 @@ async fn resume_skipping(admin: &Admin, Target { name, format }: &Target) -> Cli
 
 async fn list(admin: &Admin, name: Option<&str>, format: Format) -> CliResult {
     let jobs = match name {
-        Some(name) => vec![admin.schedule(name).await?.ok_or_else(|| no_schedule(name))?],
+        Some(name) => {
+            let Some(job) = admin.schedule(name).await? else { return Err(no_schedule(name)) };
+            vec![job]
+        }
         None => admin.schedules("").await?,
     };
 
     if format.json {
-        jobs.iter().try_for_each(|job| output::json(&schedule_listing::to_json(job)))?;
+        for job in &jobs {
+            output::json(&schedule_listing::to_json(job))?;
+        }
     } else if jobs.is_empty() {
         output::line("there are no schedules")?;
     } else {
         output::write(&schedule_listing::to_text(&jobs))?;
     }
 
-    let needs_attention = |job: &ScheduleInfo| job.is_overdue() || job.is_failing();
-    Ok(if jobs.iter().any(needs_attention) { Exit::Status(OVERDUE_OR_FAILING) } else { Exit::SUCCESS })
+    let needs_attention = jobs.iter().any(|job| job.is_overdue() || job.is_failing());
+    if needs_attention { Ok(Exit::Status(OVERDUE_OR_FAILING)) } else { Ok(Exit::SUCCESS) }
 }
 
 impl Target {

@@ -26,12 +26,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> CliResult {
-    let (mut sql, grant_sql): (_, fn(_) -> _) = match arguments.fence_only {
-        true => (schema::fence_creation_sql(), schema::fence_grant_sql),
-        false => (schema::creation_sql(), schema::grant_sql),
-    };
+    let mut sql = if arguments.fence_only { schema::fence_creation_sql() } else { schema::creation_sql() };
     for role in &arguments.grant {
-        sql += &grant_sql(role).map_err(|error| CliError::usage(format!("--grant: {error}")))?;
+        let grant =
+            if arguments.fence_only { schema::fence_grant_sql(role) } else { schema::grant_sql(role) };
+        sql += &grant.map_err(|error| CliError::usage(format!("--grant: {error}")))?;
     }
     output::write(&sql)?;
     Ok(Exit::SUCCESS)

@@ -64,16 +64,20 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         queue.contenders = state.unwrap_or_default();
     }
 
-    let live = io::stdout().is_terminal() && !format.json;
+    let is_live = io::stdout().is_terminal() && !format.json;
     let mut changed: Option<usize> = None;
     loop {
-        queues.iter_mut().for_each(|queue| update_ages(&mut queue.contenders));
+        for queue in &mut queues {
+            update_ages(&mut queue.contenders);
+        }
+
         let shown = match changed {
             Some(index) if format.json => vec![&queues[index]],
             _ => queues_in_use(&queues),
         };
         let text: String = shown.into_iter().map(|queue| render_queue(arguments, queue)).collect();
-        output::write(&if live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text })?;
+        let text = if is_live { frame(&text, tcgetwinsize(io::stdout()).ok()) } else { text };
+        output::write(&text)?;
 
         let changes = select_all(watchers.iter_mut().map(|watcher| Box::pin(watcher.next())));
         tokio::select! {
@@ -82,7 +86,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
                 queues[index].contenders = contenders;
                 changed = Some(index);
             }
-            () = sleep(REFRESH_INTERVAL), if live => {}
+            () = sleep(REFRESH_INTERVAL), if is_live => {}
         }
     }
 }
@@ -105,19 +109,25 @@ fn render_queue(arguments: &Arguments, Queue { kind, name, contenders }: &Queue)
     }
 
     let now = format_timestamp(SystemTime::now());
-    match (contenders.is_empty(), arguments.recipe) {
-        (true, None) => format!("{name:?} at {now}\nno holder or waiter\n"),
-        (true, Some(_)) => format!("{} {name:?} at {now}\nno holder or waiter\n", kind.cli_name()),
-        (false, _) => format!("{} {name:?} at {now}\n{}", kind.cli_name(), contender::table(contenders)),
+    if !contenders.is_empty() {
+        format!("{} {name:?} at {now}\n{}", kind.cli_name(), contender::table(contenders))
+    } else if arguments.recipe.is_some() {
+        format!("{} {name:?} at {now}\nno holder or waiter\n", kind.cli_name())
+    } else {
+        format!("{name:?} at {now}\nno holder or waiter\n")
     }
 }
 
 /// Returns output that replaces the screen with `text`, cut to the terminal's size.
 pub(super) fn frame(text: &str, size: Option<Winsize>) -> String {
-    let (rows, columns) = size.map_or((0, 0), |size| (usize::from(size.ws_row), size.ws_col));
+    let (rows, columns) = match size {
+        Some(size) => (usize::from(size.ws_row), size.ws_col),
+        None => (0, 0),
+    };
     let mut lines: Vec<_> = text.lines().map(|line| truncate_to_width(line, columns)).collect();
     // The last line is reserved for the cursor.
-    if let Some(room) = rows.checked_sub(1).filter(|room| (1..lines.len()).contains(room)) {
+    let room = rows.saturating_sub(1);
+    if room > 0 && lines.len() > room {
         let hidden = lines.len() - room + 1;
         lines.truncate(room - 1);
         lines.push(format!("… and {hidden} more"));

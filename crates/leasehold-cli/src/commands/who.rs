@@ -54,10 +54,9 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     let name = arguments.lock_target.name_or_path();
     let recipes = arguments.lock_target.recipes(arguments.recipe);
     let mut queues: Vec<_> = recipes.iter().map(|kind| (*kind, name.to_owned())).collect();
-    let mut jobs = match recipes.contains(&RecipeArg::Once) {
-        true => read_jobs(coordinator, name).await?,
-        false => Vec::new(),
-    };
+
+    let mut jobs =
+        if recipes.contains(&RecipeArg::Once) { read_jobs(coordinator, name).await? } else { Vec::new() };
     for (job, history) in &mut jobs {
         let running = history.extract_if(.., |found| matches!(found.state, OccurrenceState::Running(_)));
         let locks = running.map(|found| join_names(job, &found.name.unwrap_or_default()));
@@ -90,22 +89,28 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
 
 /// Reads the history of the job `name`, and of the occurrence with the lock `name`.
 async fn read_jobs(coordinator: &Coordinator, name: &str) -> Result<Vec<(String, Vec<Occurrence>)>, Error> {
-    let read = async |job: &str, occurrence| match occurrence::select(coordinator, job, occurrence)
-        .history()
-        .await
-    {
-        // A valid name of a lock can be invalid for a job.
-        Err(error) if error.kind() == ErrorKind::InvalidName => Ok(Vec::new()),
-        history => history,
-    };
-    let mut jobs = vec![(name.to_owned(), read(name, None).await?)];
+    let history = read_history(coordinator, name, None).await?;
+    let mut jobs = vec![(name.to_owned(), history)];
+
     if let Some((job, occurrence)) = split_names(name) {
-        let occurrence = Some(occurrence).filter(|occurrence| !occurrence.is_empty());
-        let mut history = read(&job, occurrence).await?;
+        let occurrence = if occurrence.is_empty() { None } else { Some(occurrence) };
+        let mut history = read_history(coordinator, &job, occurrence).await?;
         history.retain(|found| found.name.as_deref() == occurrence);
         jobs.push((job, history));
     }
     Ok(jobs)
+}
+
+async fn read_history(
+    coordinator: &Coordinator,
+    job: &str,
+    occurrence: Option<&str>,
+) -> Result<Vec<Occurrence>, Error> {
+    match occurrence::select(coordinator, job, occurrence).history().await {
+        // A valid name of a lock can be invalid for a job.
+        Err(error) if error.kind() == ErrorKind::InvalidName => Ok(Vec::new()),
+        history => history,
+    }
 }
 
 fn show_records(job: &str, mut records: Vec<Occurrence>, format: Format) -> Result<(), CliError> {
@@ -113,10 +118,12 @@ fn show_records(job: &str, mut records: Vec<Occurrence>, format: Format) -> Resu
     if format.json {
         return output::write(&occurrence::json_lines(job, &records));
     }
-    output::line(&match omitted {
+
+    let heading = match omitted {
         0 => format!("records of {job:?}"),
         _ => format!("latest records of {job:?}; leasehold history lists {omitted} more"),
-    })?;
+    };
+    output::line(&heading)?;
     output::write(&occurrence::table(&records))
 }
 
@@ -135,16 +142,14 @@ async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> 
         output::json(&holder_json(&lock, holder.as_ref()))?;
         return Ok(exit_for(holder.is_some()));
     }
-    match &holder {
-        Some(holder) => {
-            output::line(&format!(
-                "mutex {:?}, shared with redis-py\nheld by {}",
-                lock.key(),
-                summary(holder)
-            ))?;
-        }
-        None => output::line(&format!("{:?} has no holder", lock.key()))?,
-    }
+
+    let key = lock.key();
+    let text = match &holder {
+        Some(holder) => format!("mutex {key:?}, shared with redis-py\nheld by {}", summary(holder)),
+        None => format!("{key:?} has no holder"),
+    };
+    output::line(&text)?;
+
     output::line(
         "a redis-py key does not record the holder's identity, the acquisition time or the waiters",
     )?;

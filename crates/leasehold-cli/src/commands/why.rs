@@ -44,7 +44,8 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
     for kind in RecipeArg::or_all(arguments.recipe) {
         let mut names = vec![arguments.name.clone()];
         if kind == RecipeArg::Once {
-            names.extend(admin.names(kind.recipe(), join_names(&arguments.name, "")).await?);
+            let running = admin.names(kind.recipe(), join_names(&arguments.name, "")).await?;
+            names.extend(running);
         }
         for name in names {
             let chain = admin.why(kind.recipe(), &name).await?;
@@ -54,10 +55,15 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
             }
         }
     }
-    if !is_held && !arguments.format.json {
+
+    if is_held {
+        return Ok(Exit::SUCCESS);
+    }
+
+    if !arguments.format.json {
         output::line(&format!("{:?} has no holder", arguments.name))?;
     }
-    Ok(if is_held { Exit::SUCCESS } else { Exit::Status(NO_HOLDER) })
+    Ok(Exit::Status(NO_HOLDER))
 }
 
 fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Result<(), CliError> {
@@ -65,41 +71,38 @@ fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Resu
     let victim = chain.deadlock.iter().min_by_key(|link| link.holder.mode != Mode::Exclusive);
     let remedy = victim.map(release_command);
     if !format.json {
-        return output::write(&(draw(&chain.links) + &verdict(chain, remedy)));
+        let drawing: String = chain.links.iter().map(draw_link).collect();
+        return output::write(&(drawing + &verdict(chain, remedy)));
     }
-    let [links, deadlock] =
-        [&chain.links, &chain.deadlock].map(|links| Value::from_iter(links.iter().map(link_json)));
+
+    let links: Value = chain.links.iter().map(link_json).collect();
+    let deadlock: Value = chain.deadlock.iter().map(link_json).collect();
     output::json(&json!({
         "recipe": kind.cli_name(), "name": name, "chain": links, "deadlock": deadlock, "remedy": remedy,
     }))
 }
 
-fn draw(links: &[WaitLink]) -> String {
-    let line = |link: &WaitLink| {
-        let lock = lock_name(link);
-        let holder = describe(&link.holder);
-        match (link.depth.checked_sub(1), &link.waiter) {
-            (Some(above), Some(waiter)) => format!(
-                "{}└─ {} waits for {lock}, held by {holder}{}\n",
-                "   ".repeat(above),
-                describe(waiter),
-                if link.is_repeated { ", as above" } else { "" }
-            ),
-            _ => format!("{lock} is held by {holder}; waiters: {}\n", link.waiters),
-        }
-    };
-    links.iter().map(line).collect()
+fn draw_link(link: &WaitLink) -> String {
+    let lock = lock_name(link);
+    let holder = describe(&link.holder);
+
+    if link.depth > 0
+        && let Some(waiter) = &link.waiter
+    {
+        let indent = "   ".repeat(link.depth - 1);
+        let remark = if link.is_repeated { ", as above" } else { "" };
+        format!("{indent}└─ {} waits for {lock}, held by {holder}{remark}\n", describe(waiter))
+    } else {
+        format!("{lock} is held by {holder}; waiters: {}\n", link.waiters)
+    }
 }
 
 fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
     let (Some(first), Some(remedy)) = (chain.deadlock.first(), remedy) else {
-        let is_own_wait = |link: &WaitLink| {
-            link.is_repeated
-                && link.waiter.as_ref().is_some_and(|waiter| describe(waiter) == describe(&link.holder))
-        };
-        let hint = match chain.links.iter().any(is_own_wait) {
-            true => "a process waits for its own lock: its tasks take turns, or a task has locked twice",
-            false => "the last holder of a chain works, hangs, or has died within its TTL",
+        let hint = if chain.links.iter().any(is_own_wait) {
+            "a process waits for its own lock: its tasks take turns, or a task has locked twice"
+        } else {
+            "the last holder of a chain works, hangs, or has died within its TTL"
         };
         return format!("no deadlock found; {hint}\n");
     };
@@ -111,13 +114,20 @@ fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
     )
 }
 
+/// Returns `true` if a process waits for a lock that it holds itself.
+fn is_own_wait(link: &WaitLink) -> bool {
+    let Some(waiter) = &link.waiter else { return false };
+    link.is_repeated && describe(waiter) == describe(&link.holder)
+}
+
 fn lock_name(link: &WaitLink) -> String {
     format!("{} {:?}", RecipeArg::name_of(link.recipe), link.name)
 }
 
 /// Returns the command that takes the link's lock from its holders, quoted for a shell.
 fn release_command(link: &WaitLink) -> String {
-    let is_plain = link.name.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:".contains(it));
+    let is_plain =
+        link.name.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:".contains(character));
     let name = if is_plain { link.name.clone() } else { format!("'{}'", link.name.replace('\'', r"'\''")) };
     let separator = if link.name.starts_with('-') { "-- " } else { "" };
     format!("leasehold force-release --recipe {} {separator}{name}", RecipeArg::name_of(link.recipe))

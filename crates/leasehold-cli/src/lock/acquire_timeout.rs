@@ -44,11 +44,15 @@ impl AcquireTimeout {
         let is_patient = matches!(self, Self::Never)
             && builder.backend_name() == "sqlite"
             && connection.parsed_url()?.connect_timeout().is_none();
-        let connected = match self.connect_limit().or(is_patient.then_some(FILE_CONNECT_TIMEOUT)) {
-            Some(limit) => builder.connect_within(limit).await,
-            None => builder.connect().await,
+        let limit = if is_patient { Some(FILE_CONNECT_TIMEOUT) } else { self.connect_limit() };
+
+        let coordinator = match limit {
+            Some(limit) => builder.connect_within(limit).await?,
+            None => builder.connect().await?,
         };
-        Ok(connected.inspect(warnings::print)?)
+
+        warnings::print(&coordinator);
+        Ok(coordinator)
     }
 
     /// Returns the time for connecting, or `None` if the connect timeout applies.
@@ -61,8 +65,11 @@ impl AcquireTimeout {
 
     /// Returns the error for a lock that stayed taken.
     pub(crate) fn error(self, name: &str, quiet: bool) -> CliError {
+        if quiet {
+            return CliError::new(NOT_OBTAINED, "");
+        }
+
         let message = match self {
-            _ if quiet => String::new(),
             Self::After(wait) => {
                 format!("{name:?} was not obtained within {}", humantime::format_duration(wait.limit))
             }
@@ -83,7 +90,10 @@ impl Wait {
     /// Returns the time left. After a late connection, leaves enough time to acquire a free lock.
     pub(crate) fn remaining(self) -> Duration {
         const LAST_TRY: Duration = Duration::from_millis(250);
-        self.limit.saturating_sub(self.begun.elapsed()).max(self.limit.min(LAST_TRY))
+
+        let left = self.limit.saturating_sub(self.begun.elapsed());
+        let minimum = self.limit.min(LAST_TRY);
+        left.max(minimum)
     }
 }
 

@@ -137,16 +137,16 @@ impl LockRequest {
 impl AnyGuard {
     /// Returns `None` for a single-key lock, which has only its guard.
     fn held(&self) -> Option<Held> {
-        Some(match self {
-            AnyGuard::Mutex(guard) => guard.held(),
-            AnyGuard::Shared(guard) => guard.held(),
-            AnyGuard::Exclusive(guard) => guard.held(),
-            AnyGuard::Permits(permit) => permit.held(),
-            AnyGuard::Leadership(leadership) => leadership.held(),
-            AnyGuard::Job(held) => held.clone(),
+        match self {
+            AnyGuard::Mutex(guard) => Some(guard.held()),
+            AnyGuard::Shared(guard) => Some(guard.held()),
+            AnyGuard::Exclusive(guard) => Some(guard.held()),
+            AnyGuard::Permits(permit) => Some(permit.held()),
+            AnyGuard::Leadership(leadership) => Some(leadership.held()),
+            AnyGuard::Job(held) => Some(held.clone()),
             #[cfg(feature = "redis")]
-            AnyGuard::SingleKey(_) => return None,
-        })
+            AnyGuard::SingleKey(_) => None,
+        }
     }
 }
 

@@ -84,7 +84,11 @@ impl LockTarget {
 
     /// Checks that the target supports the chosen recipe.
     pub(crate) fn check_recipe(&self, chosen: Option<RecipeArg>) -> Result<(), CliError> {
-        match chosen.filter(|_| self.is_single_key()) {
+        if !self.is_single_key() {
+            return Ok(());
+        }
+
+        match chosen {
             None | Some(RecipeArg::Mutex) => Ok(()),
             Some(kind) => Err(self.unsupported(&format!("the {} recipe", kind.recipe()), "omit --recipe")),
         }

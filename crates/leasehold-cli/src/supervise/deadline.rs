@@ -45,17 +45,18 @@ pub(super) struct DeadlineSender {
 impl DeadlineSender {
     /// Creates the pipe, and sends the present deadline of `session`. Without a session, the job
     /// has no deadline.
-    pub(super) fn new(mut session: Option<watch::Receiver<Liveness>>) -> io::Result<Self> {
+    pub(super) fn new(session: Option<watch::Receiver<Liveness>>) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         ioctl_fionbio(&reader, true)?;
         ioctl_fionbio(&writer, true)?;
 
-        let state = session.as_mut().map(|session| *session.borrow_and_update());
-        let sender = Self { writer, reader, session };
+        let mut sender = Self { writer, reader, session };
+        let Some(session) = &mut sender.session else { return Ok(sender) };
+
+        let state = *session.borrow_and_update();
         match state {
-            Some(Liveness::Live { until } | Liveness::Suspect { until }) => sender.send(until),
-            Some(Liveness::Lost(_)) => sender.send(Clock::system().now()),
-            None => {}
+            Liveness::Live { until } | Liveness::Suspect { until } => sender.send(until),
+            Liveness::Lost(_) => sender.send(Clock::system().now()),
         }
         Ok(sender)
     }

@@ -39,7 +39,8 @@ pub(super) fn become_subreaper() -> io::Result<()> {
 
 /// Returns the present descendants of this process.
 pub(super) fn own_descendants() -> Vec<ProcId> {
-    own_id().and_then(|root| walk(&ProcessTree::open(), root, &[])).unwrap_or_default()
+    let Some(root) = own_id() else { return Vec::new() };
+    walk(&ProcessTree::open(), root, &[]).unwrap_or_default()
 }
 
 /// The processes of a job.
@@ -71,7 +72,8 @@ struct Member {
 impl Descendants {
     /// Sends the signals once to each process outside of the `spared` groups.
     pub(super) fn signal(&self, signals: &[Signal], spared: &[Pid]) {
-        for target in self.targets(spared, signals == [Signal::KILL]) {
+        let is_kill = signals == [Signal::KILL];
+        for target in self.targets(spared, is_kill) {
             for signal in signals {
                 // The target may have exited, or may belong to another user.
                 let _ = match target {
@@ -101,9 +103,12 @@ impl Descendants {
     /// Returns `false` if the first process is known to run, or to have exited.
     pub(super) fn is_first_stopped(&self) -> bool {
         let tree = ProcessTree::open();
-        let Some(children) = self.root.and_then(|root| tree.children(root)) else { return true };
+        let Some(root) = self.root else { return true };
+        let Some(children) = tree.children(root) else { return true };
+
         let first = children.into_iter().find(|child| tree.pid(*child) == Some(self.first));
-        match first.and_then(|first| status_field(first, "State")) {
+        let state = first.and_then(|first| status_field(first, "State"));
+        match state {
             Some(state) => state.starts_with(['T', 't']),
             // The process is hidden, or has just been reaped.
             None => test_kill_process(self.first) != Err(Errno::SRCH),
@@ -122,12 +127,20 @@ impl Descendants {
         // The group witness would report the signal as the terminal's.
         members.retain(|member| is_kill || member.pid != self.group);
         let leaders: HashSet<_> = members.iter().map(|member| member.pid).chain(self.groups()).collect();
-        let target = |member: &Member| match member.group {
-            Some(group) if !member.is_in_our_session || leaders.contains(&group) => Target::Group(group),
-            _ => Target::Process(member.pid),
-        };
         let mut seen = HashSet::new();
-        members.iter().map(target).filter(|target| seen.insert(*target)).collect()
+        let mut targets = Vec::new();
+        for member in &members {
+            let target = match member.group {
+                Some(group) if !member.is_in_our_session || leaders.contains(&group) => Target::Group(group),
+                _ => Target::Process(member.pid),
+            };
+
+            let is_new = seen.insert(target);
+            if is_new {
+                targets.push(target);
+            }
+        }
+        targets
     }
 
     /// Returns `None` if the system does not list descendants.
@@ -140,23 +153,35 @@ impl Descendants {
             let pid = tree.pid(id)?;
             let process = Some(unistd::Pid::from_raw(pid.as_raw_pid()));
             let group = Pid::from_raw(unistd::getpgid(process).ok()?.as_raw());
-            Some(Member { pid, group, is_in_our_session: Ok(unistd::getsid(process).ok()?) == our_session })
+            let session = unistd::getsid(process).ok()?;
+            Some(Member { pid, group, is_in_our_session: Ok(session) == our_session })
         };
-        let members = walk(&tree, root, &self.strangers)?.into_iter().filter_map(member);
-        Some(members.filter(|member| member.group.is_none_or(|group| !spared.contains(&group))).collect())
+        let is_spared = |member: &Member| member.group.is_some_and(|group| spared.contains(&group));
+
+        let ids = walk(&tree, root, &self.strangers)?;
+        Some(ids.into_iter().filter_map(member).filter(|member| !is_spared(member)).collect())
     }
 }
 
 /// Lists the descendants of `root`, parents first, without the trees of `strangers`.
 fn walk(tree: &ProcessTree, root: ProcId, strangers: &[ProcId]) -> Option<Vec<ProcId>> {
     let mut seen: HashSet<_> = strangers.iter().copied().collect();
+    let mut add_new = |children: Vec<ProcId>, found: &mut Vec<ProcId>| {
+        for child in children {
+            let is_new = seen.insert(child);
+            if is_new {
+                found.push(child);
+            }
+        }
+    };
+
     let mut found = Vec::new();
     let mut visited = 0;
     // The second pass finds the processes that became orphans during the first pass.
     for _ in 0..2 {
-        found.extend(tree.children(root)?.into_iter().filter(|child| seen.insert(*child)));
+        add_new(tree.children(root)?, &mut found);
         while let Some(&parent) = found.get(visited) {
-            found.extend(tree.children(parent).into_iter().flatten().filter(|child| seen.insert(*child)));
+            add_new(tree.children(parent).unwrap_or_default(), &mut found);
             visited += 1;
         }
     }

@@ -37,8 +37,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::deadline::DeadlineSender;
 use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper, own_descendants};
-use super::job_control::JobControl;
-use super::limits::Limits;
+use super::job_control::{JobControl, StopResponse};
+use super::limits::JobPolicy;
 use super::link::{Link, Report};
 use super::procfs::{ProcId, own_id};
 use super::signals::EXIT_SIGNALS;
@@ -92,6 +92,27 @@ enum Finish {
     Denied,
 }
 
+impl Finish {
+    fn new(time: Duration) -> Self {
+        if time.is_zero() { Self::Denied } else { Self::Allowed(time) }
+    }
+}
+
+/// An incoming signal that waits for [`WITNESS_DELAY`].
+#[derive(Clone, Copy)]
+struct DelayedSignal {
+    signal: Signal,
+    forward_at: Instant,
+}
+
+/// The end of the signal witness.
+#[derive(Clone, Copy)]
+struct WitnessEnd {
+    /// The signal that ended the witness, or 0 for an exit.
+    signal: i32,
+    reported_at: Instant,
+}
+
 /// A running job.
 pub(super) struct Job {
     control: JobControl,
@@ -102,10 +123,8 @@ pub(super) struct Job {
     grace: Duration,
     finish: Finish,
     witness: Option<Pid>,
-    /// The signal that ended the witness, and its time.
-    witnessed: Option<(i32, Instant)>,
-    /// An incoming signal, and the time to forward it.
-    delayed: Option<(Signal, Instant)>,
+    witness_end: Option<WitnessEnd>,
+    delayed: Option<DelayedSignal>,
     kill_at: Option<Instant>,
     is_interrupted: bool,
     /// `true` if a witness has received a signal that asks for an exit.
@@ -125,7 +144,7 @@ impl Job {
         environment: &[(&str, Option<String>)],
         record: Option<&Path>,
         session: Option<watch::Receiver<Liveness>>,
-        limits: &Limits,
+        policy: JobPolicy<'_>,
     ) -> Result<Self, CliError> {
         let cannot_start = |error| CliError::os("cannot start the command", error);
         become_subreaper().map_err(cannot_start)?;
@@ -133,7 +152,8 @@ impl Job {
         let terminal = Terminal::open_controlling();
         let deadlines = DeadlineSender::new(session).map_err(cannot_start)?;
         let mut link = Link::spawn(command, environment, record, deadlines).map_err(cannot_start)?;
-        let mut early = Vec::new();
+
+        let mut early_reports = Vec::new();
         let (first, group, witness, root) = loop {
             match link.next_report().await {
                 Some(Report::Started { first, group, witness, watchdog }) => {
@@ -146,7 +166,7 @@ impl Job {
                     return Err(CliError::new(LOST, "the lock was lost before the command had started"));
                 }
                 None => return Err(cannot_start(io::Error::other("the watchdog process has died"))),
-                signalled => early.push(signalled),
+                signalled => early_reports.push(signalled),
             }
         };
         let mut job = Self {
@@ -154,14 +174,10 @@ impl Job {
             link,
             descendants: Descendants { root, strangers: Vec::new(), first, group },
             inherited,
-            grace: limits.grace,
-            finish: if limits.finish_time.is_zero() {
-                Finish::Denied
-            } else {
-                Finish::Allowed(limits.finish_time)
-            },
+            grace: policy.limits.grace,
+            finish: Finish::new(policy.finish_time),
             witness,
-            witnessed: None,
+            witness_end: None,
             delayed: None,
             kill_at: None,
             is_interrupted: false,
@@ -171,7 +187,8 @@ impl Job {
             is_expired: false,
             is_out_of_reach: false,
         };
-        for report in early {
+
+        for report in early_reports {
             job.handle_report(report);
         }
         Ok(job)
@@ -220,15 +237,11 @@ impl Job {
             Signal::INT if self.control.has_terminal() && !io::stdout().is_terminal() => {
                 self.interrupt(signal)
             }
-            Signal::INT | Signal::TERM => {
-                self.is_interrupted = true;
-                if self.delayed.is_some_and(|(earlier, _)| earlier != signal) {
-                    self.forward_delayed();
-                }
-                self.delayed.get_or_insert((signal, Instant::now() + WITNESS_DELAY));
-            }
-            // The id of an empty group can be reused, and a stop would waste the grace period.
-            _ if !self.is_first_running || (signal == Signal::TSTP && self.kill_at.is_some()) => {}
+            Signal::INT | Signal::TERM => self.interrupt_after_delay(signal),
+            // A stop would waste the grace period.
+            Signal::TSTP if self.kill_at.is_some() => {}
+            // The id of an empty group can be reused.
+            _ if !self.is_first_running => {}
             _ => self.control.signal_group(signal),
         }
     }
@@ -236,7 +249,10 @@ impl Job {
     /// Sends `signal` to all processes now.
     pub(super) fn interrupt(&mut self, signal: Signal) {
         self.finish = Finish::Denied;
-        self.delayed.take_if(|(delayed, _)| *delayed == signal);
+        if self.delayed.is_some_and(|delayed| delayed.signal == signal) {
+            self.delayed = None;
+        }
+
         self.interrupt_except(signal, None);
     }
 
@@ -279,12 +295,14 @@ impl Job {
 
     /// Starts the grace period of the remaining processes, unless the exit is normal.
     pub(super) fn handle_exit(&mut self, exit: Exit, is_abnormal: bool) {
-        match self.control.handle_exit(exit) {
-            _ if self.is_interrupted => {}
-            // The terminal has signalled the first group.
-            Some(key) => self.interrupt_except(key, Some(self.descendants.group)),
-            None if is_abnormal || self.is_signalled => self.forward(Signal::TERM),
-            None => return,
+        let key_signal = self.control.handle_exit(exit);
+        if !self.is_interrupted {
+            match key_signal {
+                // The terminal has signalled the first group.
+                Some(signal) => self.interrupt_except(signal, Some(self.descendants.group)),
+                None if is_abnormal || self.is_signalled => self.forward(Signal::TERM),
+                None => return,
+            }
         }
         if self.descendants.is_empty(self.witness.as_slice()) {
             self.delayed = None;
@@ -299,10 +317,7 @@ impl Job {
     /// Dropping the future loses no event.
     pub(super) async fn next_event(&mut self) -> JobEvent {
         loop {
-            if let (Some((signal, _)), Some((witnessed, at))) = (self.delayed, self.witnessed)
-                && signal.as_raw() == witnessed
-                && at.elapsed() < WITNESS_TIMEOUT
-            {
+            if self.is_delayed_signal_witnessed() {
                 self.delayed = None;
             }
             if !self.is_first_running && self.delayed.is_none() {
@@ -312,6 +327,7 @@ impl Job {
                 return JobEvent::Gone;
             }
 
+            let forward_at = self.delayed.map(|delayed| delayed.forward_at);
             let finish_end = self.finish_end();
             tokio::select! {
                 biased;
@@ -323,11 +339,12 @@ impl Job {
                     }
                 }
                 report = self.link.next_report(), if self.is_watched => {
-                    if let Some(event) = self.handle_report(report) {
+                    let event = self.handle_report(report);
+                    if let Some(event) = event {
                         return event;
                     }
                 }
-                () = sleep_until_some(self.delayed.map(|(_, at)| at)) => self.forward_delayed(),
+                () = sleep_until_some(forward_at) => self.forward_delayed(),
                 () = sleep_until_some(finish_end) => self.forward(Signal::TERM),
                 () = sleep(POLL_INTERVAL), if !self.is_watched => {}
             }
@@ -360,6 +377,14 @@ impl Job {
         }
     }
 
+    /// Returns `true` if the delayed signal has just ended the witness, so the job has it too.
+    fn is_delayed_signal_witnessed(&self) -> bool {
+        let Some(delayed) = self.delayed else { return false };
+        let Some(end) = self.witness_end else { return false };
+
+        end.signal == delayed.signal.as_raw() && end.reported_at.elapsed() < WITNESS_TIMEOUT
+    }
+
     /// Returns the time to forward a SIGTERM that is held back.
     fn finish_end(&self) -> Option<Instant> {
         match self.finish {
@@ -369,80 +394,135 @@ impl Job {
         }
     }
 
+    /// Handles the result of [`Link::next_report`]. Returns the event for the supervisor, if any.
     fn handle_report(&mut self, report: Option<Report>) -> Option<JobEvent> {
+        let Some(report) = report else { return Some(self.handle_watchdog_death()) };
+
         match report {
-            Some(Report::Stopped { .. }) if self.kill_at.is_some() => self.control.signal_group(Signal::CONT),
-            // A stop of this process would hold the signal back, as after `kill %1`.
-            Some(Report::Stopped { .. }) if self.delayed.is_some() => self.forward_delayed(),
-            Some(Report::Stopped { signal }) => {
-                let requested = self.control.take_stop_request();
-                let must_stop = self.control.handle_stop(Signal::from_named_raw(signal), requested);
-                return must_stop.then_some(JobEvent::Stopped { requested });
-            }
-            Some(Report::Continued) => self.control.handle_continue(),
-            Some(Report::Exited { status }) => {
+            Report::Stopped { signal } => return self.handle_stop(signal),
+            Report::Continued => self.control.handle_continue(),
+            Report::Exited { status } => {
                 self.is_first_running = false;
                 let exit = Exit::Status(u8::try_from(status).unwrap_or(u8::MAX));
                 return Some(JobEvent::Exited { exit, by_signal: false });
             }
-            Some(Report::Killed { signal }) => {
+            Report::Killed { signal } => {
                 self.is_first_running = false;
                 return Some(JobEvent::Exited { exit: Exit::from_signal(signal), by_signal: true });
             }
-            Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
-            Some(Report::GroupSignalled { signal }) => return self.handle_group_signal(signal),
-            Some(Report::Terminate) if self.is_interrupted => {}
-            Some(Report::Terminate) => self.request_stop(),
-            Some(Report::Expired) => {
+            Report::WitnessEnded { signal } => self.handle_witness_end(signal),
+            Report::GroupSignalled { signal } => return self.handle_group_signal(signal),
+            Report::Terminate if self.is_interrupted => {}
+            Report::Terminate => self.request_stop(),
+            Report::Expired => {
                 self.is_expired = true;
                 self.kill();
             }
-            Some(Report::Childless) => self.is_watched = false,
-            Some(Report::Started { .. } | Report::Failed { .. }) | None => {
-                self.link.kill_watchdog();
-                self.is_watched = false;
-                self.descendants.root = own_id();
-                self.descendants.strangers = std::mem::take(&mut self.inherited);
-                self.kill();
-                return Some(JobEvent::WatchdogDied);
-            }
+            Report::Childless => self.is_watched = false,
+            // A working watchdog sends these only at the start.
+            Report::Started { .. } | Report::Failed { .. } => return Some(self.handle_watchdog_death()),
         }
         None
     }
 
+    /// Handles a stop of the first process.
+    fn handle_stop(&mut self, signal: i32) -> Option<JobEvent> {
+        // A stop would waste the grace period.
+        if self.kill_at.is_some() {
+            self.control.signal_group(Signal::CONT);
+            return None;
+        }
+
+        // A stop of this process would hold the signal back, as after `kill %1`.
+        if self.delayed.is_some() {
+            self.forward_delayed();
+            return None;
+        }
+
+        let requested = self.control.take_stop_request();
+        match self.control.handle_stop(Signal::from_named_raw(signal), requested) {
+            StopResponse::Follow => Some(JobEvent::Stopped { requested }),
+            StopResponse::KeepRunning => None,
+        }
+    }
+
+    /// Adopts the watchdog's children, and kills them.
+    fn handle_watchdog_death(&mut self) -> JobEvent {
+        self.link.kill_watchdog();
+        self.is_watched = false;
+
+        self.descendants.root = own_id();
+        self.descendants.strangers = std::mem::take(&mut self.inherited);
+
+        self.kill();
+        JobEvent::WatchdogDied
+    }
+
     fn handle_witness_end(&mut self, signal: i32) {
-        self.is_signalled |= matches!(Signal::from_named_raw(signal), Some(Signal::INT | Signal::TERM));
+        if matches!(Signal::from_named_raw(signal), Some(Signal::INT | Signal::TERM)) {
+            self.is_signalled = true;
+        }
+
         self.witness = None;
-        self.witnessed = Some((signal, Instant::now()));
+        self.witness_end = Some(WitnessEnd { signal, reported_at: Instant::now() });
     }
 
     fn handle_group_signal(&mut self, signal: i32) -> Option<JobEvent> {
         // Without a terminal, the sender is this process or the job.
-        match Signal::from_named_raw(signal).filter(|_| self.control.has_terminal())? {
+        if !self.control.has_terminal() {
+            return None;
+        }
+
+        let signal = Signal::from_named_raw(signal)?;
+        match signal {
             Signal::INT if !self.is_interrupted => {
-                self.interrupt_except(Signal::INT, Some(self.descendants.group))
+                self.interrupt_except(signal, Some(self.descendants.group))
             }
-            Signal::TSTP | Signal::STOP if self.kill_at.is_some() || self.delayed.is_some() => {}
-            signal @ (Signal::TSTP | Signal::STOP) => {
-                // SIGSTOP may be the echo of `suspend`.
-                if signal == Signal::TSTP {
-                    self.control.pass_on(signal);
-                }
-                return self.control.handle_group_stop().then_some(JobEvent::Stopped { requested: false });
-            }
+            Signal::TSTP | Signal::STOP => return self.handle_group_stop(signal),
             // The witness is dead, and would miss a Ctrl-C.
             Signal::KILL => self.is_signalled = true,
-            signal => {
-                self.is_signalled |= signal != Signal::WINCH;
+            Signal::WINCH => self.control.pass_on(signal),
+            _ => {
+                self.is_signalled = true;
                 self.control.pass_on(signal);
             }
         }
         None
     }
 
+    fn handle_group_stop(&mut self, signal: Signal) -> Option<JobEvent> {
+        let is_ending = self.kill_at.is_some() || self.delayed.is_some();
+        if is_ending {
+            return None;
+        }
+
+        // SIGSTOP may be the echo of `suspend`.
+        if signal == Signal::TSTP {
+            self.control.pass_on(signal);
+        }
+
+        match self.control.handle_group_stop() {
+            StopResponse::Follow => Some(JobEvent::Stopped { requested: false }),
+            StopResponse::KeepRunning => None,
+        }
+    }
+
+    /// Sends `signal` to all processes after [`WITNESS_DELAY`], unless it ends the witness.
+    fn interrupt_after_delay(&mut self, signal: Signal) {
+        self.is_interrupted = true;
+
+        // Only one signal can wait.
+        if self.delayed.is_some_and(|earlier| earlier.signal != signal) {
+            self.forward_delayed();
+        }
+
+        let forward_at = Instant::now() + WITNESS_DELAY;
+        self.delayed.get_or_insert(DelayedSignal { signal, forward_at });
+    }
+
     fn forward_delayed(&mut self) {
-        if let Some((signal, _)) = self.delayed {
-            self.interrupt(signal);
+        if let Some(delayed) = self.delayed {
+            self.interrupt(delayed.signal);
         }
     }
 
@@ -454,8 +534,10 @@ impl Job {
     }
 
     fn kill_within(&mut self, grace: Duration) {
-        let at = Instant::now() + grace.min(MAX_GRACE);
-        self.kill_at = Some(self.kill_at.map_or(at, |earlier| earlier.min(at)));
+        let grace_end = Instant::now() + grace.min(MAX_GRACE);
+        if self.kill_at.is_none_or(|kill_at| grace_end < kill_at) {
+            self.kill_at = Some(grace_end);
+        }
     }
 }
 

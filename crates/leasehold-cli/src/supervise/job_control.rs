@@ -22,6 +22,18 @@ use super::signals::{is_orphaned, signal_our_group, stop_our_group, stop_ourselv
 use super::terminal::Terminal;
 use crate::exit::Exit;
 
+/// A shell reports the death by a signal with a status from this one on.
+const FIRST_SIGNAL_STATUS: u8 = 128;
+
+/// This process's response to a stop of the command.
+#[derive(Clone, Copy)]
+pub(super) enum StopResponse {
+    /// It stops too, so that the shell takes over.
+    Follow,
+    /// It keeps running, and so keeps renewing the lock.
+    KeepRunning,
+}
+
 /// The job control of the command's process group.
 pub(super) struct JobControl {
     first: Pid,
@@ -68,15 +80,24 @@ impl JobControl {
     /// Stops this process until SIGCONT arrives.
     pub(super) fn suspend_parent(&mut self) {
         self.handle_continue();
-        let lacked_it = std::mem::take(&mut self.lacks_terminal);
-        if self.take_terminal_back() || lacked_it { stop_our_group() } else { stop_ourselves() }
+
+        let lacked_terminal = std::mem::take(&mut self.lacks_terminal);
+        let had_terminal = self.take_terminal_back();
+        if had_terminal || lacked_terminal {
+            stop_our_group();
+        } else {
+            stop_ourselves();
+        }
     }
 
     /// Continues the command. Hands over the terminal first if the command wants it.
     pub(super) fn resume(&mut self) {
         self.stop_requested = false;
         self.handle_continue();
-        if let Some(terminal) = self.terminal.as_ref().filter(|terminal| terminal.is_wanted_by_child()) {
+
+        if let Some(terminal) = &self.terminal
+            && terminal.is_wanted_by_child()
+        {
             terminal.give_to(self.foreground);
         }
         self.signal_group(Signal::CONT);
@@ -84,23 +105,31 @@ impl JobControl {
 
     /// Sends a signal to the command's process group.
     pub(super) fn signal_group(&mut self, signal: Signal) {
-        self.stop_requested |= signal == Signal::TSTP;
+        if signal == Signal::TSTP {
+            self.stop_requested = true;
+        }
+
         // The group may be empty.
         let _ = kill_process_group(self.present_group(), signal);
     }
 
     /// Passes on a signal of the terminal if the first process has left its group.
     pub(super) fn pass_on(&mut self, signal: Signal) {
-        if self.present_group() != self.group {
-            // SIGTSTP has no effect in a new session.
-            self.signal_group(if signal == Signal::TSTP { Signal::STOP } else { signal });
+        if self.present_group() == self.group {
+            return;
         }
+
+        // SIGTSTP has no effect in a new session.
+        let signal = if signal == Signal::TSTP { Signal::STOP } else { signal };
+        self.signal_group(signal);
     }
 
-    /// Handles a stop signal for the group. Returns `true` if this process must stop too.
-    pub(super) fn handle_group_stop(&mut self) -> bool {
+    /// Handles a stop signal for the group.
+    pub(super) fn handle_group_stop(&mut self) -> StopResponse {
         self.is_group_stopped = true;
-        self.is_first_stopped && self.terminal.as_ref().is_some_and(Terminal::is_wanted_by_child)
+
+        let wants_terminal = self.terminal.as_ref().is_some_and(Terminal::is_wanted_by_child);
+        if self.is_first_stopped && wants_terminal { StopResponse::Follow } else { StopResponse::KeepRunning }
     }
 
     /// Forgets the earlier stops.
@@ -114,71 +143,110 @@ impl JobControl {
         std::mem::take(&mut self.stop_requested)
     }
 
-    /// Handles a stop of the first process. Returns `true` if this process must stop too.
-    pub(super) fn handle_stop(&mut self, signal: Option<Signal>, requested: bool) -> bool {
-        let asks_for_terminal = matches!(signal, Some(Signal::TTIN | Signal::TTOU));
+    /// Handles a stop of the first process. `requested` is `true` if this process has forwarded
+    /// SIGTSTP.
+    pub(super) fn handle_stop(&mut self, signal: Option<Signal>, requested: bool) -> StopResponse {
         let group = self.present_group();
-        let Some(terminal) = &mut self.terminal else { return requested };
-        if asks_for_terminal {
-            terminal.mark_wanted_by_child();
-            if group != self.foreground {
-                terminal.take_back_from(std::mem::replace(&mut self.foreground, group));
-            }
-            if terminal.give_to(group) {
-                self.signal_group(Signal::CONT);
-                return false;
-            }
-            // Only a shell could hand over the terminal now, and an orphaned group has no shell.
-            if is_orphaned() {
-                self.signal_group(Signal::HUP);
-                self.signal_group(Signal::CONT);
-                return false;
-            }
-            self.lacks_terminal = true;
-            return true;
+        let Some(terminal) = &self.terminal else {
+            return if requested { StopResponse::Follow } else { StopResponse::KeepRunning };
+        };
+
+        if matches!(signal, Some(Signal::TTIN | Signal::TTOU)) {
+            return self.handle_terminal_request(group);
         }
         self.is_first_stopped = true;
         // The `suspend` of a shell sends SIGSTOP to a group without a witness.
         let is_by_key =
             signal == Some(Signal::TSTP) || self.is_group_stopped || terminal.is_foreground(Some(self.first));
-        // Otherwise a different process has stopped the command, and will continue the command.
-        requested || (is_by_key && terminal.is_wanted_by_child())
+        if requested || (is_by_key && terminal.is_wanted_by_child()) {
+            StopResponse::Follow
+        } else {
+            // A different process has stopped the command, and will continue the command.
+            StopResponse::KeepRunning
+        }
+    }
+
+    /// Handles a stop of the first process, which is in `group`, for lack of the terminal.
+    fn handle_terminal_request(&mut self, group: Pid) -> StopResponse {
+        let is_in_foreground = self.move_terminal_to(group);
+        if is_in_foreground {
+            self.signal_group(Signal::CONT);
+            return StopResponse::KeepRunning;
+        }
+
+        // Only a shell could hand over the terminal now, and an orphaned group has no shell.
+        if is_orphaned() {
+            self.signal_group(Signal::HUP);
+            self.signal_group(Signal::CONT);
+            return StopResponse::KeepRunning;
+        }
+
+        self.lacks_terminal = true;
+        StopResponse::Follow
     }
 
     /// Takes the terminal back after the exit of the first process. Returns the signal of the key
     /// that has probably caused the exit.
     pub(super) fn handle_exit(&mut self, exit: Exit) -> Option<Signal> {
         self.had_terminal = self.take_terminal_back();
+        self.key_signal(exit)
+    }
+
+    /// Cleans up after the job. `exit` is `None` if this process has terminated the job.
+    pub(super) fn finish(&mut self, exit: Option<Exit>) {
+        self.take_terminal_back();
+
+        let is_orderly_exit = matches!(exit, Some(Exit::Status(0..FIRST_SIGNAL_STATUS)));
+        if !is_orderly_exit && let Some(terminal) = &self.terminal {
+            terminal.restore();
+        }
+
+        if let Some(exit) = exit
+            && let Some(signal) = self.key_signal(exit)
+        {
+            signal_our_group(signal);
+        }
+    }
+
+    /// Returns the signal of the key that has probably caused `exit`, such as Ctrl-C.
+    fn key_signal(&self, exit: Exit) -> Option<Signal> {
         match exit {
             Exit::Signal(signal @ (Signal::INT | Signal::QUIT)) if self.had_terminal => Some(signal),
             _ => None,
         }
     }
 
-    /// Cleans up after the job. `exit` is `None` if this process has terminated the job.
-    pub(super) fn finish(&mut self, exit: Option<Exit>) {
-        self.take_terminal_back();
-        if let Some(terminal) = self.terminal.as_ref().filter(|_| !matches!(exit, Some(Exit::Status(0..128))))
-        {
-            terminal.restore();
-        }
-        if let Some(Exit::Signal(signal @ (Signal::INT | Signal::QUIT))) = exit
-            && self.had_terminal
-        {
-            signal_our_group(signal);
-        }
-    }
-
     /// Returns the present group of the first process.
     fn present_group(&self) -> Pid {
         let first = unistd::Pid::from_raw(self.first.as_raw_pid());
-        if unistd::getpgid(Some(first)) == Ok(first) { self.first } else { self.group }
+        let has_own_group = unistd::getpgid(Some(first)) == Ok(first);
+        if has_own_group { self.first } else { self.group }
     }
 
+    /// Makes `group` the one that gets the terminal. Returns `true` if it has the terminal now.
+    fn move_terminal_to(&mut self, group: Pid) -> bool {
+        let Some(terminal) = &mut self.terminal else { return false };
+        terminal.mark_wanted_by_child();
+
+        if group != self.foreground {
+            terminal.take_back_from(self.foreground);
+            self.foreground = group;
+        }
+
+        terminal.give_to(group)
+    }
+
+    /// Takes the terminal back from the command. Returns `false` if the command did not have it.
     fn take_terminal_back(&mut self) -> bool {
         let Some(terminal) = &self.terminal else { return false };
-        let owner = [self.group, self.first].into_iter().find(|group| terminal.take_back_from(*group));
-        self.foreground = owner.unwrap_or(self.foreground);
-        owner.is_some()
+
+        for group in [self.group, self.first] {
+            let was_owner = terminal.take_back_from(group);
+            if was_owner {
+                self.foreground = group;
+                return true;
+            }
+        }
+        false
     }
 }

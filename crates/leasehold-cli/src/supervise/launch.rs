@@ -32,12 +32,16 @@ pub(super) fn own_command() -> io::Result<Command> {
         Err(error) => return std::env::args_os().next().map(Command::new).ok_or(error),
     };
     // An upgrade may have replaced the file.
-    let mut command = Command::new(if program.exists() { &program } else { Path::new("/proc/self/exe") });
-    if program.file_name().is_some_and(|name| name.as_bytes().starts_with(b"ld")) {
+    let file = if program.exists() { &program } else { Path::new("/proc/self/exe") };
+    let mut command = Command::new(file);
+
+    let is_loader = program.file_name().is_some_and(|name| name.as_bytes().starts_with(b"ld"));
+    if is_loader {
         // After `ld.so OPTIONS leasehold`, the file is the loader, which has hidden its arguments.
         let line = fs::read("/proc/self/cmdline").unwrap_or_default();
         let words: Vec<_> = line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
-        command.args(words.iter().take(words.len().saturating_sub(std::env::args_os().len())).skip(1));
+        let hidden_end = words.len().saturating_sub(std::env::args_os().len());
+        command.args(words.iter().take(hidden_end).skip(1));
     }
     Ok(command)
 }
@@ -51,18 +55,18 @@ pub(super) fn command(command: &[OsString]) -> io::Result<Command> {
 
 /// Runs the launcher. The arguments are the parent's process id, followed by the command.
 pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult {
-    let parent = arguments.next();
+    let parent = arguments.next().and_then(|id| id.to_str()?.parse().ok());
     let program = arguments.next().ok_or_else(|| CliError::usage("no command is given"))?;
-    if !exit_with_parent(parent.as_deref().and_then(|id| id.to_str()?.parse().ok()))? {
+
+    let is_parent_alive = exit_with_parent(parent)?;
+    if !is_parent_alive {
         return Ok(Exit::SUCCESS);
     }
     SigSet::empty().thread_set_mask().map_err(|error| CliError::os("cannot unblock signals", error))?;
     let error = Command::new(&program).args(arguments).exec();
     let status = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
-    Err(CliError::new(
-        status,
-        format!("cannot run {}: {}", program.display(), explain_exec_error(&program, &error)),
-    ))
+    let reason = explain_exec_error(&program, &error);
+    Err(CliError::new(status, format!("cannot run {}: {reason}", program.display())))
 }
 
 /// Returns the system's error, with a hint where the error alone would mislead.

@@ -32,15 +32,6 @@ pub(crate) struct Limits {
     /// Terminate the command after this time, then release the lock
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     pub(crate) max_hold: Option<Duration>,
-    /// The name of the option `max_hold`, for messages.
-    #[arg(skip = "--max-hold")]
-    pub(crate) max_hold_option: &'static str,
-    /// `true` if a failed command leaves no process behind, because a retry follows.
-    #[arg(skip)]
-    pub(crate) is_retried: bool,
-    /// The time for which the first SIGTERM is held back, so that the command can finish.
-    #[arg(skip)]
-    pub(crate) finish_time: Duration,
     /// Action on the command when the lock is lost
     #[arg(long, value_name = "HOW", value_enum, default_value_t = OnLost::Term)]
     pub(super) on_lost: OnLost,
@@ -51,4 +42,28 @@ pub(crate) struct Limits {
     /// or a request for the lock, the time starts when the command's first process exits
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "5s")]
     pub(super) grace: Duration,
+}
+
+/// The rules for ending a job: the user's options, and what the subcommand adds to them.
+#[derive(Clone, Copy)]
+pub(crate) struct JobPolicy<'a> {
+    pub(crate) limits: &'a Limits,
+    /// The name of the option [`Limits::max_hold`], for messages.
+    pub(crate) max_hold_option: &'static str,
+    /// `true` if a failed command leaves no process behind, because a retry follows.
+    pub(crate) is_retried: bool,
+    /// The time for which the first SIGTERM is held back, so that the command can finish.
+    pub(crate) finish_time: Duration,
+}
+
+impl<'a> JobPolicy<'a> {
+    /// Returns the policy for a job that is not retried, and has no time to finish.
+    pub(crate) fn new(limits: &'a Limits) -> Self {
+        Self { limits, max_hold_option: "--max-hold", is_retried: false, finish_time: Duration::ZERO }
+    }
+
+    /// Returns `true` if the job must not run without the lock.
+    pub(super) fn needs_lock(&self) -> bool {
+        self.limits.on_lost != OnLost::Warn
+    }
 }

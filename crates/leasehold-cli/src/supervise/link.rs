@@ -137,7 +137,8 @@ impl Report {
         let mut words = line.split(' ');
         let kind = words.next()?;
         let mut number = || words.next()?.parse::<i32>().ok();
-        Some(match kind {
+
+        let report = match kind {
             "started" => Report::Started {
                 first: Pid::from_raw(number()?)?,
                 group: Pid::from_raw(number()?)?,
@@ -155,7 +156,8 @@ impl Report {
             "expired" => Report::Expired,
             "childless" => Report::Childless,
             _ => return None,
-        })
+        };
+        Some(report)
     }
 }
 
@@ -214,7 +216,10 @@ impl Link {
             tokio::select! {
                 biased;
                 () = self.deadlines.forward_change() => {}
-                line = self.reports.next_line() => return Report::parse(&line.ok()??),
+                line = self.reports.next_line() => {
+                    let Ok(Some(line)) = line else { return None };
+                    return Report::parse(&line);
+                }
                 _ = self.child_changes.recv() => {
                     let _ = kill_process(Pid::from_child(&self.process), Signal::CONT);
                 }

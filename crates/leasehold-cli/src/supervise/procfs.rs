@@ -27,13 +27,18 @@ pub(super) fn set_own_name(name: &str) {
 pub(super) fn status_field(process: impl Display, name: &str) -> Option<String> {
     let status = fs::read(format!("/proc/{process}/status")).ok()?;
     let status = String::from_utf8_lossy(&status);
-    status.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))
+
+    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    Some(value.trim().to_owned())
 }
 
 /// Returns `true` if `process` is known to ignore `signal`.
 pub(super) fn is_ignored_by(process: impl Display, signal: Signal) -> bool {
-    let mask = status_field(process, "SigIgn").and_then(|mask| u128::from_str_radix(&mask, 16).ok());
-    mask.is_some_and(|mask| mask & (1 << (signal.as_raw() - 1)) != 0)
+    let Some(field) = status_field(process, "SigIgn") else { return false };
+    let Ok(mask) = u128::from_str_radix(&field, 16) else { return false };
+
+    let signal_bit = 1 << (signal.as_raw() - 1);
+    mask & signal_bit != 0
 }
 
 /// A reader of the process tree, for a single walk.
@@ -46,8 +51,14 @@ pub(super) struct ProcessTree {
 
 impl ProcessTree {
     pub(super) fn open() -> Self {
-        let depth = status_field("self", "NSpid").map_or(0, |ids| ids.split_whitespace().skip(1).count());
-        Self { depth, scanned: (!Path::new("/proc/thread-self/children").exists()).then(scan) }
+        let depth = match status_field("self", "NSpid") {
+            Some(ids) => ids.split_whitespace().skip(1).count(),
+            None => 0,
+        };
+
+        let has_children_files = Path::new("/proc/thread-self/children").exists();
+        let scanned = if has_children_files { None } else { Some(scan()) };
+        Self { depth, scanned }
     }
 
     /// Returns the children of all threads of `parent`. Includes the children that `hidepid` hides.
@@ -64,10 +75,13 @@ impl ProcessTree {
 
     /// Returns the id of `process` for system calls.
     pub(super) fn pid(&self, process: ProcId) -> Option<Pid> {
-        Pid::from_raw(match self.depth {
-            0 => process,
-            depth => status_field(process, "NSpid")?.split_whitespace().nth(depth)?.parse().ok()?,
-        })
+        if self.depth == 0 {
+            return Pid::from_raw(process);
+        }
+
+        let ids = status_field(process, "NSpid")?;
+        let id_in_our_namespace = ids.split_whitespace().nth(self.depth)?;
+        Pid::from_raw(id_in_our_namespace.parse().ok()?)
     }
 }
 
@@ -75,7 +89,9 @@ impl ProcessTree {
 fn scan() -> HashMap<ProcId, Vec<ProcId>> {
     let mut children = HashMap::<_, Vec<_>>::new();
     for process in numbered_entries("/proc").into_iter().flatten() {
-        if let Some(parent) = status_field(process, "PPid").and_then(|parent| parent.parse().ok()) {
+        if let Some(field) = status_field(process, "PPid")
+            && let Ok(parent) = field.parse()
+        {
             children.entry(parent).or_default().push(process);
         }
     }
@@ -83,7 +99,8 @@ fn scan() -> HashMap<ProcId, Vec<ProcId>> {
 }
 
 fn numbered_entries(folder: &str) -> Option<impl Iterator<Item = ProcId> + use<>> {
-    Some(fs::read_dir(folder).ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
+    let entries = fs::read_dir(folder).ok()?;
+    Some(entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
 }
 
 #[cfg(all(test, target_os = "linux"))]

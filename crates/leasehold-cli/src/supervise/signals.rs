@@ -73,13 +73,13 @@ impl Signals {
         print_notes_aside()?;
         let is_heard = |kind: &Signal| !is_ignored_by("self", *kind);
         let last = Arc::<AtomicUsize>::default();
-        let exit_requested = Arc::<AtomicBool>::default();
         for (kind, value) in [(Signal::TSTP, STOP), (Signal::CONT, CONTINUE)] {
             if is_heard(&kind) {
                 flag::register_usize(kind.as_raw(), last.clone(), value)?;
             }
         }
         let mut streams = Vec::new();
+        let exit_requested = Arc::<AtomicBool>::default();
         let unreported = Arc::<AtomicUsize>::default();
         for kind in FORWARDED_SIGNALS.into_iter().filter(is_heard) {
             if EXIT_SIGNALS.contains(&kind) {
@@ -135,7 +135,9 @@ impl Signals {
                         Ordering::SeqCst,
                         Ordering::SeqCst,
                     );
-                    if *kind != Signal::TSTP || self.last.load(Ordering::SeqCst) == STOP {
+
+                    let is_cancelled_stop = *kind == Signal::TSTP && self.last.load(Ordering::SeqCst) != STOP;
+                    if !is_cancelled_stop {
                         return Poll::Ready(*kind);
                     }
                 }
@@ -193,18 +195,29 @@ pub(super) fn signal_our_group(signal: Signal) {
 /// Returns `true` if no shell controls our process group: the group's parent has exited or is in
 /// another session.
 pub(super) fn is_orphaned() -> bool {
-    let (Ok(session), group) = (getsid(None), getpgrp()) else { return false };
-    let mut above = Some(getppid()).filter(|parent| parent.as_raw() != 0);
+    let Ok(session) = getsid(None) else { return false };
+    let group = getpgrp();
+
     // Skip ancestors in the same group, such as a calling script.
-    while let Some(process) = above.filter(|process| getpgid(Some(*process)) == Ok(group)) {
-        above = parent_of(process);
+    let mut ancestor = if_known(getppid());
+    while let Some(process) = ancestor
+        && getpgid(Some(process)) == Ok(group)
+    {
+        ancestor = parent_of(process);
     }
-    above.is_none_or(|process| getsid(Some(process)) != Ok(session))
+
+    ancestor.is_none_or(|process| getsid(Some(process)) != Ok(session))
 }
 
 /// Returns `None` if the system does not report the parent.
 fn parent_of(process: unistd::Pid) -> Option<unistd::Pid> {
-    status_field(process, "PPid")?.parse().ok().filter(|parent| *parent != 0).map(unistd::Pid::from_raw)
+    let id = status_field(process, "PPid")?.parse().ok()?;
+    if_known(unistd::Pid::from_raw(id))
+}
+
+/// Returns `None` for the id 0, which stands for no parent within our PID namespace.
+fn if_known(parent: unistd::Pid) -> Option<unistd::Pid> {
+    if parent.as_raw() == 0 { None } else { Some(parent) }
 }
 
 /// Ends this process by `signal`. Returns on failure, and in the first process of a container.

@@ -24,6 +24,7 @@
 //!    keeps the deadline meanwhile.
 
 use std::ffi::OsString;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,7 +35,7 @@ use tokio::time::{Instant, sleep};
 
 use super::hold::Hold;
 use super::job::{Job, JobEnd, JobEvent, sleep_until_some};
-use super::limits::{Limits, OnAsked, OnLost};
+use super::limits::{JobPolicy, Limits, OnAsked, OnLost};
 use super::signals::Signals;
 use crate::exit::{CliError, CliResult, Exit, LOST, OS};
 use crate::output::note;
@@ -58,13 +59,18 @@ pub(crate) async fn run(
     signals: &mut Signals,
 ) -> CliResult {
     let acquired = Instant::now();
+    let policy = JobPolicy::new(limits);
     // Without the watchdog's record, no recovery can cut the minimum hold short.
-    let record = guard.recovery_file().filter(|_| min_hold.is_zero());
-    let mut outcome =
-        supervise(name, &guard, command, &[], limits, record, signals).await.map(|ended| ended.exit);
-    let lost = limits.on_lost != OnLost::Warn && !guard.is_held();
+    let recovery_file = guard.recovery_file();
+    let record = if min_hold.is_zero() { recovery_file } else { None };
+
+    let supervised = supervise(name, &guard, command, &[], policy, record, signals).await;
+    let mut outcome = supervised.map(|ended| ended.exit);
+    let was_lost = policy.needs_lock() && !guard.is_held();
+
     // `Mutex::min_hold` would cover only mutexes, and a signal could not end its wait.
-    if let (Ok(Exit::Status(_)), Some(rest)) = (&outcome, min_hold.checked_sub(acquired.elapsed()))
+    if let Some(rest) = min_hold.checked_sub(acquired.elapsed())
+        && matches!(outcome, Ok(Exit::Status(_)))
         && !signals.is_exit_requested()
     {
         tokio::select! {
@@ -81,12 +87,10 @@ pub(crate) async fn run(
     }
     match guard.release().await {
         Ok(()) => outcome,
-        Err(error) if error.kind() == ErrorKind::Lost && lost => outcome.and_then(|_| {
-            Err(CliError::new(
-                LOST,
-                format!("{name:?} was lost before the command had ended: {}", error.detail()),
-            ))
-        }),
+        Err(error) if error.kind() == ErrorKind::Lost && was_lost && outcome.is_ok() => {
+            let message = format!("{name:?} was lost before the command had ended: {}", error.detail());
+            Err(CliError::new(LOST, message))
+        }
         // The outcome already reports the loss, or the loss does not matter.
         Err(error) if error.kind() == ErrorKind::Lost => outcome,
         Err(error) => {
@@ -104,11 +108,11 @@ pub(crate) async fn supervise(
     guard: &impl Hold,
     command: &[OsString],
     variables: &[(&str, Option<String>)],
-    limits: &Limits,
+    policy: JobPolicy<'_>,
     record: Option<PathBuf>,
     signals: &mut Signals,
 ) -> Result<Outcome, CliError> {
-    if limits.on_lost != OnLost::Warn && !guard.is_held() {
+    if policy.needs_lock() && !guard.is_held() {
         let loss = guard.lost().await;
         return Err(CliError::new(LOST, format!("{name:?} was lost before the command had started: {loss}")));
     }
@@ -118,94 +122,246 @@ pub(crate) async fn supervise(
         (JOB_VARIABLE, Some(job_ids().to_string())),
     ];
     environment.extend_from_slice(variables);
-    let session = (limits.on_lost != OnLost::Warn).then(|| guard.liveness());
-    let job = Job::start(command, &environment, record.as_deref(), session, limits).await?;
-    let mut supervisor =
-        Supervisor { name, limits, job, cause: None, is_expiring: false, is_lost: false, had_sigterm: false };
-    let mut max_hold_at = limits.max_hold.and_then(|time| Instant::now().checked_add(time));
-    let mut lost = guard.lost();
-    let mut expiring = guard.expiring(limits.grace);
-    let mut asked = guard.asked_to_release();
-    let mut is_asked = false;
-    let mut has_failed = false;
-    let mut exit = Exit::Status(OS);
-    loop {
-        let Supervisor { job, is_expiring, is_lost, .. } = &mut supervisor;
-        tokio::select! {
-            biased;
-            event = job.next_event() => match event {
-                JobEvent::Exited { exit: first, by_signal } => {
-                    exit = first;
-                    let is_exit_requested = signals.is_exit_requested();
-                    if is_exit_requested && job.may_finish() {
-                        job.wait_for_witness().await;
-                    }
 
-                    let is_finishing = is_exit_requested && job.may_finish();
-                    let is_stopped = is_exit_requested && !is_finishing;
-                    has_failed = (is_finishing && by_signal) || has_crashed(exit, by_signal, job);
-                    job.handle_exit(exit, by_signal || is_stopped);
-                    if !job.is_interrupted() {
-                        has_failed = exit != Exit::SUCCESS;
-                        if !(has_failed && limits.is_retried) {
-                            break;
-                        }
-                        job.terminate(limits.grace);
-                    }
-                }
-                JobEvent::Gone => break,
-                // A SIGCONT has cancelled the stop request for both processes.
-                JobEvent::Stopped { requested: true } if !signals.is_stop_requested() => job.resume(),
-                // A stop of this process would hold the signal back, as after `kill %1`.
-                JobEvent::Stopped { .. } if signals.is_exit_unreported() => job.resume(),
-                JobEvent::Stopped { .. } => {
-                    job.suspend();
-                    signals.mark_continued();
-                    // If the lock has expired during the stop, the next round handles the loss.
-                    if limits.on_lost == OnLost::Warn || guard.is_held() {
-                        job.resume();
-                    }
-                }
-                JobEvent::OutOfReach => {
-                    note("a process of the command runs as another user and cannot be killed; waiting for its exit");
-                }
-                JobEvent::WatchdogDied => supervisor.record(OS, "the watchdog process has died".to_owned()),
-            },
-            loss = &mut lost, if !*is_lost => supervisor.handle_loss(&loss),
-            () = &mut expiring, if limits.on_lost == OnLost::Term && !*is_expiring && !*is_lost => {
-                if guard.is_held() {
-                    *is_expiring = true;
-                    job.terminate(limits.grace);
-                    let cause = guard.impending_loss().map_or("a renewal was late".to_owned(), |loss| loss.to_string());
-                    supervisor.record(LOST, format!("{name:?} is about to be lost: {cause}"));
-                } else {
-                    supervisor.handle_loss(&guard.lost().await);
-                }
-            }
-            () = sleep_until_some(max_hold_at) => {
-                max_hold_at = None;
-                let most = humantime::format_duration(limits.max_hold.unwrap_or_default());
-                let option = limits.max_hold_option;
-                supervisor.end_job();
-                supervisor.record(LOST, format!("{name:?} was held for {most}, the limit of {option}"));
-            }
-            asker = &mut asked, if !is_asked => {
-                is_asked = true;
-                supervisor.handle_request(&asker);
-            }
-            signal = signals.next() => supervisor.handle_signal(signal),
+    let session = if policy.needs_lock() { Some(guard.liveness()) } else { None };
+    let job = Job::start(command, &environment, record.as_deref(), session, policy).await?;
+
+    Supervisor::new(name, guard, policy, job).run(signals).await
+}
+
+/// The state of a supervision.
+struct Supervisor<'a, H> {
+    name: &'a str,
+    guard: &'a H,
+    policy: JobPolicy<'a>,
+    job: Job,
+    /// The first reason to terminate the job.
+    cause: Option<CliError>,
+    /// The exit of the first process, once it is reported.
+    exit: Exit,
+    /// `true` if the first process has failed by itself, and not because it was told to stop.
+    has_failed: bool,
+    /// The end of `--max-hold`, until it has passed.
+    max_hold_at: Option<Instant>,
+    /// `true` after the early warning of the deadline.
+    is_expiring: bool,
+    is_lost: bool,
+    is_asked: bool,
+    had_sigterm: bool,
+}
+
+impl<'a, H: Hold> Supervisor<'a, H> {
+    fn new(name: &'a str, guard: &'a H, policy: JobPolicy<'a>, job: Job) -> Self {
+        Self {
+            name,
+            guard,
+            policy,
+            job,
+            cause: None,
+            exit: Exit::Status(OS),
+            has_failed: false,
+            max_hold_at: policy.limits.max_hold.and_then(|time| Instant::now().checked_add(time)),
+            is_expiring: false,
+            is_lost: false,
+            is_asked: false,
+            had_sigterm: false,
         }
     }
-    let Supervisor { job, cause, .. } = supervisor;
-    let end = job.finish(cause.is_none().then_some(exit)).await;
 
-    let CliError { status, message } = match cause {
-        Some(cause) => cause,
-        None if end.is_expired => explain_expiry(name, guard).await,
-        None => return Ok(Outcome { exit, is_interrupted: end.is_interrupted && !has_failed }),
-    };
-    // Repeat the reason: a full-screen command may have erased the first message.
-    Err(CliError::new(status, format!("{message}; {}", describe_end(&end))))
+    /// Handles the events of the job, the lock and this process until the job has ended.
+    async fn run(mut self, signals: &mut Signals) -> Result<Outcome, CliError> {
+        let mut lost = self.guard.lost();
+        let mut expiring = self.guard.expiring(self.policy.limits.grace);
+        let mut asked = self.guard.asked_to_release();
+
+        loop {
+            tokio::select! {
+                biased;
+                event = self.job.next_event() => {
+                    let flow = self.handle_event(event, signals).await;
+                    if flow.is_break() {
+                        break;
+                    }
+                }
+                loss = &mut lost, if !self.is_lost => self.handle_loss(&loss),
+                () = &mut expiring, if self.awaits_early_warning() => self.handle_early_warning().await,
+                () = sleep_until_some(self.max_hold_at) => self.handle_max_hold(),
+                asker = &mut asked, if !self.is_asked => self.handle_request(&asker),
+                signal = signals.next() => self.handle_signal(signal),
+            }
+        }
+
+        self.finish().await
+    }
+
+    /// Breaks if the supervision is over.
+    async fn handle_event(&mut self, event: JobEvent, signals: &Signals) -> ControlFlow<()> {
+        match event {
+            JobEvent::Exited { exit, by_signal } => return self.handle_exit(exit, by_signal, signals).await,
+            JobEvent::Gone => return ControlFlow::Break(()),
+            JobEvent::Stopped { requested } => self.handle_stop(requested, signals),
+            JobEvent::OutOfReach => note(
+                "a process of the command runs as another user and cannot be killed; waiting for its exit",
+            ),
+            JobEvent::WatchdogDied => self.record(OS, "the watchdog process has died".to_owned()),
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Judges the exit of the first process. Breaks if the remaining processes may survive.
+    async fn handle_exit(&mut self, exit: Exit, by_signal: bool, signals: &Signals) -> ControlFlow<()> {
+        self.exit = exit;
+
+        let is_exit_requested = signals.is_exit_requested();
+        if is_exit_requested && self.job.may_finish() {
+            self.job.wait_for_witness().await;
+        }
+
+        let is_finishing = is_exit_requested && self.job.may_finish();
+        let is_stopped = is_exit_requested && !is_finishing;
+        self.has_failed = (is_finishing && by_signal) || has_crashed(exit, by_signal, &self.job);
+
+        self.job.handle_exit(exit, by_signal || is_stopped);
+        if self.job.is_interrupted() {
+            return ControlFlow::Continue(());
+        }
+
+        // Nothing has told the command to stop, so its status alone decides.
+        self.has_failed = exit != Exit::SUCCESS;
+        if self.has_failed && self.policy.is_retried {
+            self.job.terminate(self.policy.limits.grace);
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
+    }
+
+    /// Stops this process together with the job, and continues the job afterwards.
+    fn handle_stop(&mut self, requested: bool, signals: &Signals) {
+        // A SIGCONT has cancelled the stop request for both processes.
+        if requested && !signals.is_stop_requested() {
+            return self.job.resume();
+        }
+        // A stop of this process would hold the signal back, as after `kill %1`.
+        if signals.is_exit_unreported() {
+            return self.job.resume();
+        }
+
+        self.job.suspend();
+        signals.mark_continued();
+
+        // If the lock has expired during the stop, the next round handles the loss.
+        if !self.policy.needs_lock() || self.guard.is_held() {
+            self.job.resume();
+        }
+    }
+
+    fn handle_loss(&mut self, loss: &Loss) {
+        self.is_lost = true;
+        let why = format!("{:?} was lost: {loss}", self.name);
+        if !self.policy.needs_lock() {
+            return note(&format!("{why}; the command continues without the lock"));
+        }
+
+        if self.is_expiring || *loss == LossReason::DeadlinePassed {
+            self.job.kill();
+        } else {
+            self.end_job();
+        }
+        self.job.expire_at_kill();
+        self.record(LOST, why);
+    }
+
+    fn awaits_early_warning(&self) -> bool {
+        self.policy.limits.on_lost == OnLost::Term && !self.is_expiring && !self.is_lost
+    }
+
+    /// Starts the grace period that lies before the deadline.
+    async fn handle_early_warning(&mut self) {
+        if !self.guard.is_held() {
+            let loss = self.guard.lost().await;
+            return self.handle_loss(&loss);
+        }
+
+        self.is_expiring = true;
+        self.job.terminate(self.policy.limits.grace);
+
+        let cause = match self.guard.impending_loss() {
+            Some(loss) => loss.to_string(),
+            None => "a renewal was late".to_owned(),
+        };
+        self.record(LOST, format!("{:?} is about to be lost: {cause}", self.name));
+    }
+
+    fn handle_max_hold(&mut self) {
+        self.max_hold_at = None;
+        self.end_job();
+
+        let limit = humantime::format_duration(self.policy.limits.max_hold.unwrap_or_default());
+        let option = self.policy.max_hold_option;
+        self.record(LOST, format!("{:?} was held for {limit}, the limit of {option}", self.name));
+    }
+
+    fn handle_request(&mut self, asker: &str) {
+        self.is_asked = true;
+
+        let action = match self.policy.limits.on_asked {
+            OnAsked::Term => {
+                self.job.interrupt(Signal::TERM);
+                "the command is sent SIGTERM"
+            }
+            OnAsked::Ignore => "the command continues",
+        };
+        note(&format!("{:?} is asked for by {}; {action}", self.name, asker.escape_debug()));
+    }
+
+    fn handle_signal(&mut self, signal: Signal) {
+        if signal != Signal::TERM || self.had_sigterm {
+            return self.job.forward(signal);
+        }
+
+        self.had_sigterm = true;
+        self.job.request_stop();
+        if self.job.may_finish() {
+            let time = humantime::format_duration(self.policy.finish_time);
+            note(&format!(
+                "{:?}: no further run here; waiting up to {time} for the command to finish, or for a second signal",
+                self.name
+            ));
+        }
+    }
+
+    fn end_job(&mut self) {
+        if self.policy.limits.on_lost == OnLost::Kill {
+            self.job.kill();
+        } else {
+            self.job.terminate(self.policy.limits.grace);
+        }
+    }
+
+    /// Reports the reason why the job is being terminated. The first reason decides the exit.
+    fn record(&mut self, status: u8, why: String) {
+        note(&format!("{why}; ending the command"));
+        self.cause.get_or_insert(CliError::new(status, why));
+    }
+
+    /// Ends the supervision. Fails if this process or the watchdog has terminated the job.
+    async fn finish(self) -> Result<Outcome, CliError> {
+        let own_exit = if self.cause.is_none() { Some(self.exit) } else { None };
+        let end = self.job.finish(own_exit).await;
+
+        let CliError { status, message } = match self.cause {
+            Some(cause) => cause,
+            None if end.is_expired => explain_expiry(self.name, self.guard).await,
+            None => {
+                let is_interrupted = end.is_interrupted && !self.has_failed;
+                return Ok(Outcome { exit: self.exit, is_interrupted });
+            }
+        };
+
+        // Repeat the reason: a full-screen command may have erased the first message.
+        Err(CliError::new(status, format!("{message}; {}", describe_end(&end))))
+    }
 }
 
 /// Returns `true` for an end of the first process that no stop explains.
@@ -237,77 +393,5 @@ fn describe_end(end: &JobEnd) -> &'static str {
         "the command was ended by the watchdog"
     } else {
         "the command was ended"
-    }
-}
-
-/// The state of a supervision.
-struct Supervisor<'a> {
-    name: &'a str,
-    limits: &'a Limits,
-    job: Job,
-    /// The first reason to terminate the job.
-    cause: Option<CliError>,
-    /// `true` after the early warning of the deadline.
-    is_expiring: bool,
-    is_lost: bool,
-    had_sigterm: bool,
-}
-
-impl Supervisor<'_> {
-    fn handle_loss(&mut self, loss: &Loss) {
-        self.is_lost = true;
-        let why = format!("{:?} was lost: {loss}", self.name);
-        if self.limits.on_lost == OnLost::Warn {
-            return note(&format!("{why}; the command continues without the lock"));
-        }
-
-        if self.is_expiring || *loss == LossReason::DeadlinePassed {
-            self.job.kill();
-        } else {
-            self.end_job();
-        }
-        self.job.expire_at_kill();
-        self.record(LOST, why);
-    }
-
-    fn handle_signal(&mut self, signal: Signal) {
-        if signal != Signal::TERM || self.had_sigterm {
-            return self.job.forward(signal);
-        }
-
-        self.had_sigterm = true;
-        self.job.request_stop();
-        if self.job.may_finish() {
-            let time = humantime::format_duration(self.limits.finish_time);
-            note(&format!(
-                "{:?}: no further run here; waiting up to {time} for the command to finish, or for a second signal",
-                self.name
-            ));
-        }
-    }
-
-    fn handle_request(&mut self, asker: &str) {
-        let action = match self.limits.on_asked {
-            OnAsked::Term => {
-                self.job.interrupt(Signal::TERM);
-                "the command is sent SIGTERM"
-            }
-            OnAsked::Ignore => "the command continues",
-        };
-        note(&format!("{:?} is asked for by {}; {action}", self.name, asker.escape_debug()));
-    }
-
-    fn end_job(&mut self) {
-        if self.limits.on_lost == OnLost::Kill {
-            self.job.kill();
-        } else {
-            self.job.terminate(self.limits.grace);
-        }
-    }
-
-    /// Reports the reason why the job is being terminated. The first reason decides the exit.
-    fn record(&mut self, status: u8, why: String) {
-        note(&format!("{why}; ending the command"));
-        self.cause.get_or_insert(CliError::new(status, why));
     }
 }

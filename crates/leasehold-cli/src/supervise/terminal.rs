@@ -37,8 +37,9 @@ impl Terminal {
     pub(super) fn open_controlling() -> Option<Self> {
         let terminal = OpenOptions::new().read(true).write(true).open("/dev/tty").ok()?;
         let modes = tcgetattr(&terminal).ok();
-        let alone = own_group() == Some(getpid()) && stdin().is_terminal() && stdout().is_terminal();
-        Some(Self { terminal, own_group: own_group(), modes, wanted_by_child: alone })
+
+        let is_alone = own_group() == Some(getpid()) && stdin().is_terminal() && stdout().is_terminal();
+        Some(Self { terminal, own_group: own_group(), modes, wanted_by_child: is_alone })
     }
 
     pub(super) fn is_wanted_by_child(&self) -> bool {
@@ -66,16 +67,18 @@ impl Terminal {
     /// Takes the terminal back from `group`. Returns `false` if another group, such as the shell's,
     /// owns the terminal.
     pub(super) fn take_back_from(&self, group: Pid) -> bool {
-        let had = self.is_foreground(Some(group));
-        if had && let Some(own_group) = self.own_group {
+        let was_owner = self.is_foreground(Some(group));
+        if was_owner && let Some(own_group) = self.own_group {
             with_sigttou_blocked(|| tcsetpgrp(&self.terminal, own_group));
         }
-        had
+        was_owner
     }
 
     /// Restores the terminal modes after a command that could not do so itself.
     pub(super) fn restore(&self) {
-        if let Some(modes) = self.modes.as_ref().filter(|_| self.is_foreground(self.own_group)) {
+        if let Some(modes) = &self.modes
+            && self.is_foreground(self.own_group)
+        {
             with_sigttou_blocked(|| tcsetattr(&self.terminal, OptionalActions::Now, modes));
         }
     }
@@ -83,10 +86,9 @@ impl Terminal {
 
 /// Blocks SIGTTOU during `work`. The signal stops a background process that changes the terminal.
 fn with_sigttou_blocked(work: impl FnOnce() -> rustix::io::Result<()>) {
-    let mut output = SigSet::empty();
-    output.add(Signal::SIGTTOU);
-    if output.thread_block().is_ok() {
-        let _ = work();
-        let _ = output.thread_unblock();
-    }
+    let sigttou = SigSet::from(Signal::SIGTTOU);
+    let Ok(()) = sigttou.thread_block() else { return };
+
+    let _ = work();
+    let _ = sigttou.thread_unblock();
 }

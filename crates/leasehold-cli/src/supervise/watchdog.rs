@@ -61,13 +61,21 @@ pub(crate) fn run_watchdog(record: Option<OsString>) -> CliResult {
     let socket = socket.map_err(|error| CliError::os("cannot read the standard input", error))?;
     let socket = Arc::new(UnixStream::from(socket));
     // Without a record, the lock is free after the TTL.
-    let record =
-        record.filter(|_| cfg!(target_os = "linux")).and_then(|path| JobRecord::open(path.as_ref()).ok());
+    let record = match record {
+        Some(path) if cfg!(target_os = "linux") => JobRecord::open(path.as_ref()).ok(),
+        _ => None,
+    };
+
     // The watchdog never prints, because stderr may block.
     match watch(&socket) {
-        Ok(()) => drop(record.map(JobRecord::record_end)),
+        Ok(()) => {
+            if let Some(record) = record {
+                let _ = record.record_end();
+            }
+        }
         Err(error) => {
-            Report::Failed { errno: error.raw_os_error().unwrap_or(Errno::IO.raw_os_error()) }.send(&socket)
+            let errno = error.raw_os_error().unwrap_or(Errno::IO.raw_os_error());
+            Report::Failed { errno }.send(&socket);
         }
     }
     Ok(Exit::SUCCESS)
@@ -103,7 +111,9 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     let group_witness = spawn_group_witness(socket)?;
     let group = Pid::from_child(&group_witness);
     let witness = spawn_signal_witness(witness_stdin).ok();
-    if deadlines.check() == DeadlineState::Passed {
+
+    let deadline = deadlines.check();
+    if deadline == DeadlineState::Passed {
         Report::Expired.send(socket);
         return Ok(());
     }
@@ -147,7 +157,7 @@ fn reap(
     let mut first = Some(first);
     let mut leader = Some(Pid::from_child(&group_witness));
     let mut exit = None;
-    let resume = |process: Option<Pid>| process.map(|process| kill_process(process, Signal::CONT));
+
     loop {
         let (child, status) = match wait(WaitOptions::UNTRACED | WaitOptions::CONTINUED) {
             Ok(Some((child, status))) => (Some(child), status),
@@ -169,7 +179,9 @@ fn reap(
             } else if child == leader {
                 Report::GroupSignalled { signal }.send(socket);
             }
-            resume(child.filter(|_| child == leader || child == witness));
+            if child == leader || child == witness {
+                resume(child);
+            }
         } else if child == witness {
             witness = None;
             Report::WitnessEnded { signal: status.terminating_signal().unwrap_or(0) }.send(socket);
@@ -181,11 +193,25 @@ fn reap(
         } else if child == first {
             first = None;
             group_witness.stdin = None;
-            let exited = Report::Exited { status: status.exit_status().unwrap_or(-1) };
-            exit = Some(status.terminating_signal().map_or(exited, |signal| Report::Killed { signal }));
+            exit = match status.terminating_signal() {
+                Some(signal) => Some(Report::Killed { signal }),
+                None => Some(Report::Exited { status: status.exit_status().unwrap_or(-1) }),
+            };
         }
-        if let Some(exit) = exit.take_if(|_| leader.is_none()) {
+
+        // The exit waits for the end of the group witness, so that a Ctrl-C is reported first.
+        if leader.is_some() {
+            continue;
+        }
+        if let Some(exit) = exit.take() {
             exit.send(socket);
         }
+    }
+}
+
+/// Sends SIGCONT to `process`, if there is one.
+fn resume(process: Option<Pid>) {
+    if let Some(process) = process {
+        let _ = kill_process(process, Signal::CONT);
     }
 }

@@ -23,6 +23,7 @@ use std::process::{Child, Stdio};
 use std::thread;
 
 use nix::sys::signal::{self, SigSet};
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 
 use super::launch::{self, own_command};
@@ -48,7 +49,9 @@ pub(super) fn spawn_signal_witness(input: OwnedFd) -> io::Result<Pid> {
     let mut witness = launch::command(&SIGNAL_WITNESS.map(Into::into))?;
     // A variable such as `TMOUT` could end the shell.
     witness.env_clear().process_group(0).stdin(input).stdout(Stdio::null()).stderr(Stdio::null());
-    Ok(Pid::from_child(&witness.spawn()?))
+
+    let witness = witness.spawn()?;
+    Ok(Pid::from_child(&witness))
 }
 
 /// Starts the group witness, which reports to `socket`, and waits until the witness is ready.
@@ -60,16 +63,21 @@ pub(super) fn spawn_group_witness(socket: &UnixStream) -> io::Result<Child> {
         .stdout(OwnedFd::from(socket.try_clone()?))
         .stderr(Stdio::piped())
         .spawn()?;
-    match witness.stderr.take().map(|mut ready| ready.read_exact(&mut [0])) {
-        Some(Ok(())) => Ok(witness),
+
+    let Some(mut ready) = witness.stderr.take() else { return Err(Errno::AGAIN.into()) };
+    match ready.read_exact(&mut [0]) {
+        Ok(()) => Ok(witness),
         // The witness has found no room for its thread.
-        _ => Err(rustix::io::Errno::AGAIN.into()),
+        Err(_) => Err(Errno::AGAIN.into()),
     }
 }
 
 /// Runs the group witness until its input ends.
 pub(crate) fn run_witness() -> Exit {
-    report_signals().map_or(Exit::Status(OS), |()| Exit::SUCCESS)
+    match report_signals() {
+        Ok(()) => Exit::SUCCESS,
+        Err(_) => Exit::Status(OS),
+    }
 }
 
 fn report_signals() -> io::Result<()> {
@@ -83,11 +91,15 @@ fn report_signals() -> io::Result<()> {
         let _ = io::stdin().read(&mut [0]);
         let _ = kill_process(getpid(), LAST_SIGNAL);
     })?;
+
+    // The watchdog waits for this byte before it starts the job.
     io::stderr().write_all(&[0])?;
     loop {
-        match awaited.wait()? as i32 {
-            signal if signal == LAST_SIGNAL.as_raw() => return Ok(()),
-            signal => Report::GroupSignalled { signal }.send(&socket),
+        let signal = awaited.wait()? as i32;
+        if signal == LAST_SIGNAL.as_raw() {
+            return Ok(());
         }
+
+        Report::GroupSignalled { signal }.send(&socket);
     }
 }

@@ -47,7 +47,8 @@ impl Step {
     pub(super) fn failed(self, error: Error) -> Failure {
         let error = refusal_behind(error);
         let (cause, remedy) = cause_and_remedy(&error, self);
-        Failure { status: CliError::from(error.clone()).status, ..self.problem(cause, remedy) }
+        let status = CliError::from(error.clone()).status;
+        Failure { status, ..self.problem(cause, remedy) }
     }
 }
 
@@ -61,23 +62,32 @@ pub(super) struct Failure {
 
 /// Returns the refusal behind a timeout, or else `error`. A release is retried after any error.
 fn refusal_behind(error: Error) -> Error {
-    match error.source().and_then(|source| source.downcast_ref::<BackendError>()) {
-        Some(cause) if error.loss_reason().is_none() && !cause.is_transient() => {
-            Error::from_backend("doctor", Arc::new(cause.duplicate()))
-                .with_backend(error.backend().unwrap_or_default())
-        }
-        _ => error,
+    let cause = error.source().and_then(|source| source.downcast_ref::<BackendError>());
+    let Some(cause) = cause else { return error };
+    if error.loss_reason().is_some() || cause.is_transient() {
+        return error;
     }
+
+    let backend = error.backend().unwrap_or_default();
+    Error::from_backend("doctor", Arc::new(cause.duplicate())).with_backend(backend)
 }
 
 /// Returns the cause and the backend's remedy. Without a remedy, the error's kind decides.
 pub(super) fn cause_and_remedy(error: &Error, step: Step) -> (&str, &str) {
-    let split = |remedy| Some((error.detail().strip_suffix(remedy)?.strip_suffix("; ")?, remedy));
-    error.remedy().and_then(split).unwrap_or_else(|| match (error.kind(), error.backend()) {
+    let detail = error.detail();
+    if let Some(remedy) = error.remedy()
+        && let Some(before_remedy) = detail.strip_suffix(remedy)
+        && let Some(cause) = before_remedy.strip_suffix("; ")
+    {
+        return (cause, remedy);
+    }
+
+    let remedy = match error.kind() {
         // The script of each step reads, writes and publishes, so the step names no right.
-        (ErrorKind::PermissionDenied, Some("redis")) => (error.detail(), redis_rights(error.detail())),
-        (kind, _) => (error.detail(), remedy_of(kind, step)),
-    })
+        ErrorKind::PermissionDenied if error.backend() == Some("redis") => redis_rights(detail),
+        kind => remedy_of(kind, step),
+    };
+    (detail, remedy)
 }
 
 fn redis_rights(refusal: &str) -> &'static str {

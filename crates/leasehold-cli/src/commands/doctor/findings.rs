@@ -32,20 +32,24 @@ impl Findings {
 
     fn print(&self, check: &str, severity: &str, what: &str, remedy: &str) -> Result<(), CliError> {
         if self.format.json {
-            let remedy = (!remedy.is_empty()).then_some(remedy);
-            return output::json(
-                &json!({ "check": check, "severity": severity, "what": what, "remedy": remedy }),
-            );
+            let remedy = if remedy.is_empty() { None } else { Some(remedy) };
+            let document = json!({ "check": check, "severity": severity, "what": what, "remedy": remedy });
+            return output::json(&document);
         }
         output::line(&format!("{severity:<8} {what}"))?;
-        if remedy.is_empty() { Ok(()) } else { output::line(&format!("{:<8} -> {remedy}", "")) }
+        if !remedy.is_empty() {
+            output::line(&format!("{:<8} -> {remedy}", ""))?;
+        }
+        Ok(())
     }
 }
 
 /// Rounds a duration down for display.
 pub(super) fn rounded(time: Duration) -> Duration {
-    let unit = if time >= Duration::from_secs(1) { 10_000_000 } else { 10_000 };
-    Duration::from_nanos(u64::try_from(time.as_nanos() / unit * unit).unwrap_or(u64::MAX))
+    let unit =
+        if time >= Duration::from_secs(1) { Duration::from_millis(10) } else { Duration::from_micros(10) };
+    let nanoseconds = time.as_nanos() / unit.as_nanos() * unit.as_nanos();
+    Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

@@ -98,19 +98,18 @@ async fn run_checks(
         let what = format!("cannot read the server reports: {cause}");
         findings.report("servers", &Finding::new(Severity::Note, what, remedy))?;
     }
-    findings.report_ok(
-        "reach",
-        &format!("{} at {} opens a session in {took:?}", status.backend, status.endpoint),
-    )?;
+
+    let what = format!("{} at {} opens a session in {took:?}", status.backend, status.endpoint);
+    findings.report_ok("reach", &what)?;
+
+    let servers = servers.as_deref().unwrap_or_default();
     report_capabilities(&coordinator, findings)?;
     report_ttl(&coordinator, findings)?;
-    report_ensemble_ttl(&coordinator, servers.as_deref().unwrap_or_default(), findings)?;
-    let is_new =
-        |warning: &&Finding| !servers.iter().flatten().any(|server| server.findings.contains(warning));
-    status.warnings.iter().filter(is_new).try_for_each(|warning| findings.report("setup", warning))?;
+    report_ensemble_ttl(&coordinator, servers, findings)?;
+    report_setup(&status.warnings, servers, findings)?;
 
-    let trial =
-        Trial::new(coordinator, connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT));
+    let request_timeout = connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT);
+    let trial = Trial::new(coordinator, request_timeout);
     match trial.measure_lock_cycles().await {
         Ok(times) => report_latency(&times, status.ttl.unwrap_or(Duration::MAX), findings)?,
         Err(failure) => return report_failure(failure, findings),
@@ -123,7 +122,9 @@ async fn run_checks(
         Err(failure) => return report_failure(failure, findings),
     }
     findings.report_ok("cleanup", "the trial's lock is removed")?;
-    Ok(Exit::Status(if findings.worst == Some(Severity::Problem) { SOFTWARE } else { 0 }))
+
+    let has_problem = findings.worst == Some(Severity::Problem);
+    if has_problem { Ok(Exit::Status(SOFTWARE)) } else { Ok(Exit::SUCCESS) }
 }
 
 fn report_failure(failure: Failure, findings: &mut Findings) -> CliResult {
@@ -132,35 +133,56 @@ fn report_failure(failure: Failure, findings: &mut Findings) -> CliResult {
 }
 
 fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
-    let at = &server.endpoint;
+    let endpoint = &server.endpoint;
+
     // An unfit version is not "ok". Its problem names it instead.
-    let is_fit = |version: &&String| {
+    let is_fit = |version: &str| {
         let mut problems = server.findings.iter().filter(|finding| finding.severity == Severity::Problem);
         !problems.any(|problem| problem.description.contains(&format!("version {version}")))
     };
-    if let Some(version) = server.version.as_ref().filter(is_fit) {
+    if let Some(version) = &server.version
+        && is_fit(version)
+    {
         let role = server.role.as_ref().map(|role| format!(", {role}")).unwrap_or_default();
-        findings.report_ok("server", &format!("{at} is {backend} {version}{role}"))?;
+        findings.report_ok("server", &format!("{endpoint} is {backend} {version}{role}"))?;
         findings.server_responded = true;
     }
     for Finding { severity, description, remedy, .. } in &server.findings {
-        findings.report("server", &Finding::new(*severity, format!("{at}: {description}"), remedy))?;
+        findings.report("server", &Finding::new(*severity, format!("{endpoint}: {description}"), remedy))?;
     }
-    let apart = match server.clock_skew {
-        Some(ClockSkew::Ahead(by)) if by >= CLOCK_SKEW_THRESHOLD => Some((by, "ahead of")),
-        Some(ClockSkew::Behind(by)) if by >= CLOCK_SKEW_THRESHOLD => Some((by, "behind")),
-        Some(_) => None,
+
+    report_clock(server, findings)
+}
+
+fn report_clock(server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
+    let endpoint = &server.endpoint;
+    let (skew, direction) = match server.clock_skew {
+        Some(ClockSkew::Ahead(skew)) if skew >= CLOCK_SKEW_THRESHOLD => (skew, "ahead of"),
+        Some(ClockSkew::Behind(skew)) if skew >= CLOCK_SKEW_THRESHOLD => (skew, "behind"),
+        Some(_) => {
+            return findings.report_ok("clock", &format!("{endpoint}: its clock agrees with this machine's"));
+        }
         None => return Ok(()),
     };
-    match apart {
-        None => findings.report_ok("clock", &format!("{at}: its clock agrees with this machine's")),
-        Some((by, how)) => {
-            let what = format!("{at}: its clock is {:?} {how} this machine's", rounded(by));
-            let remedy =
-                "synchronise both clocks with NTP; the skew affects displayed times, but not deadlines";
-            findings.report("clock", &Finding::new(Severity::Note, what, remedy))
+
+    let what = format!("{endpoint}: its clock is {:?} {direction} this machine's", rounded(skew));
+    let remedy = "synchronise both clocks with NTP; the skew affects displayed times, but not deadlines";
+    findings.report("clock", &Finding::new(Severity::Note, what, remedy))
+}
+
+/// Reports the session's warnings that no server report has named.
+fn report_setup(
+    warnings: &[Finding],
+    servers: &[ServerReport],
+    findings: &mut Findings,
+) -> Result<(), CliError> {
+    for warning in warnings {
+        let is_reported = servers.iter().any(|server| server.findings.contains(warning));
+        if !is_reported {
+            findings.report("setup", warning)?;
         }
     }
+    Ok(())
 }
 
 fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
@@ -188,7 +210,8 @@ fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), 
         return findings.report("ttl", &finding);
     }
     let status = coordinator.status().borrow();
-    let (Some(granted), requested) = (status.ttl, status.requested_ttl) else { return Ok(()) };
+    let Some(granted) = status.ttl else { return Ok(()) };
+    let requested = status.requested_ttl;
     if granted <= requested {
         return findings.report_ok("ttl", &format!("the service grants a TTL of {granted:?}"));
     }
@@ -216,9 +239,10 @@ fn report_ensemble_ttl(
     }
 
     let needed = coordinator.capabilities().default_ttl;
-    let Some(granted) = coordinator.status().borrow().ttl.filter(|granted| *granted < needed) else {
+    let Some(granted) = coordinator.status().borrow().ttl else { return Ok(()) };
+    if granted >= needed {
         return Ok(());
-    };
+    }
 
     let what = format!("with a TTL of {granted:?}, the death of the leader's machine can cost every lock");
     let remedy =

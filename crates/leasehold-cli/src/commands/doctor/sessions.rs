@@ -26,17 +26,22 @@ pub(super) struct Sessions {
 
 impl Sessions {
     pub(super) async fn open(&mut self, builder: CoordinatorBuilder) -> Result<Coordinator, Error> {
-        let opened = self.opening.insert(builder.connect().boxed_local()).await;
+        let opening = self.opening.insert(builder.connect().boxed_local());
+        let opened = opening.await;
         self.opening = None;
-        opened.inspect(|coordinator| self.opened.push(coordinator.clone()))
+
+        let coordinator = opened?;
+        self.opened.push(coordinator.clone());
+        Ok(coordinator)
     }
 
     /// Closes all sessions. Returns `false` if the service has not confirmed every withdrawal.
     pub(super) async fn close(mut self) -> bool {
-        if let Some(opening) = self.opening
-            && let Ok(Ok(coordinator)) = timeout(GRACE, opening).await
-        {
-            self.opened.push(coordinator);
+        if let Some(opening) = self.opening {
+            let opened = timeout(GRACE, opening).await;
+            if let Ok(Ok(coordinator)) = opened {
+                self.opened.push(coordinator);
+            }
         }
         let closed = join_all(self.opened.iter().map(|coordinator| coordinator.shutdown(GRACE))).await;
         closed.iter().all(Result::is_ok)

@@ -53,7 +53,8 @@ impl Trial {
         let mut times = Vec::with_capacity(LATENCY_SAMPLES);
         for _ in 0..LATENCY_SAMPLES {
             let begun = Instant::now();
-            release(self.lock().await?).await?;
+            let guard = self.lock().await?;
+            release(guard).await?;
             times.push(begun.elapsed());
         }
         times.sort_unstable();
@@ -67,7 +68,8 @@ impl Trial {
         let waiter = sessions.open(self.holder.to_builder().ttl(ttl)).await;
         let waiter = waiter.map_err(|error| Step::OpenSecond.failed(error))?;
         let settle_time = SETTLE_TIME + begun.elapsed();
-        let limit = NOTIFICATION_TIMEOUT.min(waiter.status().borrow().ttl.unwrap_or(ttl) / 8);
+        let granted_ttl = waiter.status().borrow().ttl.unwrap_or(ttl);
+        let limit = NOTIFICATION_TIMEOUT.min(granted_ttl / 8);
 
         let guard = self.lock().await?;
         let mutex = waiter.mutex(&self.name);
@@ -81,13 +83,7 @@ impl Trial {
             settled = settled => settled?,
             early = &mut granted => {
                 let _early = early?;
-                return Err(match guard.release().await {
-                    Err(lost) if lost.kind() == ErrorKind::Lost => Step::Handoff.failed(lost),
-                    _ => Step::Wait.problem(
-                        "a second session got the lock before the release",
-                        "list only servers of a single cluster in the URL, or behind its host name",
-                    ),
-                });
+                return Err(explain_early_grant(guard).await);
             }
         }
 
@@ -114,17 +110,24 @@ impl Trial {
     async fn lock(&self) -> Result<MutexGuard, Failure> {
         // Longer than a request, so the error of a slow request names the server.
         let locked = self.mutex.try_lock_for(self.request_timeout.saturating_mul(2)).await;
-        locked.optional().map_err(|error| Step::Lock.failed(error))?.ok_or_else(|| {
-            Step::Lock.problem(
+        match locked.optional() {
+            Ok(Some(guard)) => Ok(guard),
+            Ok(None) => Err(Step::Lock.problem(
                 "a released entry still blocks the lock",
                 "check whether the servers have the same data, and whether a proxy caches reads",
-            )
-        })
+            )),
+            Err(error) => Err(Step::Lock.failed(error)),
+        }
     }
 
     async fn wait_for_second_entry(&self) -> Result<(), Failure> {
         let begun = Instant::now();
-        while self.count_entries().await? < 2 {
+        loop {
+            let entries = self.count_entries().await?;
+            if entries >= 2 {
+                return Ok(());
+            }
+
             if begun.elapsed() / 2 > self.request_timeout {
                 return Err(Step::Wait.problem(
                     "the entry of the second session does not appear in the queue",
@@ -133,12 +136,22 @@ impl Trial {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Ok(())
     }
 
     async fn count_entries(&self) -> Result<usize, Failure> {
         let contenders = self.holder.admin().contenders(Recipe::Mutex, &self.name).await;
         contenders.map(|contenders| contenders.len()).map_err(|error| Step::List.failed(error))
+    }
+}
+
+/// Releases the holder's `guard` to learn why the waiter got the lock too early.
+async fn explain_early_grant(guard: MutexGuard) -> Failure {
+    match guard.release().await {
+        Err(lost) if lost.kind() == ErrorKind::Lost => Step::Handoff.failed(lost),
+        _ => Step::Wait.problem(
+            "a second session got the lock before the release",
+            "list only servers of a single cluster in the URL, or behind its host name",
+        ),
     }
 }
 
