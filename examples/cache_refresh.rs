@@ -17,8 +17,11 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let coordinator = leasehold::connect(&url).await?;
 
     let lookup = async || {
-        let fresh = CACHE.read().await.filter(|(_, expiry)| Instant::now() < *expiry);
-        Ok::<_, Box<dyn Error + Send + Sync>>(fresh.map(|(users, _)| users))
+        let fresh = match *CACHE.read().await {
+            Some((users, expiry)) if Instant::now() < expiry => Some(users),
+            _ => None,
+        };
+        Ok::<_, Box<dyn Error + Send + Sync>>(fresh)
     };
     let load = async |_held| {
         println!("counting the users in the database");

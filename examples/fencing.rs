@@ -20,7 +20,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     mutex.with(async |held| store.update(held.fencing_token(), |balance| *balance += 50)).await??;
 
     // Without the fence, this write would erase the deposit of 50.
-    if let Err(error) = store.write(stale.fencing_token(), balance + 1) {
+    let late_write = store.write(stale.fencing_token(), balance + 1);
+    if let Err(error) = late_write {
         println!("the late write is rejected: {error}");
     }
     println!("the balance is {}", store.into_inner());

@@ -9,7 +9,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let uploads = coordinator.latch("uploads", 3);
 
     let upload = async |region| {
-        println!("{region} is uploaded, {} to go", uploads.count_down().await?);
+        let remaining = uploads.count_down().await?;
+        println!("{region} is uploaded, {remaining} to go");
         Ok(())
     };
     tokio::try_join!(uploads.wait(), upload("north"), upload("south"), upload("west"))?;

@@ -25,7 +25,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let token = |label| guard.member_fencing_token(label, "orders").ok_or("unknown member");
     add_order(token("old")?)?;
     // Step 3: send the token that the fence expects.
-    add_order(token(if store.fence().exclusive().epoch() == 1 { "new" } else { "old" })?)?;
+    let expected = if store.fence().exclusive().epoch() == 1 { "new" } else { "old" };
+    add_order(token(expected)?)?;
+
     // Step 4: a single worker hands the fence over.
     store.hand_over(token("old")?, token("new")?)?;
     guard.release().await?;

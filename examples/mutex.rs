@@ -11,7 +11,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mutex = coordinator.mutex("invoices");
 
     let guard = mutex.lock().await?;
-    if mutex.try_lock_for(Duration::from_secs(1)).await.optional()?.is_none() {
+    let is_busy = mutex.try_lock_for(Duration::from_secs(1)).await.optional()?.is_none();
+    if is_busy {
         println!("a second attempt times out, because the mutex is not reentrant");
     }
 

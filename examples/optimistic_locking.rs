@@ -12,14 +12,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let version = seats.write("pilot").await?;
     for name in ["ada", "bob"] {
-        match seats.compare_and_set(version, format!("pilot, {name}")).await.optional()? {
+        let booked = seats.compare_and_set(version, format!("pilot, {name}")).await.optional()?;
+        match booked {
             Some(version) => println!("{name} has booked, in version {version}"),
             None => println!("{name} has a conflict"),
         }
     }
 
     // `update` reads, computes and writes, and starts again after a conflict.
-    let updated = seats.update(|seen| Some([&seen?.value[..], b", bob"].concat().into())).await?;
+    let update = seats.update(|seen| {
+        let booked = seen?.value;
+        Some([&booked[..], b", bob"].concat().into())
+    });
+    let updated = update.await?;
     println!("seats: {:?}", updated.written().ok_or("the register is empty")?.value);
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -21,10 +21,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let guard = coordinator.mutex("routes").lock().await?;
     let condition = guard.etcd_condition()?;
     let put = |value| Txn::new().when(if_held(&condition)).and_then([TxnOp::put("routes", value, None)]);
-    println!("the holder writes: {}", client.txn(put("fresh")).await?.succeeded());
+    let fresh = client.txn(put("fresh")).await?;
+    println!("the holder writes: {}", fresh.succeeded());
 
     // A pause longer than the TTL has the same effect.
     guard.release().await?;
-    println!("the former holder writes: {}", client.txn(put("stale")).await?.succeeded());
+    let stale = client.txn(put("stale")).await?;
+    println!("the former holder writes: {}", stale.succeeded());
     Ok(())
 }

@@ -22,10 +22,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let guard = coordinator.mutex("routes").lock().await?;
     let condition = guard.zookeeper_condition()?;
-    println!("the holder writes: {}", write(&client, &condition, b"fresh").await?);
+    let is_written = write(&client, &condition, b"fresh").await?;
+    println!("the holder writes: {is_written}");
 
     // A pause longer than the TTL has the same effect.
     guard.release().await?;
-    println!("the former holder writes: {}", write(&client, &condition, b"stale").await?);
+    let is_written = write(&client, &condition, b"stale").await?;
+    println!("the former holder writes: {is_written}");
     Ok(())
 }

@@ -23,7 +23,8 @@ async fn main() -> Result {
     }
     // This installs the build's only provider, and would panic if leasehold had added a second.
     let _own_tls = rustls::ClientConfig::builder();
-    println!("Kubernetes {}", kube::Client::try_default().await?.apiserver_version().await?.git_version);
+    let version = kube::Client::try_default().await?.apiserver_version().await?;
+    println!("Kubernetes {}", version.git_version);
     let pool = sqlx::PgPool::connect(&env::var("DATABASE_URL")?).await?;
 
     for url in env::args().skip(1) {

@@ -18,27 +18,31 @@ use std::error::Error;
 use std::time::Duration;
 
 use measure::Measurement;
-use options::Options;
+use options::{HELP, Options, Request};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let options = match Options::read()? {
-        Some(options) => options,
-        None => return Ok(()),
+    let Request::Measure(options) = Request::read()? else {
+        println!("{HELP}");
+        return Ok(());
     };
     let mut rows = Vec::new();
     for (name, url) in &options.services {
         eprintln!("measuring {name} …");
-        rows.push(measure::measure(name, url, options.workers, options.rounds).await?);
+        let row = measure::measure(name, url, options.workers, options.rounds).await?;
+        rows.push(row);
     }
-    print_table(&options, &rows);
+
+    print_table(&rows);
+    print_legend(&options, &rows);
     Ok(())
 }
 
-fn print_table(options: &Options, rows: &[Measurement]) {
-    let workers = options.workers;
-    let rounds = options.rounds;
-    let millis = |time: Duration| format!("{:.3}", time.as_secs_f64() * 1e3);
+fn millis(time: Duration) -> String {
+    format!("{:.3}", time.as_secs_f64() * 1e3)
+}
+
+fn print_table(rows: &[Measurement]) {
     let yes = |is_guaranteed: bool| if is_guaranteed { "yes" } else { "NO" }.to_owned();
     let line = |label: &str, cell: &dyn Fn(&Measurement) -> String| {
         let cells: String = rows.iter().map(|row| format!(" {:>10} |", cell(row))).collect();
@@ -57,6 +61,10 @@ fn print_table(options: &Options, rows: &[Measurement]) {
     line("tokens safe in a failover", &|row| yes(row.capabilities.durable_tokens));
     line("safe deadline", &|row| yes(row.capabilities.safe_deadline));
     line("conditional writes", &|row| yes(row.capabilities.conditional_writes));
+}
+
+fn print_legend(options: &Options, rows: &[Measurement]) {
+    let Options { workers, rounds, .. } = *options;
     let contended = measure::contended_rounds(rounds, workers);
     println!(
         "

@@ -48,7 +48,8 @@ pub(crate) async fn measure(
 
     let mut last_grants = Vec::new();
     for _ in 0..contended {
-        last_grants.push(measure_contended(&nodes, &lock, 1).await?.last_grant);
+        let contention = measure_contended(&nodes, &lock, 1).await?;
+        last_grants.push(contention.last_grant);
     }
     let last_grant = percentile(&mut last_grants, 50);
 
@@ -77,13 +78,15 @@ async fn measure_uncontended(
     let mutex = node.mutex(lock);
     let mut locks = Vec::new();
     let mut pairs = Vec::new();
-    for round in 0..rounds + rounds / 10 {
+
+    let warm_up_rounds = rounds / 10;
+    for round in 0..warm_up_rounds + rounds {
         let start = Instant::now();
         let guard = mutex.lock().await?;
         let locked = start.elapsed();
         guard.release().await?;
-        // The first tenth warms up.
-        if round >= rounds / 10 {
+
+        if round >= warm_up_rounds {
             locks.push(locked);
             pairs.push(start.elapsed());
         }
@@ -123,5 +126,6 @@ async fn measure_contended(nodes: &[Coordinator], lock: &str, rounds: usize) -> 
 
 fn percentile(times: &mut [Duration], percent: usize) -> Duration {
     times.sort_unstable();
-    times[(times.len() * percent / 100).min(times.len() - 1)]
+    let rank = times.len() * percent / 100;
+    times[rank.min(times.len() - 1)]
 }

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 
-const HELP: &str = "\
+pub(crate) const HELP: &str = "\
 compare [--etcd URL] [--zookeeper URL] [--redis URL] [--postgres URL] [--sqlite URL]
         [--workers N] [--rounds N]
 
@@ -20,12 +20,23 @@ pub(crate) struct Options {
     pub(crate) rounds: usize,
 }
 
-impl Options {
-    /// Parses the command line. Returns `None` after printing the help.
-    pub(crate) fn read() -> Result<Option<Self>, Box<dyn Error>> {
-        let [mut etcd, mut zookeeper, mut redis, mut postgres, mut sqlite] =
-            ["ETCD", "ZOOKEEPER", "REDIS", "POSTGRES", "SQLITE"]
-                .map(|name| std::env::var(format!("LEASEHOLD_{name}_URL")).ok());
+/// The action that the command line asks for.
+pub(crate) enum Request {
+    /// Measure the services.
+    Measure(Options),
+    /// Only print the help.
+    Help,
+}
+
+impl Request {
+    /// Parses the command line.
+    pub(crate) fn read() -> Result<Self, Box<dyn Error>> {
+        let default_url = |service: &str| std::env::var(format!("LEASEHOLD_{service}_URL")).ok();
+        let mut etcd = default_url("ETCD");
+        let mut zookeeper = default_url("ZOOKEEPER");
+        let mut redis = default_url("REDIS");
+        let mut postgres = default_url("POSTGRES");
+        let mut sqlite = default_url("SQLITE");
         let mut workers = 8;
         let mut rounds = 2000;
         let mut arguments = std::env::args().skip(1);
@@ -39,10 +50,7 @@ impl Options {
                 "--sqlite" => sqlite = Some(value()?),
                 "--workers" => workers = value()?.parse()?,
                 "--rounds" => rounds = value()?.parse()?,
-                "--help" | "-h" => {
-                    println!("{HELP}");
-                    return Ok(None);
-                }
+                "--help" | "-h" => return Ok(Self::Help),
                 _ => return Err(format!("unknown option {argument}; see --help").into()),
             }
         }
@@ -59,6 +67,6 @@ impl Options {
             ("postgres", postgres),
         ];
         let services = services.into_iter().filter_map(|(name, url)| url.map(|url| (name, url))).collect();
-        Ok(Some(Self { services, workers, rounds }))
+        Ok(Self::Measure(Options { services, workers, rounds }))
     }
 }

@@ -30,7 +30,11 @@ async fn main() -> Result<(), leasehold::BoxError> {
     let operating = async {
         for settings in [Settings { batch_size: 100 }, Settings { batch_size: 500 }] {
             tenants::set(&coordinator, "acme", Some(settings.clone())).await?;
-            while reports.recv().await.is_some_and(|reported| reported != settings) {}
+            while let Some(reported) = reports.recv().await {
+                if reported == settings {
+                    break;
+                }
+            }
         }
         tenants::set(&coordinator, "acme", None).await?;
         shutdown.cancel();

@@ -85,8 +85,12 @@ async fn follow(
             change => change?,
         };
 
-        let json = stored.map_or("{}".into(), |stored| stored.value);
-        if let Err(error) = apply(&json, partition, current) {
+        let json = match stored {
+            Some(stored) => stored.value,
+            None => "{}".into(),
+        };
+        let applied = apply(&json, partition, current);
+        if let Err(error) = applied {
             eprintln!("keeping the previous tenants: {error}");
         }
     }

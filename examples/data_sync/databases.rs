@@ -28,9 +28,10 @@ impl Databases {
     /// Creates the files and their tables, unless they exist.
     pub(crate) fn create(directory: PathBuf) -> rusqlite::Result<Self> {
         let databases = Self { directory };
-        for (database, schema) in
-            [(databases.open_source()?, SOURCE_SCHEMA), (databases.open_target()?, TARGET_SCHEMA)]
-        {
+        let source = databases.open_source()?;
+        let target = databases.open_target()?;
+
+        for (database, schema) in [(source, SOURCE_SCHEMA), (target, TARGET_SCHEMA)] {
             database.pragma_update(None, "journal_mode", "WAL")?;
             database.execute_batch(schema)?;
         }
@@ -97,7 +98,8 @@ impl Copier {
 
         // The orders and the checkpoint commit together, and only for the newest owner.
         let transaction = self.target.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        if transaction.execute(ADVANCE, (last_id, &self.tenant, &self.token))? == 0 {
+        let advanced = transaction.execute(ADVANCE, (last_id, &self.tenant, &self.token))?;
+        if advanced == 0 {
             return Err("the tenant has a newer owner".into());
         }
         for (id, amount) in &orders {

@@ -53,17 +53,17 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
 
     let mut rest = (3..=5).map(|_| Worker::start("fast", url, file)).collect::<Result<Vec<_>>>()?;
     let paused = second.signal(Signal::SIGSTOP)?;
-    // Rarely, the pause hits one of leasehold's own transactions, and blocks a file for all.
-    if service == "sqlite" && tokio::runtime::Runtime::new()?.block_on(leasehold::connect(url)).is_err() {
-        second.signal(Signal::SIGCONT)?;
-        thread::sleep(Duration::from_millis(100));
-        second.signal(Signal::SIGSTOP)?;
+    if service == "sqlite" {
+        unblock_database(url, &second)?;
     }
     println!("worker 2 has read the total, and is paused until its TTL of {SHORT_TTL:?} has run out");
     let token = rest[0].line()?;
     println!("worker 3 holds the lock {:.2} s later, with token {token}", paused.elapsed().as_secs_f64());
     for worker in &mut rest {
-        worker.process.wait()?.success().then_some(()).ok_or("a worker has failed")?;
+        let status = worker.process.wait()?;
+        if !status.success() {
+            return Err("a worker has failed".into());
+        }
     }
     println!("workers 3, 4 and 5 take turns, and add 1 to the total {ADDITIONS} times each");
 
@@ -79,6 +79,18 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
         return Err(format!("the total is {found} instead of {expected}").into());
     }
     println!("the total is {found}, as expected: no update was lost");
+    Ok(())
+}
+
+/// Rarely, the pause hits one of leasehold's own transactions, and blocks the file for all. The
+/// worker then gets a moment to finish it.
+fn unblock_database(url: &str, paused: &Worker) -> Result<()> {
+    let is_blocked = tokio::runtime::Runtime::new()?.block_on(leasehold::connect(url)).is_err();
+    if is_blocked {
+        paused.signal(Signal::SIGCONT)?;
+        thread::sleep(Duration::from_millis(100));
+        paused.signal(Signal::SIGSTOP)?;
+    }
     Ok(())
 }
 
@@ -113,6 +125,7 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        let _ = self.process.kill().and_then(|()| self.process.wait());
+        let Ok(()) = self.process.kill() else { return };
+        let _ = self.process.wait();
     }
 }

@@ -10,7 +10,9 @@ use leasehold::fencing::Fence;
 
 use crate::Result;
 
-pub(crate) struct Total(PathBuf);
+pub(crate) struct Total {
+    path: PathBuf,
+}
 
 impl Total {
     pub(crate) fn create(path: &Path) -> Result<Self> {
@@ -19,17 +21,18 @@ impl Total {
     }
 
     pub(crate) fn at(path: &Path) -> Self {
-        Self(path.to_owned())
+        Self { path: path.to_owned() }
     }
 
     /// Returns the name of the file's lock.
     pub(crate) fn name(&self) -> String {
-        self.0.display().to_string()
+        self.path.display().to_string()
     }
 
     /// Reads without a token, after all workers have ended.
     pub(crate) fn peek(&self) -> Result<u64> {
-        Ok(decode(&fs::read_to_string(&self.0)?)?.1)
+        let (_fence, value) = decode(&fs::read_to_string(&self.path)?)?;
+        Ok(value)
     }
 
     /// A read raises the fence too. Otherwise a former holder could write before the next write.
@@ -42,12 +45,14 @@ impl Total {
     }
 
     fn access(&self, token: FencingToken, new_value: Option<u64>) -> Result<u64> {
-        let file = File::options().read(true).write(true).open(&self.0)?;
+        let file = File::options().read(true).write(true).open(&self.path)?;
         // Makes this single access atomic, like a statement in a database.
         file.lock()?;
         let (mut fence, value) = decode(&read_to_string(&file)?)?;
         fence.check_exclusive(token)?;
-        file.write_all_at(encode(fence, new_value.unwrap_or(value)).as_bytes(), 0)?;
+
+        let text = encode(fence, new_value.unwrap_or(value));
+        file.write_all_at(text.as_bytes(), 0)?;
         Ok(value)
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::fencing::StaleToken;
+use leasehold::{Held, Mutex};
 
 use crate::Result;
 use crate::total::Total;
@@ -15,33 +16,56 @@ pub(crate) const SHORT_TTL: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 pub(crate) async fn run(role: &str, url: &str, total: Total) -> Result<()> {
-    let builder = leasehold::builder(url)?;
-    let coordinator = if role == "slow" { builder.ttl(SHORT_TTL) } else { builder }.connect().await?;
+    let is_slow = role == "slow";
+    let mut builder = leasehold::builder(url)?;
+    if is_slow {
+        builder = builder.ttl(SHORT_TTL);
+    }
+
+    let coordinator = builder.connect().await?;
     let mutex = coordinator.mutex(total.name());
     println!("connected");
-    if role == "slow" {
-        let guard = mutex.lock().await?;
-        let token = guard.fencing_token();
-        let value = total.read(token)?;
-        println!("{token}");
-        // The process is killed or paused here. No check of the lock before the write can help,
-        // because the pause can also come just after the check.
-        std::io::stdin().read_line(&mut String::new())?;
-        match total.write(token, value + 1) {
-            Err(error) if error.is::<StaleToken>() => println!("rejects the write: its token is too low"),
-            written => written.map(|()| println!("accepts the write"))?,
-        }
+
+    if is_slow {
+        add_slowly(&mutex, &total).await?;
     } else {
-        for addition in 0..ADDITIONS {
-            let add = async |held: leasehold::Held| {
-                let token = held.fencing_token();
-                if addition == 0 {
-                    println!("{token}");
-                }
-                total.write(token, total.read(token)? + 1)
-            };
-            mutex.with(add).await??;
-        }
+        add_repeatedly(&mutex, &total).await?;
     }
     Ok(coordinator.shutdown(Duration::from_secs(10)).await?)
+}
+
+/// Takes the lock anew for each addition.
+async fn add_repeatedly(mutex: &Mutex, total: &Total) -> Result<()> {
+    for addition in 0..ADDITIONS {
+        let add = async |held: Held| {
+            let token = held.fencing_token();
+            if addition == 0 {
+                println!("{token}");
+            }
+
+            let value = total.read(token)?;
+            total.write(token, value + 1)
+        };
+        mutex.with(add).await??;
+    }
+    Ok(())
+}
+
+/// Waits for a line of input between the read and the write.
+async fn add_slowly(mutex: &Mutex, total: &Total) -> Result<()> {
+    let guard = mutex.lock().await?;
+    let token = guard.fencing_token();
+    let value = total.read(token)?;
+    println!("{token}");
+
+    // The process is killed or paused here. No check of the lock before the write can help,
+    // because the pause can also come just after the check.
+    std::io::stdin().read_line(&mut String::new())?;
+
+    match total.write(token, value + 1) {
+        Ok(()) => println!("accepts the write"),
+        Err(error) if error.is::<StaleToken>() => println!("rejects the write: its token is too low"),
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }

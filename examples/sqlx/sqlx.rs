@@ -46,7 +46,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let old = coordinator.mutex(NAME).lock().await?;
     let old_token = old.fencing_token();
     claim(&pool, old_token).await?;
-    println!("the first holder adds invoice {}", add_invoice(&pool, old_token).await?);
+    let number = add_invoice(&pool, old_token).await?;
+    println!("the first holder adds invoice {number}");
+
     // A pause beyond the TTL has the same effect.
     old.release().await?;
 
@@ -54,6 +56,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     claim(&pool, new.fencing_token()).await?;
     let error = add_invoice(&pool, old_token).await.expect_err("the old token is stale");
     println!("the first holder is rejected: {}", stale_token(&error).ok_or(error)?);
-    println!("the second holder adds invoice {}", add_invoice(&pool, new.fencing_token()).await?);
+
+    let number = add_invoice(&pool, new.fencing_token()).await?;
+    println!("the second holder adds invoice {number}");
     Ok(new.release().await?)
 }

@@ -33,7 +33,8 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut replicas = JoinSet::new();
     for port in ports {
         let listener = TcpListener::bind(("127.0.0.1", port)).await?;
-        replicas.spawn(replica::run(leasehold::connect(&url).await?, listener, shutdown.clone()));
+        let coordinator = leasehold::connect(&url).await?;
+        replicas.spawn(replica::run(coordinator, listener, shutdown.clone()));
     }
     tokio::spawn(async move {
         signal.await;

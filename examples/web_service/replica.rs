@@ -41,8 +41,8 @@ pub(crate) async fn run(
 async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> Result<String, Refusal> {
     let mutex = coordinator.mutex(format!("user/{id}"));
     // The timeout limits only the wait. A timeout around `with` would interrupt the work.
-    let Some(guard) = mutex.try_lock_for(Duration::from_millis(500)).await.optional().map_err(unavailable)?
-    else {
+    let locked = mutex.try_lock_for(Duration::from_millis(500)).await;
+    let Some(guard) = locked.optional().map_err(unavailable)? else {
         return Err((StatusCode::CONFLICT, format!("user {id} is busy\n")));
     };
     // axum drops the handler if the client disconnects. A spawned task continues.

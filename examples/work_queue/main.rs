@@ -15,7 +15,8 @@ async fn main() -> Result<(), leasehold::BoxError> {
 
     // The second task of alice replaces her first.
     for (key, payload) in [("alice", "name"), ("bob", "address"), ("alice", "name and address")] {
-        if queue.put(key, payload).await? == Put::Full {
+        let put = queue.put(key, payload).await?;
+        if put == Put::Full {
             return Err("the queue is full".into());
         }
     }

@@ -72,7 +72,8 @@ impl WorkQueue {
                 Some(old) => *old = task,
                 None => lane.push_back(task),
             }
-            (json_len(&lane) <= MAX_LANE_BYTES).then_some(lane)
+
+            if json_len(&lane) <= MAX_LANE_BYTES { Some(lane) } else { None }
         });
 
         match updated.await? {
@@ -105,7 +106,9 @@ impl WorkQueue {
         let mut failures = 0;
         loop {
             owned.check_stop()?;
-            let (mut lane, version) = unpack(register.read().await?);
+
+            let seen = register.read().await?;
+            let (mut lane, version) = unpack(seen);
             let Some(mut task) = lane.pop_front() else {
                 owned.unless_stopped(register.changed(version)).await??;
                 continue;
@@ -120,8 +123,11 @@ impl WorkQueue {
             }
 
             let working = work.clone()(task.clone(), owned.held().clone());
-            let outcome = tokio::time::timeout(WORK_TIMEOUT, working).await;
-            if let Err(error) = outcome.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            let outcome = match tokio::time::timeout(WORK_TIMEOUT, working).await {
+                Ok(outcome) => outcome,
+                Err(elapsed) => Err(elapsed.into()),
+            };
+            if let Err(error) = outcome {
                 eprintln!("attempt {} of the task {:?} has failed: {error}", task.attempt, task.key);
                 failures += 1;
                 if failures == MAX_FAILURES {
@@ -153,8 +159,12 @@ fn unpack(seen: Option<VersionedValue<Lane>>) -> (Lane, u64) {
 
 /// Hashes with FNV-1a, which is the same in every build, unlike the standard library's hasher.
 fn lane_of(key: &str) -> u32 {
-    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    (key.bytes().fold(0x811c_9dc5, step) >> 8) % LANES
+    const OFFSET_BASIS: u32 = 0x811c_9dc5;
+    const PRIME: u32 = 0x0100_0193;
+
+    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(PRIME);
+    let hash = key.bytes().fold(OFFSET_BASIS, step);
+    (hash >> 8) % LANES
 }
 
 fn json_len(value: &impl Serialize) -> usize {

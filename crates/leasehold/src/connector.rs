@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_core::backend::{LockBackend, Scheme, ServiceUrl};
+use leasehold_core::backend::{Scheme, ServiceUrl};
 use leasehold_core::config::Secret;
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind};
 
@@ -93,10 +93,14 @@ impl Connector {
             #[cfg(feature = "kubernetes")]
             Arc::new(leasehold_kubernetes::KubernetesScheme),
         ];
-        let named = |scheme: &Arc<dyn Scheme>| {
-            scheme.names().iter().map(|name| (*name, scheme.clone())).collect::<Vec<_>>()
-        };
-        Self { schemes: built_in.iter().flat_map(named).collect(), password: None }
+
+        let mut schemes = BTreeMap::new();
+        for scheme in built_in {
+            for name in scheme.names() {
+                schemes.insert(*name, scheme.clone());
+            }
+        }
+        Self { schemes, password: None }
     }
 
     /// Adds a backend under all names of its scheme.
@@ -118,7 +122,9 @@ impl Connector {
                 );
                 return Err(Error::new(ErrorKind::InvalidArgument, "scheme", detail));
             }
-            if let Some(other) = self.schemes.insert(name, scheme.clone()) {
+
+            let previous = self.schemes.insert(name, scheme.clone());
+            if let Some(other) = previous {
                 let detail = format!("{name}:// is taken by {other:?}, so {scheme:?} cannot have it");
                 return Err(Error::new(ErrorKind::SchemeTaken, "scheme", detail));
             }
@@ -175,36 +181,44 @@ impl Connector {
         if let Some(password) = self.password.clone() {
             url.set_password(password).map_err(connect_error)?;
         }
-        let backend = scheme.backend(&mut url).and_then(|backend| url.finish().map(|()| backend));
-        let service = scheme.names().first().copied().unwrap_or_default();
-        let backend: Arc<dyn LockBackend> =
-            backend.map_err(|error| connect_error(error).with_backend(service))?;
+
+        let backend_error = |error| {
+            let service = scheme.names().first().copied().unwrap_or_default();
+            connect_error(error).with_backend(service)
+        };
+        let backend = scheme.backend(&mut url).map_err(backend_error)?;
+        url.finish().map_err(backend_error)?;
+
         Coordinator::builder(backend).apply_url(&url).map_err(connect_error)
     }
 
     fn no_backend_error(&self, scheme: &str) -> Error {
-        match DISABLED_SCHEMES.iter().find(|(absent, _)| *absent == scheme) {
-            Some((_, feature)) => {
-                let detail = format!(
-                    "{scheme}:// needs the feature {feature:?} of the crate leasehold, which is not enabled"
-                );
-                Error::new(ErrorKind::FeatureNotEnabled, "connect", detail)
-            }
-            None => {
-                let known: Vec<_> = self.schemes().map(|known| format!("{known}://")).collect();
-                let known = if known.is_empty() { "none".into() } else { known.join(", ") };
-                let meant = self.closest_scheme(scheme).map(|meant| format!("; did you mean {meant}://?"));
-                let meant = meant.unwrap_or_default();
-                let detail = format!("no backend has the scheme {scheme:?}{meant}; known here: {known}");
-                Error::new(ErrorKind::UnknownScheme, "connect", detail)
-            }
+        let disabled = DISABLED_SCHEMES.iter().find(|(absent, _)| *absent == scheme);
+        if let Some((_, feature)) = disabled {
+            let detail = format!(
+                "{scheme}:// needs the feature {feature:?} of the crate leasehold, which is not enabled"
+            );
+            return Error::new(ErrorKind::FeatureNotEnabled, "connect", detail);
         }
+
+        let known: Vec<_> = self.schemes().map(|known| format!("{known}://")).collect();
+        let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+        let hint = match self.closest_scheme(scheme) {
+            Some(meant) => format!("; did you mean {meant}://?"),
+            None => String::new(),
+        };
+
+        let detail = format!("no backend has the scheme {scheme:?}{hint}; known here: {known}");
+        Error::new(ErrorKind::UnknownScheme, "connect", detail)
     }
 
     /// Returns the closest registered scheme within two edits and a third of the length.
     fn closest_scheme(&self, scheme: &str) -> Option<&'static str> {
         let distance = |known: &&str| strsim::damerau_levenshtein(known, scheme);
-        self.schemes().min_by_key(distance).filter(|known| distance(known) <= (scheme.len() / 3).min(2))
+        let closest = self.schemes().min_by_key(distance)?;
+
+        let max_distance = (scheme.len() / 3).min(2);
+        if distance(&closest) <= max_distance { Some(closest) } else { None }
     }
 }
 

@@ -39,13 +39,13 @@ use tokio::sync::oneshot;
 /// Panics in async code; see [the module](crate::blocking#panics).
 #[track_caller]
 pub fn wait<F: Future>(future: F) -> F::Output {
-    let parking = Parker::new();
+    let parker = Parker::new();
     let mut future = pin!(future);
     loop {
-        if let Poll::Ready(output) = parking.poll(future.as_mut()) {
+        if let Poll::Ready(output) = parker.poll(future.as_mut()) {
             return output;
         }
-        parking.park();
+        parker.park();
     }
 }
 
@@ -72,21 +72,21 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 #[must_use = "`None` means that the future did not complete"]
 #[track_caller]
 pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
-    let parking = Parker::new();
+    let parker = Parker::new();
     let mut future = pin!(future);
     // A timeout that overflows the clock never expires.
     let deadline = Instant::now().checked_add(timeout);
     let mut timed_out = false;
     loop {
-        if let Poll::Ready(output) = parking.poll(future.as_mut()) {
+        if let Poll::Ready(output) = parker.poll(future.as_mut()) {
             return Some(output);
         }
         if timed_out {
             return None;
         }
         match deadline {
-            Some(deadline) => timed_out = parking.park_until(deadline),
-            None => parking.park(),
+            Some(deadline) => timed_out = parker.park_until(deadline),
+            None => parker.park(),
         }
     }
 }
@@ -122,7 +122,12 @@ impl Parker {
 
     /// Parks until the future is woken.
     fn park(&self) {
-        while !self.thread_waker.take_wake_up() {
+        loop {
+            let woken = self.thread_waker.take_wake_up();
+            if woken {
+                return;
+            }
+
             thread::park();
         }
     }

@@ -17,7 +17,8 @@ pub(super) fn wait_for_loop(
     running: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let mut shutdown = pin!(shutdown);
-    if wait_for(shutdown.as_mut(), Duration::ZERO).is_some() {
+    let first_poll = wait_for(shutdown.as_mut(), Duration::ZERO);
+    if first_poll.is_some() {
         return Ok(());
     }
 

@@ -83,5 +83,8 @@ fn sql(statements: &str) -> Result<Option<u64>, BoxError> {
         return Err(String::from_utf8_lossy(&done.stderr).into());
     }
     let output = String::from_utf8(done.stdout)?;
-    Ok(if output.trim().is_empty() { None } else { Some(output.trim().parse()?) })
+    match output.trim() {
+        "" => Ok(None),
+        number => Ok(Some(number.parse()?)),
+    }
 }
