@@ -61,8 +61,8 @@ impl PlannedCase {
     fn needs_fast_server(&self) -> bool {
         let name = &self.run.case;
         // Slow replies make the rounds both longer and more numerous. The mutex stays in the gate.
-        name.ends_with("dropped_at_every_poll") && !name.starts_with("mutex::")
-            || NEED_FAST_SERVER.iter().any(|suffix| name.ends_with(suffix))
+        let has_many_rounds = name.ends_with("dropped_at_every_poll") && !name.starts_with("mutex::");
+        has_many_rounds || NEED_FAST_SERVER.iter().any(|suffix| name.ends_with(suffix))
     }
 }
 
@@ -101,26 +101,16 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
         case.skip_if_declared(&reasons);
     }
     planned.extend(contract.map(plain));
-    // The cohort runs the same sample of cases as the adapter at index 1.
-    let cohort = (1, MutexAdapter::Cohort);
-    for (adapter_index, exclusive) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
-        for (index, case) in mutex::CASES.iter().enumerate() {
-            let skip_reason = case.skip_reason(exclusive).map(str::to_owned);
-            let skip_reason = skip_reason.or_else(|| {
-                (!everything && !is_selected(service, index, adapter_index)).then(|| {
-                    format!("not in the sample for this adapter; set {NIGHTLY}=1 to run all adapters")
-                })
-            });
-            planned.push(plan_mutex_case(service, case, exclusive, skip_reason));
-        }
-    }
+    let sample = if everything { AdapterSample::All } else { AdapterSample::of(service) };
+    planned.extend(plan_mutex_cases(service, sample));
     planned.extend(recipes.map(plain));
     if everything {
         planned.extend(plan_layout_cases(service, capabilities));
     } else {
-        for case in planned.iter_mut().filter(|case| case.skip_reason().is_none() && case.needs_fast_server())
-        {
-            case.run.outcome = CaseOutcome::NotRun(format!("needs a fast server; runs with {NIGHTLY}=1"));
+        for case in &mut planned {
+            if case.skip_reason().is_none() && case.needs_fast_server() {
+                case.run.outcome = CaseOutcome::NotRun(format!("needs a fast server; runs with {NIGHTLY}=1"));
+            }
         }
     }
     planned
@@ -159,48 +149,81 @@ const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
     "faults::orphaned_entry_of_a_lost_session_is_not_adopted",
 ];
 
+/// Plans each mutex case with each adapter. The pairs outside `sample` are skipped.
+fn plan_mutex_cases(service: &str, sample: AdapterSample) -> Vec<PlannedCase> {
+    // The cohort runs the same sample of cases as the first adapter after the mutex.
+    let cohort = (MUTEX_INDEX + 1, MutexAdapter::Cohort);
+
+    let mut planned = Vec::new();
+    for (adapter_index, adapter) in ADAPTERS.into_iter().enumerate().chain([cohort]) {
+        for (case_index, case) in mutex::CASES.iter().enumerate() {
+            let skip_reason = if let Some(reason) = case.skip_reason(adapter) {
+                Some(reason.to_owned())
+            } else if sample.includes(case_index, adapter_index) {
+                None
+            } else {
+                Some(format!("not in the sample for this adapter; set {NIGHTLY}=1 to run all adapters"))
+            };
+
+            planned.push(plan_mutex_case(service, case, adapter, skip_reason));
+        }
+    }
+    planned
+}
+
 /// Plans the mutex cases for each client layout that the backend supports. Semaphores are left out,
 /// because they consist of more than a queue in these layouts.
 fn plan_layout_cases(service: &str, capabilities: Capabilities) -> Vec<PlannedCase> {
-    let profiles = ClientLayout::ALL.iter().copied().flat_map(|profile| {
-        let spoken = move |exclusive: &MutexAdapter| {
-            exclusive.name() != "semaphore"
-                && capabilities.client_layouts.contains(&(profile, exclusive.kind()))
-        };
-        ADAPTERS.into_iter().filter(spoken).map(move |exclusive| (profile, exclusive))
-    });
-    let layouts: Vec<_> = profiles.collect();
+    let mut supported = Vec::new();
+    for layout in ClientLayout::ALL.iter().copied() {
+        for adapter in ADAPTERS {
+            if adapter.name() != "semaphore"
+                && capabilities.client_layouts.contains(&(layout, adapter.kind()))
+            {
+                supported.push((layout, adapter));
+            }
+        }
+    }
+
     let mut planned = Vec::new();
     for case in mutex::CASES {
-        for (profile, exclusive) in layouts.iter().copied() {
-            let reason =
-                SKIPPED_IN_LAYOUTS.iter().find(|(name, _)| *name == case.name).map(|(_, reason)| *reason);
-            let looks = profile != ClientLayout::EtcdV3 && LOST_ENQUEUE_REPLY_CASES.contains(&case.name);
-            let reason =
-                reason.or(looks.then_some("this layout creates an entry only after a read has returned"));
-            let skip_reason = case.skip_reason(exclusive).or(reason).map(str::to_owned);
-            let PlannedCase { run, body } = plan_mutex_case(service, case, exclusive, skip_reason);
+        for &(layout, adapter) in &supported {
+            let reason = skip_reason_in_layout(case, layout);
+            let skip_reason = case.skip_reason(adapter).or(reason).map(str::to_owned);
+            let PlannedCase { run, body } = plan_mutex_case(service, case, adapter, skip_reason);
+
             let run = CaseRun {
-                case: format!("in_{profile}::{}", run.case),
-                backend: format!("{service}{LAYOUT_SEPARATOR}{profile}"),
+                case: format!("in_{layout}::{}", run.case),
+                backend: format!("{service}{LAYOUT_SEPARATOR}{layout}"),
                 ..run
             };
-            let body: Body = Box::new(move |test_service| {
-                body(Arc::new(ForeignLayoutService::new(test_service, profile)))
-            });
+            let body: Body =
+                Box::new(move |test_service| body(Arc::new(ForeignLayoutService::new(test_service, layout))));
             planned.push(PlannedCase { run, body });
         }
     }
     planned
 }
 
+fn skip_reason_in_layout(case: &mutex::MutexCase, layout: ClientLayout) -> Option<&'static str> {
+    if let Some((_, reason)) = SKIPPED_IN_LAYOUTS.iter().find(|(name, _)| *name == case.name) {
+        return Some(reason);
+    }
+
+    let reads_first = layout != ClientLayout::EtcdV3;
+    if reads_first && LOST_ENQUEUE_REPLY_CASES.contains(&case.name) {
+        return Some("this layout creates an entry only after a read has returned");
+    }
+    None
+}
+
 fn plan_mutex_case(
     service: &str,
     case: &'static mutex::MutexCase,
-    exclusive: MutexAdapter,
+    adapter: MutexAdapter,
     skip_reason: Option<String>,
 ) -> PlannedCase {
-    let suite = match exclusive.name() {
+    let suite = match adapter.name() {
         "mutex" => "mutex".to_owned(),
         other => format!("as_{other}"),
     };
@@ -210,21 +233,56 @@ fn plan_mutex_case(
             clauses: String::new(),
             behaviours: case.behaviours.to_vec(),
             backend: service.to_owned(),
-            adapter: exclusive.name().to_owned(),
+            adapter: adapter.name().to_owned(),
             outcome: skip_reason.map_or(CaseOutcome::Passed, CaseOutcome::NotRun),
         },
-        body: Box::new(move |test_service| case.run(test_service, exclusive)),
+        body: Box::new(move |test_service| case.run(test_service, adapter)),
     }
 }
 
-/// Returns `true` if the sample includes this pair of case and adapter.
-///
-/// Every case runs with the mutex and one further adapter, which rotates with the case index. The
-/// length of the service name shifts the rotation, so different services cover different pairs.
-/// etcd, ZooKeeper and Redis cover all pairs, so the SQL services leave the adapters to the night.
-fn is_selected(service: &str, case: usize, adapter: usize) -> bool {
-    let is_sampled = !matches!(service, "postgres" | "sqlite");
-    adapter == 0 || is_sampled && (case + service.len()) % (ADAPTERS.len() - 1) == adapter - 1
+/// The index of the mutex itself in [`ADAPTERS`]. The further adapters follow it.
+const MUTEX_INDEX: usize = 0;
+const FURTHER_ADAPTERS: usize = ADAPTERS.len() - 1;
+
+/// The adapters with which a service runs each mutex case.
+#[derive(Clone, Copy)]
+enum AdapterSample {
+    /// Every adapter.
+    All,
+    /// Only the mutex itself.
+    MutexOnly,
+    /// The mutex and one further adapter, which rotates from case to case. `offset` picks the
+    /// further adapter of the first case.
+    Rotating { offset: usize },
+}
+
+impl AdapterSample {
+    /// Returns the sample of a service that does not run everything.
+    fn of(service: &str) -> Self {
+        match service {
+            // With one offset each, these three together cover every pair of case and adapter.
+            "zookeeper" => Self::Rotating { offset: 0 },
+            "etcd" => Self::Rotating { offset: 1 },
+            "redis" => Self::Rotating { offset: 2 },
+            // So the SQL services can leave the adapters to the night.
+            "postgres" | "sqlite" => Self::MutexOnly,
+            // Any offset will do. The name's length gives one that is the same in every run.
+            other => Self::Rotating { offset: other.len() % FURTHER_ADAPTERS },
+        }
+    }
+
+    /// Returns `true` if a case of [`mutex::CASES`] runs with an adapter of [`ADAPTERS`].
+    fn includes(self, case_index: usize, adapter_index: usize) -> bool {
+        let is_mutex = adapter_index == MUTEX_INDEX;
+        match self {
+            Self::All => true,
+            Self::MutexOnly => is_mutex,
+            Self::Rotating { offset } => {
+                let further_index = MUTEX_INDEX + 1 + (case_index + offset) % FURTHER_ADAPTERS;
+                is_mutex || adapter_index == further_index
+            }
+        }
+    }
 }
 
 #[cfg(test)]
