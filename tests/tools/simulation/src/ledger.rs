@@ -33,11 +33,65 @@ pub(crate) struct Ledger(Mutex<LedgerState>);
 struct LedgerState {
     restores: u64,
     is_restoring: bool,
-    /// The queue and serial of each entry, by attempt and order.
-    serials: BTreeMap<(AttemptId, u64), (KeyPath, u64)>,
+    /// Every entry so far, including the removed entries.
+    entries: BTreeMap<EntryId, KnownEntry>,
     /// The serial of each existing entry.
     existing: BTreeMap<AttemptId, u64>,
+    /// The serials of the entries that a restore has removed or returned.
     displaced: BTreeSet<u64>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct EntryId {
+    attempt: AttemptId,
+    order: u64,
+}
+
+struct KnownEntry {
+    queue: KeyPath,
+    serial: u64,
+}
+
+impl LedgerState {
+    /// Records an entry that exists for the first time, and returns its new serial.
+    fn add(&mut self, id: EntryId, queue: &KeyPath) -> u64 {
+        let serial = id.order + self.restores * PER_RESTORE;
+        self.existing.insert(id.attempt, serial);
+        self.entries.insert(id, KnownEntry { queue: queue.clone(), serial });
+        serial
+    }
+
+    /// Records the return of a known entry, and returns its old serial.
+    fn bring_back(&mut self, id: EntryId, log: &Log) -> u64 {
+        let serial = self.entries[&id].serial;
+        self.existing.insert(id.attempt, serial);
+
+        log.count("entry_returned");
+        self.displaced.insert(serial);
+        serial
+    }
+
+    fn remove(&mut self, attempt: AttemptId, why: RemovalReason, log: &Log) {
+        let serial = self.existing.remove(&attempt).expect("only an existing entry is removed");
+
+        if self.is_restoring && why == RemovalReason::Forced {
+            log.count("entry_forgotten");
+            self.displaced.insert(serial);
+        }
+    }
+
+    /// Returns `true` if the existing entry of `attempt` has come back through a restore.
+    fn has_returned(&self, attempt: AttemptId) -> bool {
+        self.displaced.contains(&self.existing[&attempt])
+    }
+
+    /// Returns the serials of all entries that have had this order in `queue`.
+    fn serials_of(&self, queue: &KeyPath, order: u64) -> impl Iterator<Item = u64> {
+        self.entries
+            .iter()
+            .filter(move |(id, entry)| id.order == order && entry.queue == *queue)
+            .map(|(_, entry)| entry.serial)
+    }
 }
 
 impl Ledger {
@@ -53,36 +107,37 @@ impl Ledger {
     /// Replaces the order in a change by the serial. Returns `false` if the history must omit the
     /// change.
     pub(crate) fn record(&self, change: &mut EntryEvent, log: &Log) -> bool {
-        let state = &mut *self.0.lock();
-        if let EntryEventKind::Created { order, .. } = &mut change.kind {
-            let key = (change.attempt, *order);
-            let returns = state.serials.contains_key(&key);
-            let new = (change.path.clone(), *order + state.restores * PER_RESTORE);
-            *order = state.serials.entry(key).or_insert(new).1;
-            state.existing.insert(change.attempt, *order);
-            if returns {
-                log.count("entry_returned");
-                state.displaced.insert(*order);
+        let mut state = self.0.lock();
+        let attempt = change.attempt;
+
+        match &mut change.kind {
+            EntryEventKind::Created { order, .. } => {
+                let id = EntryId { attempt, order: *order };
+                let is_new = !state.entries.contains_key(&id);
+                *order = if is_new { state.add(id, &change.path) } else { state.bring_back(id, log) };
+                is_new
             }
-            return !returns;
+            EntryEventKind::Removed(why) => {
+                // Asked first, because the removal itself can displace the entry.
+                let has_returned = state.has_returned(attempt);
+                state.remove(attempt, *why, log);
+                !has_returned
+            }
+            // During a restore, any other change only returns the entry to an earlier state.
+            _ => !state.has_returned(attempt) && !state.is_restoring,
         }
-        let serial = state.existing[&change.attempt];
-        let has_returned = state.displaced.contains(&serial);
-        let EntryEventKind::Removed(why) = change.kind else { return !has_returned && !state.is_restoring };
-        state.existing.remove(&change.attempt);
-        if state.is_restoring && why == RemovalReason::Forced {
-            log.count("entry_forgotten");
-            state.displaced.insert(serial);
-        }
-        !has_returned
     }
 
     /// Returns a hold's token, with the serial as its order.
     pub(crate) fn token(&self, held: &Held) -> FencingToken {
         let state = self.0.lock();
         let token = held.fencing_token();
-        let entry = state.serials.get(&(held.attempt(), token.order()));
-        let serial = entry.map_or(token.order(), |(_, serial)| *serial);
+
+        let id = EntryId { attempt: held.attempt(), order: token.order() };
+        let serial = match state.entries.get(&id) {
+            Some(entry) => entry.serial,
+            None => token.order(),
+        };
         FencingToken::new(token.epoch(), serial, token.sub_order())
     }
 
@@ -101,12 +156,9 @@ impl Ledger {
     /// and then the lower order `after`: the second entry is displaced, or is the newer entry.
     pub(crate) fn is_order_set_back(&self, path: &KeyPath, before: u64, after: u64) -> bool {
         let state = self.0.lock();
-        let serials = |order| {
-            let entries =
-                state.serials.iter().filter(move |(key, (queue, _))| key.1 == order && queue == path);
-            entries.map(|(_, (_, serial))| *serial)
-        };
-        serials(after)
-            .any(|serial| state.displaced.contains(&serial) || serials(before).any(|it| it < serial))
+        let is_displaced = |second| state.displaced.contains(&second);
+        let is_newer = |second| state.serials_of(path, before).any(|first| first < second);
+
+        state.serials_of(path, after).any(|second| is_displaced(second) || is_newer(second))
     }
 }
