@@ -14,9 +14,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for contender in admin.contenders(Recipe::Mutex, "deploy").await? {
         println!("{contender}");
     }
+
     // The holder is asked first, and has the grace period to release the lock.
     admin.force_release(Recipe::Mutex, "deploy", "ops: maintenance").await?;
     println!("the holder is notified: {}", stuck.lost().await);
+
     drop(stuck);
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

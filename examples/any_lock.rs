@@ -10,6 +10,7 @@ async fn compact<L: Lock>(lock: &L, what: &str) -> Result<(), Error> {
         println!("{what} is busy");
         return Ok(());
     };
+
     guard.with(async |held| println!("compacting {what}; held: {}", held.is_held())).await
 }
 
@@ -22,6 +23,7 @@ async fn export<G: Guard<Target = Held>>(guard: G) -> Result<(), Error> {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
+
     let log = coordinator.mutex("log");
     let index = coordinator.rw_lock("index");
     let both = MultiLock::new().member("db", log.clone()).member("db", coordinator.mutex("archive"));
@@ -32,5 +34,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     export(index.read().await?).await?;
     tokio::spawn(export(log.lock().await?)).await??;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

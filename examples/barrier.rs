@@ -10,6 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // The barrier stays set even if this process dies.
     maintenance.set().await?;
+
     let operator = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
         println!("the maintenance ends");
@@ -17,5 +18,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     tokio::try_join!(maintenance.wait(), operator)?;
     println!("the worker continues");
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -14,5 +14,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
         Ok::<_, leasehold::Error>(())
     })??;
+
     Ok(coordinator.shutdown(Duration::from_secs(5))?)
 }

@@ -33,7 +33,9 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
 
     println!("served {:?}", tokio::try_join!(get(), get(), get())?);
     println!("served {} from the cache", get().await?);
+
     sleep(LIFETIME).await;
     println!("served {:?} after the expiry", tokio::try_join!(get(), get(), get())?);
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

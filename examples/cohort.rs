@@ -17,5 +17,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         })
     };
     tokio::try_join!(sell(1), sell(2), sell(3))?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

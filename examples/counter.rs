@@ -11,5 +11,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let numbers = tokio::try_join!(tickets.add(1), tickets.add(1), tickets.add(1))?;
     println!("drew the tickets {numbers:?}");
     println!("{} tickets in total", tickets.read().await?);
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

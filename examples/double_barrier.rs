@@ -18,5 +18,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Ok::<_, leasehold::Error>(())
     };
     tokio::try_join!(party("ada"), party("bob"), party("cyd"))?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

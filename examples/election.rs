@@ -14,6 +14,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // A server would wait for SIGTERM.
     let shutdown = sleep(Duration::from_secs(1));
+
     // After an error, a panic or a loss, `lead` campaigns again.
     let leading = election.lead(shutdown, async |held| {
         let mut steps = interval(Duration::from_millis(300));
@@ -23,5 +24,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     });
     leading.await?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -25,6 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("the late write is rejected: {error}");
     }
     println!("the balance is {}", store.into_inner());
+
     drop(stale);
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -10,10 +10,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // A persistent member joins again after a lost session.
     let membership = servers.join_persistent("10.0.0.1:4000").await?;
+
     // To follow the changes, use `watch` or `events`.
     for member in servers.members().await? {
         println!("process {} serves at {:?}", member.holder().pid, member.value());
     }
+
     membership.release().await?;
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

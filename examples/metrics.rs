@@ -18,5 +18,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     coordinator.mutex("slow").with(async |_held| sleep(Duration::from_millis(300)).await).await?;
     print!("{}", exporter.render());
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

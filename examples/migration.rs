@@ -13,6 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let old = leasehold::connect(&url(1)).await?;
     // The epoch makes every new token higher than all old tokens.
     let new = leasehold::builder(url(2))?.epoch(1).connect().await?;
+
     let store = FencedRegister::new(0);
     let add_order = |token| store.update(token, |orders| *orders += 1);
 
@@ -24,6 +25,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let guard = both.lock().await?;
     let token = |label| guard.member_fencing_token(label, "orders").ok_or("unknown member");
     add_order(token("old")?)?;
+
     // Step 3: send the token that the fence expects.
     let expected = if store.fence().exclusive().epoch() == 1 { "new" } else { "old" };
     add_order(token(expected)?)?;
@@ -35,6 +37,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Step 5: lock the new service.
     new.mutex("orders").with(async |held| add_order(held.fencing_token())).await??;
     println!("{} orders are stored", store.into_inner());
+
     old.shutdown(Duration::from_secs(5)).await?;
     Ok(new.shutdown(Duration::from_secs(5)).await?)
 }

@@ -19,5 +19,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         pay.await
     };
     tokio::try_join!(transfer("alice", "bob"), transfer("bob", "alice"))?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

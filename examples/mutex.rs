@@ -21,5 +21,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let clone = guard.clone();
     tokio::spawn(async move { println!("a task uses token {}", clone.fencing_token()) }).await?;
     drop(guard);
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -18,5 +18,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let done = run.await??;
         println!("{:?}, ran here: {}", done.result(), done.ran_here());
     }
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -26,5 +26,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     });
     let updated = update.await?;
     println!("seats: {:?}", updated.written().ok_or("the register is empty")?.value);
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -6,6 +6,7 @@ use zookeeper_client::{Acls, CheckWriteError, Client, CreateMode, Error};
 async fn write(client: &Client, condition: &ZooKeeperCondition, value: &[u8]) -> Result<bool, Error> {
     let mut transaction = client.new_check_writer(&condition.full_path(), None)?;
     transaction.add_set_data("/routes", value, None)?;
+
     match transaction.commit().await {
         Ok(_) => Ok(true),
         Err(CheckWriteError::CheckFailed { source: Error::NoNode }) => Ok(false),

@@ -11,6 +11,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let worker = async |name: &'static str, seconds| {
         let shards = coordinator.group("indexers").partition(["a-f", "g-m", "n-s", "t-z"])?;
         let shutdown = tokio::time::sleep(Duration::from_secs(seconds));
+
         let work = shards.run(shutdown, async move |shard| {
             println!("{name} takes {}", shard.item());
             // The shard moves only after this work has returned.
@@ -21,5 +22,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         work.await
     };
     tokio::try_join!(worker("ada", 1), worker("bob", 2))?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -15,5 +15,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let reader = writer.downgrade().await?;
     prices.with_read(async |_held| println!("a second reader shares the lock")).await?;
     reader.release().await?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -46,6 +46,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let error = job.last_failure.and_then(|run| run.error).unwrap_or_default();
         println!("{} runs {}; its last error was: {error}", job.name, job.timetable);
     }
+
     operator.admin().delete_schedule("report").await?;
     Ok(operator.shutdown(Duration::from_secs(5)).await?)
 }

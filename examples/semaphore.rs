@@ -16,5 +16,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         })
     };
     tokio::try_join!(export("users"), export("orders"), export("items"), export("prices"))?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

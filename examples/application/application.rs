@@ -21,6 +21,7 @@ async fn main() -> Result {
             "{error}"
         );
     }
+
     // This installs the build's only provider, and would panic if leasehold had added a second.
     let _own_tls = rustls::ClientConfig::builder();
     let version = kube::Client::try_default().await?.apiserver_version().await?;
@@ -32,6 +33,7 @@ async fn main() -> Result {
         coordinator.mutex("report").with(async |_| sqlx::query("SELECT 1").execute(&pool).await).await??;
         println!("locked on {}", coordinator.status().borrow().backend);
     }
+
     beside_etcd_client(&env::var("ETCD")?).await
 }
 
@@ -47,6 +49,7 @@ async fn beside_etcd_client(host: &str) -> Result {
     let election = coordinator.at(ClientLayout::EtcdV3, "/app/leader").election()?.value("new");
     assert_eq!(mutex.try_lock().await.unwrap_err().kind(), ErrorKind::Busy);
     assert_eq!(election.try_campaign().await.unwrap_err().kind(), ErrorKind::Busy);
+
     client.lease_revoke(lease).await?;
     let _guard = mutex.lock().await?;
     let leadership = election.campaign().await?;
@@ -57,6 +60,7 @@ async fn beside_etcd_client(host: &str) -> Result {
     let leads = Compare::create_revision(condition.key, CompareOp::Equal, condition.create_revision);
     let write = Txn::new().when([leads]).and_then([TxnOp::put("/app/routes", "new", None)]);
     assert!(client.txn(write.clone()).await?.succeeded());
+
     leadership.release().await?;
     assert!(!client.txn(write).await?.succeeded());
     Ok(())

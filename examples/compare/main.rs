@@ -26,6 +26,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{HELP}");
         return Ok(());
     };
+
     let mut rows = Vec::new();
     for (name, url) in &options.services {
         eprintln!("measuring {name} …");
@@ -48,15 +49,18 @@ fn print_table(rows: &[Measurement]) {
         let cells: String = rows.iter().map(|row| format!(" {:>10} |", cell(row))).collect();
         println!("| {label:<26} |{cells}");
     };
+
     println!();
     line("", &|row| row.backend.clone());
     println!("|{}|{}", "-".repeat(28), "-----------:|".repeat(rows.len()));
+
     line("lock p50, ms", &|row| millis(row.lock_p50));
     line("lock p99, ms", &|row| millis(row.lock_p99));
     line("lock + release p50, ms", &|row| millis(row.pair_p50));
     line("handoffs/s", &|row| format!("{:.0}", row.handoffs_per_second));
     line("T, ms", &|row| millis(row.last_grant));
     line("L = N/T, grants/s", &|row| format!("{:.0}", row.throughput));
+
     line("FIFO", &|row| yes(row.capabilities.fifo));
     line("tokens safe in a failover", &|row| yes(row.capabilities.durable_tokens));
     line("safe deadline", &|row| yes(row.capabilities.safe_deadline));
@@ -77,6 +81,7 @@ L = N/T: N = {workers} nodes ask for the lock at once. T is the time until the l
         let time = millis(*last_grant);
         println!("  L is the throughput. For {backend}: {workers} / {time} ms = {throughput:.0} grants/s.");
     }
+
     println!(
         "
 FIFO: waiters are granted in the order of their requests.

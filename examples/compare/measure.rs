@@ -57,6 +57,7 @@ pub(crate) async fn measure(
     for node in nodes {
         node.shutdown(Duration::from_secs(5)).await?;
     }
+
     Ok(Measurement {
         backend: name.to_owned(),
         capabilities,

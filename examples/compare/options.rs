@@ -39,6 +39,7 @@ impl Request {
         let mut sqlite = default_url("SQLITE");
         let mut workers = 8;
         let mut rounds = 2000;
+
         let mut arguments = std::env::args().skip(1);
         while let Some(argument) = arguments.next() {
             let mut value = || arguments.next().ok_or_else(|| format!("{argument} needs a value"));
@@ -54,9 +55,11 @@ impl Request {
                 _ => return Err(format!("unknown option {argument}; see --help").into()),
             }
         }
+
         if workers == 0 || rounds == 0 {
             return Err("--workers and --rounds must be at least 1".into());
         }
+
         let memory = Some("memory://compare".to_owned());
         let services = [
             ("memory", memory),

@@ -22,6 +22,7 @@ async fn main() -> Result<(), leasehold::BoxError> {
                 println!("{} works with batches of {}", tenant.item(), settings.batch_size);
                 report.send(settings)?;
             }
+
             tenant.unless_stopped(tenants.changed()).await??;
         }
     });
@@ -36,6 +37,7 @@ async fn main() -> Result<(), leasehold::BoxError> {
                 }
             }
         }
+
         tenants::set(&coordinator, "acme", None).await?;
         shutdown.cancel();
         Ok(())

@@ -102,6 +102,7 @@ impl Copier {
         if advanced == 0 {
             return Err("the tenant has a newer owner".into());
         }
+
         for (id, amount) in &orders {
             transaction.execute("INSERT INTO orders VALUES (?1, ?2, ?3)", (id, &self.tenant, amount))?;
         }

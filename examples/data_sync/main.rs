@@ -75,6 +75,7 @@ async fn tell_story(url: &str, directory: &Path) -> Result<(), BoxError> {
         shutdown.cancel();
         Ok(())
     };
+
     tokio::try_join!(story, replica(&first_leaves), replica(&shutdown), replica(&shutdown))?;
     Ok(())
 }
@@ -102,6 +103,7 @@ async fn wait_until_copied(source: &Connection, target: &Connection) -> Result<(
     if copies != wanted {
         return Err(format!("the target has {copies} copies of {wanted} orders").into());
     }
+
     println!("  the target has all {wanted} orders, each once");
     Ok(())
 }

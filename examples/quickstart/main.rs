@@ -26,10 +26,12 @@ fn main() -> Result<()> {
     if let [role, url, file] = &arguments[..] {
         return worker::run(role, url, Total::at(Path::new(file)));
     }
+
     let directory = env::temp_dir().join(format!("leasehold-quickstart-{}", process::id()));
     fs::create_dir(&directory)?;
     let escaped: String = directory.to_string_lossy().bytes().map(|byte| format!("%{byte:02x}")).collect();
     let url = arguments.first().cloned().unwrap_or(format!("sqlite://{escaped}/locks.db"));
+
     let result = tell_story(&url, &directory.join("total"));
     fs::remove_dir_all(directory)?;
     result
@@ -40,11 +42,13 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
     if service == "memory" {
         return Err("processes cannot share memory://; omit the URL, or name a service".into());
     }
+
     let total = Total::create(file)?;
     println!("5 processes add to a total in one file, under a lock on {service}.");
 
     let mut first = Worker::start("slow", url, file)?;
     println!("worker 1 holds the lock, with token {}", first.line()?);
+
     let mut second = Worker::start("slow", url, file)?;
     let killed = first.signal(Signal::SIGKILL)?;
     println!("worker 1 is killed");
@@ -59,6 +63,7 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
     println!("worker 2 has read the total, and is paused until its TTL of {SHORT_TTL:?} has run out");
     let token = rest[0].line()?;
     println!("worker 3 holds the lock {:.2} s later, with token {token}", paused.elapsed().as_secs_f64());
+
     for worker in &mut rest {
         let status = worker.process.wait()?;
         if !status.success() {
@@ -78,6 +83,7 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
     if found != expected {
         return Err(format!("the total is {found} instead of {expected}").into());
     }
+
     println!("the total is {found}, as expected: no update was lost");
     Ok(())
 }
@@ -108,6 +114,7 @@ impl Worker {
             command.args([role, url]).arg(file).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(process.stdout.take().ok_or("no pipe")?).lines();
         let mut worker = Self { process, output };
+
         worker.line()?;
         thread::sleep(Duration::from_millis(200));
         Ok(worker)

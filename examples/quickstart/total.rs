@@ -48,6 +48,7 @@ impl Total {
         let file = File::options().read(true).write(true).open(&self.path)?;
         // Makes this single access atomic, like a statement in a database.
         file.lock()?;
+
         let (mut fence, value) = decode(&read_to_string(&file)?)?;
         fence.check_exclusive(token)?;
 

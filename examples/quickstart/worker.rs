@@ -31,6 +31,7 @@ pub(crate) async fn run(role: &str, url: &str, total: Total) -> Result<()> {
     } else {
         add_repeatedly(&mutex, &total).await?;
     }
+
     Ok(coordinator.shutdown(Duration::from_secs(10)).await?)
 }
 

@@ -24,8 +24,10 @@ async fn claim(pool: &PgPool, token: FencingToken) -> sqlx::Result<()> {
 async fn add_invoice(pool: &PgPool, token: FencingToken) -> sqlx::Result<i32> {
     let mut tx = pool.begin().await?;
     query("SELECT leasehold.fence($1, $2)").bind(NAME).bind(token.to_string()).execute(&mut *tx).await?;
+
     let last: i32 = query_scalar("SELECT coalesce(max(number), 0) FROM invoices").fetch_one(&mut *tx).await?;
     query("INSERT INTO invoices VALUES ($1)").bind(last + 1).execute(&mut *tx).await?;
+
     tx.commit().await?;
     Ok(last + 1)
 }

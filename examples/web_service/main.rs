@@ -36,10 +36,12 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         let coordinator = leasehold::connect(&url).await?;
         replicas.spawn(replica::run(coordinator, listener, shutdown.clone()));
     }
+
     tokio::spawn(async move {
         signal.await;
         shutdown.cancel();
     });
+
     while let Some(outcome) = replicas.join_next().await {
         outcome??;
     }

@@ -19,6 +19,7 @@ pub(crate) async fn run(
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let address = listener.local_addr()?.to_string();
     println!("{address} listens");
+
     let routes = Router::new()
         .route("/users/{id}/export", post(export))
         .route("/report", post(report_now))
@@ -31,6 +32,7 @@ pub(crate) async fn run(
         async { Ok(lead(&coordinator, address.clone(), &shutdown).await?) },
         async { Ok(run_nightly_job(&coordinator, &address, &shutdown).await?) },
     )?;
+
     // The coordinator stops last, because the requests in progress still need their locks.
     coordinator.shutdown(Duration::from_secs(10)).await?;
     println!("{address} has stopped");
@@ -45,6 +47,7 @@ async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> 
     let Some(guard) = locked.optional().map_err(unavailable)? else {
         return Err((StatusCode::CONFLICT, format!("user {id} is busy\n")));
     };
+
     // axum drops the handler if the client disconnects. A spawned task continues.
     let exported = tokio::spawn(guard.with(async move |held| {
         sleep(Duration::from_secs(2)).await; // writes to storage that checks the token
@@ -74,6 +77,7 @@ async fn lead(
     let election = coordinator.election("web").value(address.clone());
     let leading = election.lead(shutdown.cancelled(), async move |held| {
         println!("{address} leads with token {}", held.fencing_token());
+
         let mut ticks = interval(Duration::from_secs(10));
         loop {
             held.unless_stopped(ticks.tick()).await?;
@@ -91,6 +95,7 @@ async fn run_nightly_job(
 ) -> Result<(), leasehold::Error> {
     let timetable = Timetable::cron("30 2 * * *", "Europe/Berlin")?;
     let report = coordinator.schedule("nightly report", timetable.clone()).timeout(Duration::from_secs(3600));
+
     let running = report.run(shutdown.cancelled(), async |run| {
         println!("{address} writes the report of {}", timetable.format_time(run.due()));
         Ok(())

@@ -44,6 +44,7 @@ impl Blocker {
         let begun = Instant::now();
         loop {
             sleep(begun.elapsed().clamp(FIRST_NOTE, MAX_GAP)).await;
+
             let waited = format_duration(begun.elapsed());
             let holders = self.read().await;
             note(&format!("still waiting for {:?} after {waited}{holders}", self.name));
@@ -59,6 +60,7 @@ impl Blocker {
                 None => String::new(),
             };
         }
+
         match timeout(READ_TIMEOUT, self.admin.contenders(self.recipe, &self.name)).await {
             Ok(contenders) => holders_text(&contenders.unwrap_or_default()),
             Err(_) => "; the service does not answer at present".to_owned(),

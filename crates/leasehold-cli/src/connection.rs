@@ -57,6 +57,7 @@ impl ConnectionArgs {
             let problem = "memory:// exists in one process only, so its locks cannot be shared";
             return Err(CliError::usage(format!("{problem}; name a service, {URL_FORMS}")));
         }
+
         Ok(url)
     }
 
@@ -76,6 +77,7 @@ impl ConnectionArgs {
         let builder = leasehold::builder(self.url()?)?.supervised();
         let is_file = builder.backend_name() == "sqlite";
         let mut builder = builder.include_children(is_file);
+
         if let Some(ttl) = ttl {
             builder = builder.ttl(ttl);
         }

@@ -61,6 +61,7 @@ impl RecipeArg {
 /// Returns a contender's host, process id and purpose, on a single line.
 pub(crate) fn describe(contender: &ContenderInfo) -> String {
     let Some(details) = &contender.details else { return "another program".to_owned() };
+
     let HolderInfo { host, pid, purpose, .. } = &details.holder;
     let purpose = if purpose.is_empty() { String::new() } else { format!(" ({})", purpose.escape_debug()) };
     format!("{} pid {pid}{purpose}", host.escape_debug())
@@ -82,6 +83,7 @@ fn row(position: usize, contender: &ContenderInfo, shows_claims: bool) -> Vec<St
     if shows_claims {
         row.extend(claims_cells(contender));
     }
+
     match &contender.details {
         // Another process wrote the text, so escape line breaks.
         Some(details) => row.extend([
@@ -137,6 +139,7 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
         "mode": mode(contender.mode),
         "token": contender.fencing_token.to_string(),
     });
+
     if let Some(position) = position {
         document["place"] = position.into();
     }
@@ -151,6 +154,7 @@ pub(crate) fn contender_json(position: Option<usize>, contender: &ContenderInfo)
         document["asked_to_release_by"] = json!(details.asked_to_release);
         document["released_by_force_by"] = json!(details.released_by_force);
     }
+
     if let Some(claims) = claims(contender) {
         let state = claims.state.to_string();
         document["claims"] = json!({ "state": state, "new": claims.is_new, "count": claims.count });

@@ -81,6 +81,7 @@ impl Exit {
     /// Returns the exit for a command killed by the signal `number`.
     pub(crate) fn from_signal(number: i32) -> Self {
         const RERAISED_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+
         match RERAISED_SIGNALS.into_iter().find(|signal| signal.as_raw() == number) {
             Some(signal) => Exit::Signal(signal),
             None => Exit::Status(status_of(number)),
@@ -139,6 +140,7 @@ impl From<Error> for CliError {
             ErrorKind::InUse => NOT_OBTAINED,
             _ => SOFTWARE,
         };
+
         // Omit the operation, which is a method name, and the sources, which repeat the cause.
         let message = match error.name() {
             Some(name) if !error.detail().contains(&format!("{name:?}")) => {
@@ -179,6 +181,7 @@ mod tests {
     fn the_help_lists_every_status() {
         assert_eq!(Exit::from_signal(15), Exit::Signal(Signal::TERM));
         assert_eq!(Exit::from_signal(9), Exit::Status(137));
+
         for status in [
             NO_HOLDER,
             OVERDUE_OR_FAILING,

@@ -47,6 +47,7 @@ fn main() -> ExitCode {
         }
     };
     output::flush_notes();
+
     match exit {
         Exit::Status(status) => status.into(),
         Exit::Signal(signal) => {
@@ -62,6 +63,7 @@ fn start(cli: Cli) -> CliResult {
         Command::Man => return commands::man::run(),
         _ => {}
     }
+
     let cannot_start = |error| CliError::os("cannot start", error);
     // Tokio panics if its setup runs out of descriptors.
     let pipes: Result<Vec<_>, _> = (0..PROBE_PIPES).map(|_| std::io::pipe()).collect();

@@ -80,6 +80,7 @@ fn occurrence_json(name: &str, occurrence: &Occurrence) -> Value {
         }
         _ => json!({}),
     };
+
     document["name"] = json!(name);
     document["occurrence"] = json!(occurrence.name);
     document["state"] = json!(state_name(&occurrence.state));
@@ -99,6 +100,7 @@ fn row(occurrence: &Occurrence) -> Vec<String> {
     let run_cells = |time: SystemTime, host: &str, duration: Duration| {
         vec![format_timestamp(time), host.escape_debug().to_string(), format_duration(duration)]
     };
+
     let mut row = vec![name, state_name(&occurrence.state).to_owned()];
     match &occurrence.state {
         OccurrenceState::Completed(completion) => {

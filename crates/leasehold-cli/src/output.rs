@@ -82,6 +82,7 @@ pub(crate) fn note(text: &str) {
     let line = format!("leasehold: {text}\n");
     // There is no place to report a failure of stderr.
     let print = move || drop(io::stderr().write_all(line.as_bytes()));
+
     match NOTES.get() {
         Some(notes) => drop(notes.send(Box::new(print))),
         None => print(),
@@ -139,6 +140,7 @@ pub(crate) fn table(rows: &[Vec<String>]) -> String {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
     let widths: Vec<_> = (0..columns).map(width).collect();
+
     let mut text = String::new();
     for row in rows {
         // `format!` panics at a width above 65,535.

@@ -79,6 +79,7 @@ async fn show_progress<T>(
     if !line.is_visible() {
         return std::future::pending().await;
     }
+
     sleep(PROGRESS_DELAY).await;
     let coordinator = match service {
         Service::Queues(coordinator) => coordinator,
@@ -96,6 +97,7 @@ async fn show_progress<T>(
             },
             () = sleep(REFRESH_INTERVAL) => {}
         }
+
         if let Some(contenders) = &seen {
             line.show(&progress_text(lock_target.name_or_path(), contenders));
         }

@@ -56,16 +56,19 @@ fn remarks(job: &ScheduleInfo) -> Vec<String> {
     if let ScheduleState::Unreadable(problem) = &job.state {
         remarks.push(problem.clone());
     }
+
     if job.is_overdue()
         && let Some(run) = &job.running
     {
         let start = format_timestamp(run.started_at);
         remarks.push(format!("the run on {} seems to hang; it started at {start}", run.host));
     }
+
     if let Some(FinishedRun { due, attempt, host, error: Some(error), .. }) = &job.last_failure {
         let due = format_timestamp(*due);
         remarks.push(format!("attempt {attempt} for {due} failed on {host}: {error}"));
     }
+
     remarks.extend(job.last_skip.map(skip_to_text));
     for ReplicaTimetable { host, timetable, .. } in &job.other_timetables {
         remarks.push(format!("the timetable {timetable:?} of the replica on {host} is not in force"));

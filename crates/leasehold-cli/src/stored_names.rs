@@ -24,6 +24,7 @@ impl StoredNames {
             Some(RecipeArg::DoubleBarrier) => &[Stored::DoubleBarrier],
             Some(_) => &[],
         };
+
         let mut names = Vec::new();
         for &kind in kinds {
             let names_of_kind = admin.stored(kind, prefix).await?;

@@ -88,6 +88,7 @@ fn summarize(error: &clap::Error) -> String {
             && (is_close || !line.contains("a similar argument"))
     };
     let lines = summary.lines().map(str::trim).filter(is_shown);
+
     let mut text = String::new();
     for line in lines {
         if !text.is_empty() {
@@ -150,22 +151,30 @@ mod tests {
     fn usage_error_is_one_line_with_a_hint() {
         let misspelt = error_line(&["watc", "nightly"]);
         assert!(misspelt.contains("'watc'") && misspelt.contains("'watch'"), "{misspelt}");
+
         let option = error_line(&["run", "nightly", "--wiat", "3s", "--", "true"]);
         assert!(option.contains("--wiat") && option.contains("--wait"), "{option}");
         assert!(!option.contains("as a value"), "{option}");
+
         let of_flock = error_line(&["run", "nightly", "-n", "--", "true"]);
         assert!(of_flock.contains("--no-wait"), "{of_flock}");
+
         let of_doctor = error_line(&["doctor", "--timeout", "3s"]);
         assert!(!of_doctor.contains("--wait"), "{of_doctor}");
+
         let value = error_line(&["run", "nightly", "--wait", "3x", "--", "true"]);
         assert!(value.contains("3x") && value.contains("15s"), "{value}");
         assert!(value.contains("(see leasehold run --help)"), "{value}");
+
         let permits = error_line(&["run", "nightly", "--permits", "3/2", "--", "true"]);
         assert!(permits.contains("3/2"), "{permits}");
+
         let missing = error_line(&["run"]);
         assert!(missing.contains("<NAME>") && missing.contains("leasehold run --help"), "{missing}");
+
         let no_dashes = error_line(&["run", "nightly", "--wait", "3s", "echo", "-n", "hi"]);
         assert!(no_dashes.contains("leasehold run NAME -- echo"), "{no_dashes}");
+
         assert!(error_line(&[]).contains("(see leasehold --help)"));
         for line in [misspelt, option, value, permits, missing, no_dashes, error_line(&[])] {
             assert!(!line.contains('\n') && !line.contains("Usage"), "{line}");

@@ -13,6 +13,7 @@ pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
     let granted = format_duration(status.shortened_ttl()?);
     let requested = format_duration(status.requested_ttl);
     let what = format!("the service grants a TTL of only {granted} instead of the requested {requested}");
+
     let limit = match status.backend {
         "zookeeper" => "maxSessionTimeout (by default 20 ticks)",
         _ => "the limit",
@@ -32,9 +33,11 @@ pub(crate) fn print(coordinator: &Coordinator) {
             }
         }
     };
+
     let mut status = coordinator.status();
     print_new(shortened_ttl(coordinator).as_slice());
     print_new(&status.borrow().warnings);
+
     tokio::spawn(async move {
         while status.changed().await.is_ok() {
             print_new(&status.borrow().warnings);

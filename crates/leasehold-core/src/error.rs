@@ -137,6 +137,7 @@ impl Error {
             BackendErrorKind::Corrupt => ErrorKind::Corrupt,
             BackendErrorKind::Unsupported => ErrorKind::Unsupported,
         };
+
         let detail = error.to_string();
         Self { source: Some(error), ..Self::new(kind, operation, detail) }
     }
@@ -274,11 +275,13 @@ impl fmt::Display for Error {
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Error({:?}: {self}", self.kind)?;
+
         let mut source = self.source();
         while let Some(cause) = source {
             write!(f, ": {cause}")?;
             source = cause.source();
         }
+
         f.write_str(")")
     }
 }
@@ -366,6 +369,7 @@ mod tests {
         let backend = BackendError::new(BackendErrorKind::Unavailable, "no answer from 127.0.0.1:1")
             .with_source(client);
         let error = Error::from_backend("lock", Arc::new(backend)).with_name("users").with_backend("etcd");
+
         assert_eq!(error.to_string(), "lock \"users\" on etcd: no answer from 127.0.0.1:1");
         assert_eq!(error.source().unwrap().to_string(), "connection refused");
         assert!(error.is_retryable() && error.kind() == ErrorKind::Unavailable);

@@ -41,6 +41,7 @@ fn segment(bytes: &[u8]) -> bool {
     let Ok(segment) = std::str::from_utf8(bytes) else { return false };
     let namespace = Namespace::default();
     let Some(path) = KeyPath::from_listing(&namespace, KeyKind::Mutex, segment) else { return false };
+
     assert_eq!(path.as_str(), format!("{}{segment}", KeyPath::prefix(&namespace, KeyKind::Mutex)));
     assert_eq!(KeyPath::new(&namespace, KeyKind::Mutex, &path.name()), Ok(path));
     assert!(!segment.contains('/') && segment != "." && segment != "..");

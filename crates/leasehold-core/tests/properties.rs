@@ -32,6 +32,7 @@ proptest! {
                 prop_assert!(!segment.is_empty() && segment != "." && segment != "..");
                 let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~%".contains(&byte);
                 prop_assert!(segment.bytes().all(plain), "{}", segment);
+
                 prop_assert_eq!(path.name(), name);
                 let listed = KeyPath::from_listing(&Namespace::default(), KeyKind::Mutex, segment);
                 prop_assert_eq!(listed, Some(path));
@@ -84,6 +85,7 @@ proptest! {
         let mut fence = Fence::new();
         let mut exclusive = FencingToken::new(0, 0, 0);
         let mut shared = FencingToken::new(0, 0, 0);
+
         for (is_shared, order) in tokens {
             let token = FencingToken::new(0, order, 0);
             let (admitted, expected) = if is_shared {
@@ -92,10 +94,12 @@ proptest! {
                 (fence.check_exclusive(token).is_ok(), token >= exclusive.max(shared))
             };
             prop_assert_eq!(admitted, expected);
+
             if admitted {
                 let mark = if is_shared { &mut shared } else { &mut exclusive };
                 *mark = token.max(*mark);
             }
+
             prop_assert_eq!(Fence::from_bytes(fence.to_bytes()), fence);
             prop_assert_eq!(fence.to_string().parse(), Ok(fence));
         }
@@ -124,10 +128,12 @@ proptest! {
             } else {
                 prop_assert_eq!(contenders.remove(attempt), list.remove(&attempt).is_some());
             }
+
             let mut expected: Vec<_> = list.iter().map(|(attempt, position)| (*position, *attempt)).collect();
             expected.sort_unstable();
             let listed: Vec<_> = contenders.iter().map(|entry| (entry.position, entry.attempt)).collect();
             prop_assert_eq!(&listed, &expected);
+
             for (place, (position, attempt)) in expected.iter().enumerate() {
                 prop_assert_eq!(contenders.get(*attempt).map(|entry| entry.position), Some(*position));
                 let ahead: Vec<_> = contenders.ahead_of(*attempt).map(|entry| entry.attempt).collect();

@@ -167,10 +167,12 @@ impl LockBackend for EtcdBackend {
             ClientSource::Config(settings) => settings.config.replica_limit(),
             ClientSource::Provided(..) => DEFAULT_REPLICA_LIMIT,
         };
+
         let opened = timeout(limit, async {
             let connection = Connection::open(self.source.clone(), limit, options.request_timeout).await?;
             let connection = Arc::new(connection);
             let keyspace = self.keyspace(&options);
+
             let (lease, liveness) = Lease::grant(&connection, options.ttl, limit, clock).await?;
             let key = match SessionKey::create(&connection, &keyspace, lease.id, limit).await {
                 Ok(key) => key,
@@ -180,6 +182,7 @@ impl LockBackend for EtcdBackend {
                     return Err(refused);
                 }
             };
+
             let key_pool = KeyPool::new(lease.id.unsigned_abs());
             let batcher = TxnBatcher::new(connection.clone());
             Ok(SessionContext {
@@ -193,6 +196,7 @@ impl LockBackend for EtcdBackend {
                 replica_limit,
             })
         });
+
         let opened = opened.await.unwrap_or_else(|_| {
             let message = format!("etcd at {} did not answer within {limit:?}", self.source.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))

@@ -111,6 +111,7 @@ impl EtcdConfig {
         if self.endpoints.is_empty() {
             return invalid("no endpoint of etcd is given".into());
         }
+
         let hosts = self.endpoints.iter().map(|endpoint| Host::parse("etcd", authority(endpoint)));
         let hosts = hosts.collect::<Result<Vec<_>, _>>()?;
 
@@ -125,9 +126,11 @@ impl EtcdConfig {
         {
             return invalid(format!("TLS is enabled, but the endpoint {plain:?} does not use TLS"));
         }
+
         if self.user.as_ref().is_some_and(|(name, _)| name.is_empty()) {
             return invalid("the name of etcd's user is empty".into());
         }
+
         Ok(Endpoints::new(hosts, self.resolver.clone()))
     }
 }
@@ -158,11 +161,13 @@ mod tests {
         for good in ["localhost:2379", "http://10.0.0.1:2379", "[::1]:2379"] {
             assert!(EtcdConfig::new([good]).validate().is_ok(), "{good}");
         }
+
         let bad = ["localhost", "http://a:1/x", "ftp://a:1", "https://a"];
         for bad in bad {
             let error = EtcdConfig::new([bad]).validate().unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{bad}");
         }
+
         assert!(EtcdConfig::new([""; 0]).validate().is_err());
         assert!(EtcdConfig::new(["a:1"]).user("", "x").validate().is_err());
     }

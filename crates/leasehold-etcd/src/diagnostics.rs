@@ -32,6 +32,7 @@ pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Ve
         ClientSource::Config(members) => members.endpoints.reports(limit, |at| report(Some(at))).await,
         ClientSource::Provided(..) => vec![report(None).await],
     };
+
     let clusters = clusters.into_inner();
     let Some((_, first)) = clusters.first() else { return reports };
     let are_mixed = clusters.iter().any(|(_, cluster)| cluster != first);
@@ -59,6 +60,7 @@ async fn server_report(
         None => source.endpoint(),
     };
     let mut report = ServerReport::new(label.clone());
+
     let mut cluster = None;
     let reply = timeout(limit, status(source, endpoint.clone(), limit, &mut cluster)).await;
     let error = match reply {
@@ -140,6 +142,7 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
             "promote it, or take it out of the URL",
         ));
     }
+
     // A missing leader is reported above.
     let errors = status.errors().iter().filter(|error| !error.ends_with("no leader"));
     report.findings.extend(errors.map(|error| {
@@ -150,6 +153,7 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
         };
         Finding::new(Severity::Problem, format!("the member reports: {error}"), remedy)
     }));
+
     report.findings.extend(bugs_of(status.version()));
 }
 
@@ -232,6 +236,7 @@ mod tests {
         let renewed = "20590";
         let data = "3.5.0 to 3.5.2";
         let stale = "20418";
+
         for (versions, bugs) in [
             (&["3.3.27", "3.4.23", "3.4.30", "3.5.3", "3.5.12", "2.3.8"][..], &[revoked, renewed, stale][..]),
             (&["3.5.0", "3.5.2", "3.5.0-rc.1"], &[revoked, renewed, data, stale]),

@@ -74,12 +74,14 @@ impl ErrorClass {
         if status.source().is_some() || !is_from_etcd(status) {
             return ErrorClass::Unanswered;
         }
+
         Self::of_message(status.message()).unwrap_or_else(|| Self::of_code(status.code()))
     }
 
     /// Matches the texts in `rpctypes` of etcd 3.4 to 3.6, and those of the limits of gRPC.
     fn of_message(message: &str) -> Option<Self> {
         use BackendErrorKind as Kind;
+
         // The server checks this limit before it processes the request.
         if message.starts_with("grpc: received message larger than max") {
             return Some(ErrorClass::Refused(Kind::TooLarge));
@@ -201,6 +203,7 @@ pub(crate) fn backend_error(
     let RequestFailure { class, error } = failed;
     let kind = class.kind(idempotency);
     let explained = BackendError::new(kind, format!("{what}: etcd at {endpoint}: {}", detail(&error)));
+
     let explained = match class {
         ErrorClass::NoToken => explained.with_remedy(kind, "name a user: etcd://USER:PASSWORD@HOST"),
         ErrorClass::NoSpace => explained.with_remedy(
@@ -393,6 +396,7 @@ mod tests {
             (Error::EndpointsNotManaged, Kind::Unavailable, Kind::Unavailable),
             (Error::ElectError("?".into()), Kind::Corrupt, Kind::Corrupt),
         ];
+
         for (error, write, read) in table {
             assert_eq!(ErrorClass::of(&error).kind(Idempotency::AtMostOnce), write, "write: {error:?}");
             assert_eq!(ErrorClass::of(&error).kind(Idempotency::ReadOnly), read, "read: {error:?}");
@@ -436,6 +440,7 @@ mod tests {
             by_transport(Code::Unavailable, refused).into(),
             Idempotency::AtMostOnce,
         );
+
         assert_eq!(error.to_string(), "opening of a session: etcd at a:1: connection refused");
     }
 }

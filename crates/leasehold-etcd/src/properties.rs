@@ -17,6 +17,7 @@ fn entry_key(bytes: &[u8]) -> bool {
     let queue = queue();
     let prefix = keys::entry_prefix(&queue);
     let below = [prefix.as_bytes(), bytes].concat();
+
     [&below[..], bytes].into_iter().any(|key| {
         let Some(slot) = keys::slot_of(&prefix, key) else { return false };
         assert_eq!(keys::entry_key(&prefix, slot).as_bytes(), key);
@@ -35,6 +36,7 @@ fn listed_key(bytes: &[u8]) -> bool {
     let namespace = Namespace::default();
     let kind = KeyKind::Mutex;
     let Some(path) = keys::queue_of(&keys::Keyspace::default(), kind, bytes) else { return false };
+
     let prefix = keys::entry_prefix(&path);
     assert!(bytes.starts_with(prefix.as_bytes()), "{path}");
     assert!(prefix.starts_with(&KeyPath::prefix(&namespace, kind)));
@@ -98,9 +100,11 @@ mod tests {
             let key = keys::entry_key(&prefix, slot);
             prop_assert_eq!(keys::slot_of(&prefix, key.as_bytes()), Some(slot));
             prop_assert!(key.as_str() >= prefix.as_str() && key < keys::prefix_end(&prefix));
+
             let encoded = keys::encode(attempt, mode, &value);
             prop_assert_eq!(keys::decode(&encoded), Some((attempt, mode, &value[..])));
             prop_assert!(entry_key(key.as_bytes()) && listed_key(key.as_bytes()));
+
             // A key of another queue, and a tombstone.
             let namespace = Namespace::default();
             let other = KeyPath::new(&namespace, KeyKind::Mutex, &format!("a{other}")).unwrap();

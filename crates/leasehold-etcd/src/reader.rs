@@ -22,6 +22,7 @@ impl Reader for EtcdReader {
         let keyspace = &self.keyspace;
         let prefix = keyspace.prefix(kind) + prefix;
         let listing = listing::list(&self.connection, "listing of queues", &prefix).await?;
+
         let mut paths: Vec<KeyPath> = Vec::new();
         for kv in &listing.kvs {
             if let Some(path) = keys::queue_of(keyspace, kind, kv.key())
@@ -31,6 +32,7 @@ impl Reader for EtcdReader {
                 paths.push(path);
             }
         }
+
         // Key order differs from path order: `a/…` sorts after `a-/…`, but `a` before `a-`.
         paths.sort();
         paths.dedup();

@@ -47,6 +47,7 @@ pub(crate) async fn read(
             async move { kv.get(key, None).await }
         })
         .await?;
+
     let Some(kv) = response.kvs().first() else { return Ok(None) };
     let version = keys::revision(kv.mod_revision()).ok_or_else(|| corrupt(what))?;
     Ok(Some(VersionedValue { value: kv.value().to_vec().into(), version }))
@@ -74,6 +75,7 @@ async fn write_if_held(
 ) -> Result<RegisterWriteOutcome, BackendError> {
     let layout = Layout::of(&context.keyspace, &held.queue);
     let since = Instant::now();
+
     // A foreign layout stores no mode, and all its entries are exclusive.
     if layout.is_foreign() && held.mode != Mode::Exclusive {
         return Ok(RegisterWriteOutcome::NotHeld);
@@ -81,6 +83,7 @@ async fn write_if_held(
     let Some(EntryKey { mut key, .. }) = locate_entry(context, &layout, WRITE, held.attempt).await? else {
         return Ok(RegisterWriteOutcome::NotHeld);
     };
+
     let mut mode = held.mode;
     loop {
         let mut conditions = vec![created_at(key.as_slice(), held.order)];
@@ -93,6 +96,7 @@ async fn write_if_held(
         if response.succeeded {
             return outcome_of(&response);
         }
+
         let Some(TxnOpResponse::Get(got)) = response.responses.first() else { return Err(corrupt(WRITE)) };
         let found = match got.kvs().first() {
             None if layout.is_foreign() => find_entry(context, &layout, WRITE, held.attempt).await?,
@@ -107,6 +111,7 @@ async fn write_if_held(
         if found.key() == key && entry.mode == mode {
             return Ok(RegisterWriteOutcome::VersionDiffers);
         }
+
         if since.elapsed() >= context.connection.request_timeout() {
             let message = format!("{WRITE}: the lock's entry changed before each try");
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));
@@ -152,6 +157,7 @@ fn outcome_of(response: &TxnOutcome) -> Result<RegisterWriteOutcome, BackendErro
     if !response.succeeded {
         return Ok(RegisterWriteOutcome::VersionDiffers);
     }
+
     let version = keys::revision(response.revision).ok_or_else(|| corrupt(WRITE))?;
     Ok(RegisterWriteOutcome::Written { version })
 }
@@ -174,9 +180,11 @@ pub(crate) async fn delete(
     const WHAT: &str = "deletion of a register";
     check_deletable(register)?;
     context.liveness.check_alive(WHAT)?;
+
     let key = &*context.keyspace.key(register);
     let conditions = vec![exists_with_version(key, version)];
     let then = vec![TxnOp::delete(key, None)];
+
     let response = context.txn(WHAT, None, conditions, then, Vec::new()).await?;
     Ok(if response.succeeded { DeleteOutcome::Deleted } else { DeleteOutcome::VersionDiffers })
 }
@@ -200,6 +208,7 @@ pub(crate) async fn read_keys(
         ends.extend(end_hashes.map(|end| format!("{prefix}{end:08x}")));
     }
     ends.push(format!("{prefix}{before}"));
+
     let mut found = Vec::new();
     let mut from = [prefix.as_bytes(), &after, b"\0"].concat();
     for end in ends {
@@ -213,10 +222,12 @@ pub(crate) async fn read_keys(
                 async move { kv.get(from, Some(options)).await }
             })
             .await?;
+
         for kv in response.kvs() {
             let name = kv.key().strip_prefix(prefix.as_bytes()).ok_or_else(|| corrupt(WHAT))?;
             found.push(name.to_vec());
         }
+
         if found.len() >= limit {
             break;
         }

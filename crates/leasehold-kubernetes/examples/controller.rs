@@ -38,5 +38,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Ok(held.check_stop()?)
     });
     leading.await?;
+
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -65,6 +65,7 @@ impl KubernetesBackend {
     pub fn from_client(client: kube::Client, namespace: impl AsRef<str>) -> Result<Self, BackendError> {
         let namespace = namespace.as_ref();
         check_namespace(namespace)?;
+
         Ok(Self {
             connector: Arc::new(Connector::new(KubernetesConfig::new(namespace), Some(client))),
             first_seen: Arc::default(),
@@ -79,6 +80,7 @@ fn check_namespace(name: &str) -> Result<(), BackendError> {
     if has_valid_bytes && has_valid_length && !has_outer_hyphen {
         return Ok(());
     }
+
     Err(invalid("a Kubernetes namespace has 1 to 63 lower-case letters, digits and inner hyphens"))
 }
 
@@ -147,6 +149,7 @@ impl Scheme for KubernetesScheme {
         let ([namespace], None, None) = (url.hosts(), url.user(), url.password()) else {
             return Err(invalid("the URL must name a single Kubernetes namespace, and no user or password"));
         };
+
         let mut config = KubernetesConfig::new(namespace);
         config.kubeconfig = url.take_option("kubeconfig").map(Into::into);
         config.context = url.take_option("context");
@@ -160,6 +163,7 @@ fn a_url_names_a_single_valid_namespace() {
     let backend =
         |url: &str| KubernetesScheme.backend(&mut ServiceUrl::parse(&format!("kubernetes://{url}"))?);
     assert_eq!(backend("my-locks/prod?context=a").unwrap().endpoint(), "namespace my-locks");
+
     for url in ["", "/prod", "a,b", "10.0.0.1:6443", "Locks", "-a", "me:hunter2@locks", &"a".repeat(64)] {
         let error = backend(url).unwrap_err().to_string();
         assert!(error.contains("kubernetes://NAMESPACE") && !error.contains("hunter2"), "{url}: {error}");

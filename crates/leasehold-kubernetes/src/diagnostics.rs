@@ -40,6 +40,7 @@ pub(crate) async fn report(api: &Api) -> ServerReport {
         let what = "the rights on leases also cover the foreign Leases in this namespace";
         report.findings.push(Finding::new(Severity::Note, what, "prefer a separate namespace for the locks"));
     }
+
     report
 }
 

@@ -63,6 +63,7 @@ fn readable(path: &str) -> String {
     let slash_before_kind = path.rmatch_indices('/').nth(1);
     let start = slash_before_kind.map_or(0, |(index, _)| index);
     let text = percent_encoding::percent_decode_str(&path[start..]).decode_utf8_lossy().to_ascii_lowercase();
+
     let words: Vec<_> =
         text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     words.join("-").chars().take(MAX_READABLE_CHARS).collect()
@@ -151,6 +152,7 @@ impl Layout {
                 ("register", vec![(PARENT, hash(&[directory])), (RANK, rank), (PLAIN, is_plain.to_string())])
             }
         };
+
         labels.extend([(SCOPE, self.scope.clone()), (KIND, kind.into())]);
         labels
     }
@@ -163,6 +165,7 @@ impl Layout {
             "labels": Value::from_iter(self.labels(record)),
             "annotations": {CHECKSUM: hash(&[name, &text]), RECORD: text, WRITE: random_id()?},
         }});
+
         match record {
             Record::Session { ttl_ms, .. } => {
                 // The server requires six decimals.
@@ -176,6 +179,7 @@ impl Layout {
             Record::Tombstone { .. } => lease["spec"] = json!({"holderIdentity": null}),
             Record::Entry(_) | Record::Register(_) => {}
         }
+
         Ok(lease)
     }
 
@@ -199,6 +203,7 @@ impl Layout {
     ) -> Result<Value> {
         let pointer = |map: &str, key: &str| format!("/metadata/{map}/{}", key.replace('/', "~1"));
         let test = |path: String, value: String| json!({"op": "test", "path": path, "value": value});
+
         let mut steps = vec![test(pointer("labels", PLAIN), "true".into())];
         if let Some(version) = if_version {
             steps.push(test("/metadata/resourceVersion".into(), version.to_string()));
@@ -227,6 +232,7 @@ impl Layout {
             }
             _ => metadata.labels.remove(SESSION),
         };
+
         Ok(Lease {
             revision: metadata.revision()?,
             written_at: metadata.written_at(),
@@ -286,6 +292,7 @@ mod tests {
         let mut lease = layout.encode(&layout.session, &record).unwrap();
         lease["metadata"]["resourceVersion"] = "7".into();
         let decode = |text: String| layout.decode(serde_json::from_str(&text).unwrap()).unwrap().record;
+
         assert_eq!(decode(lease.to_string()), Some(record));
         for (from, to) in
             [(":15000", ":1"), ("session-0", "session-1"), (SCOPE, "other"), (CHECKSUM, "other")]

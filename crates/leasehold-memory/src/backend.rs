@@ -137,6 +137,7 @@ impl LockBackend for MemoryBackend {
         let network = Arc::clone(&self.network);
         let connection = Connection { service, network, session: None, timeout: options.request_timeout };
         let reader = MemoryReader { connection, session: None, namespace: options.namespace.clone() };
+
         // The service stores no format version.
         read_only::open(self, &options, 0, async { Ok(reader) }).await
     }
@@ -151,6 +152,7 @@ impl LockBackend for MemoryBackend {
             session: None,
             timeout: options.connect_timeout,
         };
+
         let open = move |state: &mut ServiceState, now| Ok(state.open_session(now, ttl));
         let opened = connection.call(CallContext::new(Operation::OpenSession), open).await;
         let (session, ended) = match opened {
@@ -160,9 +162,11 @@ impl LockBackend for MemoryBackend {
             Err(error) => return Err(error),
         };
         self.service.expiry_moved.notify_waiters();
+
         let liveness = Arc::new(LivenessCell::new(options.clock, sent_at, ttl));
         connection.session = Some((session, Arc::clone(&liveness)));
         connection.timeout = options.request_timeout;
+
         let renewal_task = RenewalTask { connection, session, ttl, ended, network_state, liveness };
         let started = MemorySession::start(renewal_task, options.namespace, self.poll_hook.clone());
         Ok(Arc::new(started))

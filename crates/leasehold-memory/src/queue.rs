@@ -72,9 +72,11 @@ impl Queue for MemoryQueue {
             WatchTarget::Entry { attempt, .. } => (Some(attempt), Topic::Entry(path, attempt)),
             WatchTarget::Queue { .. } => (None, Topic::Queue(path)),
         };
+
         let call_context = self.call_context(Operation::Changed, attempt);
         let differs = |state: &ServiceState| differs(state, &self.path, target);
         self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await?;
+
         self.connection.service.transact(|state, _| state.mark_seen(self.session, &self.path));
         Ok(WaitOutcome::ReadAgain)
     }

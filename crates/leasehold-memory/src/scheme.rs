@@ -20,6 +20,7 @@ impl Scheme for MemoryScheme {
         if url.user().is_some() || url.password().is_some() {
             return Err(invalid("memory:// takes no user"));
         }
+
         let name = match url.hosts() {
             [] => "",
             [name] => name,

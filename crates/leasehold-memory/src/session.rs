@@ -64,12 +64,14 @@ impl MemorySession {
         let liveness = Arc::clone(&renewal_task.liveness);
         let session = renewal_task.session;
         let ttl = renewal_task.ttl;
+
         let run = renewal_task.run(closing.clone());
         let task = match poll_hook {
             Some(poll_hook) => tokio::spawn(poll_hook.wrap(run)),
             None => tokio::spawn(run),
         };
         let renewal_task = task.abort_handle();
+
         let reader = MemoryReader { connection: connection.clone(), session: Some(session), namespace };
         Self { connection, session, ttl, reader, liveness, closing, renewal_task }
     }
@@ -135,6 +137,7 @@ impl Session for MemorySession {
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
         check_deletable(register)?;
+
         let session = self.session;
         let path = Arc::new(register.clone());
         let delete = move |state: &mut ServiceState, _| {
@@ -170,6 +173,7 @@ impl Session for MemorySession {
         self.liveness.end(LossReason::ShutDown);
         self.renewal_task.abort();
         self.closing.cancel();
+
         let session = self.session;
         let close = move |state: &mut ServiceState, _| {
             state.session(session)?;
@@ -207,6 +211,7 @@ impl RenewalTask {
             self.ended.cancelled().await;
             self.connection.wait_until_notifiable().await;
         };
+
         tokio::select! {
             biased;
             _ = self.liveness.lost() => {}
@@ -220,6 +225,7 @@ impl RenewalTask {
         let pace = self.ttl / 3;
         let retry_delay = self.ttl / 12;
         let connection = Connection { timeout: self.connection.timeout.min(pace), ..self.connection.clone() };
+
         let mut network_state = self.network_state;
         let mut pause = pace;
         loop {
@@ -227,11 +233,13 @@ impl RenewalTask {
                 () = sleep(pause) => {}
                 () = connection.network.wait_broken(network_state) => self.liveness.mark_suspect(None),
             }
+
             connection.network.wait_until(|network| !network.is_cut()).await;
             let previous = std::mem::replace(&mut network_state, connection.network.state());
             if network_state.broken_since(previous) {
                 self.liveness.mark_reconnected();
             }
+
             let sent_at = self.liveness.clock().now();
             let session = self.session;
             let renew = move |state: &mut ServiceState, now| state.renew(now, session);
@@ -263,6 +271,7 @@ async fn run_expiry_timer(service: &SharedService) {
         tokio::pin!(moved);
         // Subscribe before reading the deadline, so no new session is missed.
         moved.as_mut().enable();
+
         let next = service.transact(|state, now| state.next_expiry().map(|next| next.saturating_since(now)));
         tokio::select! {
             () = sleep(next.unwrap_or(MAX_SLEEP).min(MAX_SLEEP)) => {}

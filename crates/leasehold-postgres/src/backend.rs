@@ -98,6 +98,7 @@ impl LockBackend for PostgresBackend {
             self.loses_commits.store(store.durability.crash_warning.is_some(), Ordering::Relaxed);
             Ok((store, task))
         };
+
         store::open_session(self, &options, FORMAT, connect).await
     }
 }

@@ -66,6 +66,7 @@ pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<Serv
             }
         });
     }
+
     join_all(routes).await.concat()
 }
 
@@ -85,6 +86,7 @@ async fn server_report(dialer: &Dialer, server: Server, limit: Duration) -> Serv
 
 async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) -> Result<(), BackendError> {
     let (dialed, role) = dialer.dial_server(WHAT, server, &drop).await?;
+
     let sent_at = SystemTime::now();
     let state = first_row(&dialed.client, &format!("SET LOCAL {SEARCH_PATH}; {STATE}")).await;
     let state = state.map_err(|error| backend_error(WHAT, &report.endpoint, error, Idempotency::ReadOnly))?;
@@ -108,6 +110,7 @@ async fn inspect(dialer: &Dialer, server: &Server, report: &mut ServerReport) ->
         ));
     }
     report.findings.extend(load_findings(&state)?);
+
     if role != Role::Standby {
         let is_promised = dialer.config().has_synchronous_replicas();
         report.findings.extend(durability_findings(&state, is_promised)?);
@@ -139,6 +142,7 @@ fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>,
     let waits = !state.get::<String>("synchronous_standby_names")?.is_empty();
     let standbys: u32 = state.get("standbys")?;
     let asynchronous = if waits { state.get("asynchronous_standbys")? } else { standbys };
+
     if is_promised && !waits {
         findings.push(Finding::new(
             Severity::Problem,
@@ -163,6 +167,7 @@ fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>,
 
 fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
     let mut findings = Vec::new();
+
     let free = state.get::<i64>("free_connections")?.max(0);
     if free < FEW_CONNECTIONS {
         findings.push(Finding::new(
@@ -171,6 +176,7 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
             "raise max_connections or the CONNECTION LIMIT, or connect through a pooler",
         ));
     }
+
     if let Ok(pid) = state.get::<u32>("old_transaction") {
         findings.push(Finding::new(
             Severity::Warning,

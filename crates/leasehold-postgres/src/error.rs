@@ -35,6 +35,7 @@ impl ErrorClass {
 
     fn of_sqlstate(state: &str) -> Self {
         use BackendErrorKind as Kind;
+
         match state {
             // The server is not ready, or has too many connections.
             "57P03" | "53300" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
@@ -104,8 +105,10 @@ fn remedy(state: &str) -> &'static str {
 /// Converts an error of the login. No request was sent.
 pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> BackendError {
     use BackendErrorKind as Kind;
+
     let description = detail(&error);
     let says = |words: &[&str]| words.iter().any(|words| description.contains(words));
+
     // Only the text tells the client's own errors apart. PgBouncer reports all refusals as 08P01.
     let (kind, remedy) = match error.code().map(|state| state.code()) {
         Some("42501") => (Kind::PermissionDenied, "run GRANT CONNECT ON DATABASE for this user"),
@@ -132,6 +135,7 @@ pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> Back
         None => (Kind::Unavailable, NOT_POSTGRES),
         Some(_) => (Kind::Unavailable, ""),
     };
+
     described(kind, what, server, error).with_remedy(kind, remedy)
 }
 
@@ -147,6 +151,7 @@ pub(crate) fn socket_error(what: &str, server: impl Display, error: io::Error) -
         }
         _ => "",
     };
+
     let message = format!("{what}: PostgreSQL at {server}: {error}");
     BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error)
 }
@@ -205,6 +210,7 @@ mod tests {
             (&["22001", "23505", "42703", "42P13"], Kind::Corrupt, Kind::Corrupt, false),
             (&["XX000", "P0001", "99999", ""], Kind::Indeterminate, Kind::Unavailable, true),
         ];
+
         for (states, write, read, breaks) in table {
             for state in *states {
                 let class = ErrorClass::of_sqlstate(state);

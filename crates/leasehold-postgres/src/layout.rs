@@ -122,10 +122,12 @@ async fn check_version(connection: &Connection, deadline: Instant) -> Result<(),
         if connection.destination.is_read_only {
             return Ok(());
         }
+
         let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
         let call = Call::read("completion of the layout", insert.to_owned());
         versions = connection.run_until(deadline, &call).await?;
     }
+
     let version = versions.first().and_then(|row| row.get(0)).unwrap_or("none");
     if version == VERSION {
         return Ok(());

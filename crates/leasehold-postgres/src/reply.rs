@@ -166,6 +166,7 @@ mod tests {
         let mode = Mode::Permits { count: 1, limit: 2, granted: false };
         let entry = ListedEntry { contender: Contender { attempt, position: 7, mode }, version: 12 };
         let predecessor = |ahead| EntryChange::Predecessor { of: attempt, ahead, revision: 13 };
+
         for (line, change) in [
             (format!("+ {attempt} 7 12 p1of2"), EntryChange::Put(entry)),
             (format!("- 13 {attempt}"), EntryChange::Removed { attempt, revision: 13 }),
@@ -175,6 +176,7 @@ mod tests {
             assert_eq!(parse_change(&line), Some(change));
         }
         assert_eq!(parse_register_state("= 0 9"), Some(RegisterState { version: 0, revision: 9 }));
+
         let signed = format!("- +13 {attempt}");
         let beyond = format!("- 99999999999999999999 {attempt}");
         let damaged_predecessor = format!("^ 13 {attempt} x 7 12 x");

@@ -88,6 +88,7 @@ fn create(parts: &[Part]) -> String {
         format!("IF to_regclass('{table}') IS NULL THEN EXECUTE $part$\n{sql}$part$; END IF;\n\n")
     });
     let parts: String = parts.collect();
+
     // `CREATE SCHEMA IF NOT EXISTS` would need CREATE on the database even for an existing schema.
     format!(
         "-- Creates the missing parts of the schema leasehold.
@@ -129,6 +130,7 @@ fn grant(role: &str, rights: &[&str]) -> Result<String, BackendError> {
             format!("{role:?} is not a role; give 1 to {MAX_ROLE_BYTES} bytes without control characters");
         return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
     }
+
     let role = role.replace('"', "\"\"");
     // A database may have revoked the default right to execute functions.
     let common = ["USAGE ON SCHEMA leasehold", "EXECUTE ON ALL ROUTINES IN SCHEMA leasehold"];

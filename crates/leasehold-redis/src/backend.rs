@@ -61,6 +61,7 @@ impl RedisBackend {
     async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
         let limit = limit.min(MAX_SESSION_TIME);
         let topology = Topology::of(self.dialer.config(), &Namespace::default());
+
         let asking = topology.inspect(&self.dialer, "opening of a session", limit);
         timeout(limit, asking).await.unwrap_or_else(|_| {
             let message = format!("Redis at {} did not answer within {limit:?}", self.endpoint());
@@ -99,6 +100,7 @@ impl LockBackend for RedisBackend {
         let asked = SystemTime::now();
         let servers = self.inspect(limit).await?;
         let answered = SystemTime::now();
+
         let replicas = self.dialer.config().required_replicas();
         let report = |settings| diagnostics::server_report(settings, replicas, asked, answered);
         Ok(servers.iter().map(report).collect())

@@ -256,10 +256,12 @@ impl RedisConfig {
         if matches!(&self.servers, Servers::Sentinel { master, .. } if master.is_empty()) {
             return invalid("the name by which sentinels watch the primary is empty");
         }
+
         if self.hosts()?.is_empty() {
             return invalid("there is no endpoint to ask where the primary is");
         }
         self.address_map()?;
+
         let sentinel_user = match &self.servers {
             Servers::Sentinel { user, .. } => user.as_ref(),
             _ => None,
@@ -268,6 +270,7 @@ impl RedisConfig {
         if users.any(|user| user.name.as_deref() == Some("")) {
             return invalid("the name of Redis's user is empty");
         }
+
         Ok(())
     }
 }
@@ -317,6 +320,7 @@ mod tests {
         ] {
             refused(config);
         }
+
         for config in [
             RedisConfig::new("a:1").password("x"),
             RedisConfig::sentinel("m", ["a:1", "b:1"]).sentinel_password("x"),
@@ -336,6 +340,7 @@ mod tests {
         ] {
             assert!(!format!("{config:?} {}", config.endpoint()).contains("hunter2"));
         }
+
         let error = refused(RedisConfig::new("app:hunter2@a:1"));
         assert!(!format!("{error:?}").contains("hunter2"), "{error:?}");
     }

@@ -127,8 +127,10 @@ mod tests {
                 server_report(&report(info), replicas, SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
             diagnosis.findings.iter().map(|finding| finding.severity).max()
         };
+
         assert_eq!(worst("aof_enabled:0\r\n", 0), Some(Severity::Warning));
         assert_eq!(worst("aof_enabled:1\r\n", 0), Some(Severity::Note), "it has no replica");
+
         let replicated = "aof_enabled:1\r\nconnected_slaves:1\r\n";
         assert_eq!(worst(replicated, 0), Some(Severity::Warning), "grants do not wait for the replica");
         assert_eq!(worst(replicated, 1), None);

@@ -100,14 +100,17 @@ impl ErrorClass {
         // A script's own check, or the complaint of Lua or a command about a stored value.
         const BAD_VALUE: [&str; 5] =
             ["LEASEHOLD-CORRUPT", ": attempt to ", ": bad argument", "value is not a", "would overflow"];
+
         if BAD_VALUE.iter().any(|words| detail.contains(words)) {
             return ErrorClass::Refused(Kind::Corrupt);
         }
+
         // An undeclared key has already moved to another cluster node. The script's earlier writes
         // remain.
         if detail.contains("cript attempted to ") {
             return ErrorClass::Unanswered;
         }
+
         if detail.starts_with("unknown command") || detail.contains(UNKNOWN_IN_SCRIPT) {
             return ErrorClass::Refused(Kind::Unsupported);
         }
@@ -120,6 +123,7 @@ impl ErrorClass {
         if detail.contains("AUTH") && detail.contains("password") {
             return ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated);
         }
+
         // Redis 7.0, and later servers.
         if detail.starts_with("The user executing the script can't ")
             || detail.starts_with("ACL failure in script")
@@ -219,6 +223,7 @@ fn detail(error: &RedisError) -> String {
             if let Some((_, complaint)) = detail.split_once("LEASEHOLD-CORRUPT ") {
                 return without_script_position(complaint).to_owned();
             }
+
             let detail = without_arguments(detail);
             format!("{code} {}", without_script_position(detail))
         }
@@ -364,6 +369,7 @@ mod tests {
             (client(ErrorKind::AuthenticationFailed), Kind::Unauthenticated, Kind::Unauthenticated, true),
             (client(ErrorKind::ClusterConnectionNotFound), Kind::Unavailable, Kind::Unavailable, false),
         ];
+
         for (error, write, read, breaks) in table {
             let class = ErrorClass::of(&error);
             assert_eq!(class.kind(Idempotency::AtMostOnce), write, "write: {error:?}");

@@ -14,6 +14,7 @@ fn change(message: &[u8]) -> bool {
     let text = std::str::from_utf8(message).expect("valid messages are UTF-8");
     // Numbers may have any width.
     let words: Vec<&str> = text.split(' ').collect();
+
     match change {
         EntryChange::Put(ListedEntry { contender, version }) => {
             let attempt = contender.attempt.to_string();
@@ -28,6 +29,7 @@ fn change(message: &[u8]) -> bool {
         EntryChange::Predecessor { of, ahead, revision } => {
             assert_eq!([words[0], words[2]], ["^", &of.to_string()]);
             assert_numbers([(words[1], revision)]);
+
             match ahead {
                 None => assert_eq!(words.len(), 3),
                 Some(ListedEntry { contender, version }) => {
@@ -39,6 +41,7 @@ fn change(message: &[u8]) -> bool {
             }
         }
     }
+
     true
 }
 
@@ -62,15 +65,18 @@ fn rows(bytes: &[u8]) -> bool {
     let fields: Vec<Vec<u8>> = bytes.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect();
     let rows = codec::parse_listing(&fields);
     let entries = codec::parse_entries(&fields);
+
     if let Some(rows) = &rows {
         assert!(fields.len().is_multiple_of(LISTING_FIELDS) && rows.len() <= fields.len() / LISTING_FIELDS);
         let newest = rows.iter().map(|row| row.version).max().unwrap_or(0);
         assert_eq!(codec::contenders(rows).revision(), newest);
     }
+
     if let Some(entries) = &entries {
         assert!(fields.len().is_multiple_of(ENTRY_FIELDS) && entries.len() <= fields.len() / ENTRY_FIELDS);
         assert!(entries.iter().all(|entry| fields.iter().any(|field| *field == entry.value)));
     }
+
     rows.is_some_and(|rows| !rows.is_empty()) || entries.is_some_and(|entries| !entries.is_empty())
 }
 
@@ -78,6 +84,7 @@ fn rows(bytes: &[u8]) -> bool {
 fn report(bytes: &[u8]) -> bool {
     let info = String::from_utf8_lossy(bytes);
     let Some(report) = ServerSettings::parse("host:1", &info, None) else { return false };
+
     assert!(info.contains(&report.version) && !report.is_durable());
 
     let in_cluster = false;

@@ -53,6 +53,7 @@ impl RedisReader {
         let SessionOptions { ref namespace, connect_timeout, request_timeout, .. } = *options;
         let keyspace = Keyspace::new(namespace, dialer.config().database_number(), "");
         let connection = Connection::new(dialer, namespace, connect_timeout, request_timeout).read_only(true);
+
         connection.check_server().await?;
         Ok(Self { connection, keyspace, namespace: namespace.clone() })
     }
@@ -93,6 +94,7 @@ impl RedisReader {
                     found.push(header);
                 }
             }
+
             if page.len() < PAGE_SIZE {
                 return Ok(found);
             }
@@ -158,6 +160,7 @@ impl Reader for RedisReader {
         const WHAT: &str = "read of a register";
         let key = self.keyspace.register_key(self.keyspace.name(register));
         let fields = self.connection.read_hash_fields(WHAT, &key, &["version", "value"]).await?;
+
         let [version, value] = <[_; 2]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
         register::parse(WHAT, &key, version, value)
     }
@@ -171,6 +174,7 @@ impl Reader for RedisReader {
     ) -> Result<Vec<KeyPath>, BackendError> {
         let of_kind = &format!("{}/", kind.segment());
         let within = &format!("{of_kind}{prefix}");
+
         let read_keys = |page: KeyPage| async move {
             let after = [of_kind.as_bytes(), &page.after].concat();
             let members =
@@ -178,6 +182,7 @@ impl Reader for RedisReader {
             let keys = members.iter().filter_map(|member| member.strip_prefix(of_kind.as_bytes()));
             Ok(keys.map(<[u8]>::to_vec).collect())
         };
+
         scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await
     }
 }

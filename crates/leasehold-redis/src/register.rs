@@ -39,6 +39,7 @@ pub(crate) async fn read(
     let name = store.keyspace.name(register);
     let key = store.keyspace.register_key(name);
     let connection = &store.connection;
+
     let fields = connection.read_hash_fields(WHAT, &key, &["version", "value", "unconfirmed"]).await?;
     let [version, value, unconfirmed] = <[_; 3]>::try_from(fields).map_err(|_| corrupt(WHAT))?;
 
@@ -47,6 +48,7 @@ pub(crate) async fn read(
     if unconfirmed.is_some() && (is_tombstone || is_current) {
         return read_confirmed(store, WHAT, name, &key).await;
     }
+
     parse(WHAT, &key, version, value)
 }
 
@@ -163,6 +165,7 @@ pub(crate) async fn write(
     if name != FORMAT_NAME {
         keys.push(&index);
     }
+
     let held = write.if_held.map(|held| {
         let order = codec::encode_version(held.order);
         let mode = held.mode.without_hint().to_string();
@@ -172,6 +175,7 @@ pub(crate) async fn write(
     let is_confirmed = store.connection.needs_replicas() && name != FORMAT_NAME;
     let mut args = store.args(&[name.as_bytes(), &write.value, if_version.as_bytes(), flag(is_confirmed)]);
     args.extend(held.iter().flatten().map(String::as_bytes));
+
     let call = Call {
         what: WHAT,
         idempotency: Idempotency::AtMostOnce,
@@ -180,6 +184,7 @@ pub(crate) async fn write(
         args: &args,
     };
     let (reply, receipt) = store.run_with_receipt(&call).await?;
+
     match reply.first().map(Vec::as_slice) {
         Some(b"written") => {
             let text = reply.get(1).ok_or_else(|| corrupt(WHAT))?;
@@ -207,6 +212,7 @@ pub(crate) async fn delete(
     let key = keyspace.register_key(name);
     let index = keyspace.register_index();
     let keys = [keyspace.script_keys(), vec![&key, &index]].concat();
+
     let is_confirmed = store.connection.needs_replicas();
     let script = &scripts::DELETE;
     let args = store.args(&[name.as_bytes(), version.as_bytes(), flag(is_confirmed)]);
@@ -216,6 +222,7 @@ pub(crate) async fn delete(
     if let [_status, number, ..] = reply.as_slice() {
         confirm_deletion(store, WHAT, BackendErrorKind::Indeterminate, &receipt, name, number).await?;
     }
+
     match reply.first().map(Vec::as_slice) {
         Some(b"deleted") => Ok(DeleteOutcome::Deleted),
         Some(b"differs") => Ok(DeleteOutcome::VersionDiffers),
@@ -258,6 +265,7 @@ pub(crate) async fn read_keys(
         limit.as_bytes(),
     ];
     let call = Call { what: WHAT, idempotency: Idempotency::ReadOnly, script, keys: &[&index], args };
+
     loop {
         let reply = store.connection.run(&call).await?;
         match reply.as_slice() {

@@ -59,6 +59,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
         },
     };
     let config = config.database(url.take_number().unwrap_or(0));
+
     url.take_option("protocol");
     let accept_eviction = url.take_flag("accept_eviction")?.unwrap_or(false);
     let replicas = match url.take_option("replicas") {
@@ -73,6 +74,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
         (None, Some(password)) => config.password(password.clone()),
         (None, None) => config,
     };
+
     #[cfg(feature = "tls")]
     let config = if url.scheme().starts_with("rediss") || url.scheme() == "valkeys" {
         let verification = url.take_option("ssl_cert_reqs");
@@ -85,6 +87,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     } else {
         config
     };
+
     Ok(config.accept_eviction(accept_eviction).replicas(replicas))
 }
 
@@ -96,6 +99,7 @@ fn sentinel(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> {
             "redis+sentinel:// takes the name by which the primary is watched: redis+sentinel://host/name/namespace",
         ));
     }
+
     let config = RedisConfig::sentinel(master, sentinels);
     let user = url.take_option("sentinel_user");
     let password = url.take_secret("sentinel_password")?;

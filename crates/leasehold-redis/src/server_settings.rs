@@ -64,6 +64,7 @@ impl ServerSettings {
         let info = opened.request(&redis::cmd("INFO")).await;
         let info = info.map_err(|error| backend_error(what, endpoint, error, Idempotency::ReadOnly))?;
         let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
+
         if info.lines().any(|line| line.trim() == "redis_mode:sentinel") {
             let kind = BackendErrorKind::InvalidConfig;
             let message = format!("{what}: Redis at {endpoint} is a sentinel");
@@ -109,21 +110,25 @@ impl ServerSettings {
             let error = BackendError::new(kind, format!("Redis at {} {why}", self.endpoint));
             Err(error.with_remedy(kind, remedy))
         };
+
         self.check_version()?;
         if self.cluster && !in_cluster {
             let why = "is a node of a cluster".into();
             return refuse(BackendErrorKind::Unsupported, why, "use redis+cluster:// in the URL");
         }
+
         if !self.primary {
             // Transient: the server may be promoted, or its name may resolve to the primary later.
             let remedy = "name the primary, or its sentinels by redis+sentinel://";
             return refuse(BackendErrorKind::Unavailable, "is a replica".into(), remedy);
         }
+
         if self.may_evict() && !accept_eviction {
             let why = format!("may evict the keys of locks (maxmemory-policy {})", self.eviction_policy);
             let remedy = "set the policy to noeviction, or set the option accept_eviction=true to accept that held locks can be lost";
             return refuse(BackendErrorKind::InvalidConfig, why, remedy);
         }
+
         Ok(())
     }
 
@@ -171,6 +176,7 @@ mod tests {
             ("cluster_enabled", "0"),
         ]);
         fields.extend(changes.iter().copied());
+
         let lines: String = fields.iter().map(|(name, value)| format!("{name}:{value}\r\n")).collect();
         ServerSettings::parse("a:1", &format!("# Server\r\n{lines}"), Some("always".into())).unwrap()
     }
@@ -181,6 +187,7 @@ mod tests {
             report(changes).check(false, accept).err().map(|error| error.kind())
         };
         assert_eq!(kind(&[], false), None, "without a limit nothing is evicted");
+
         let limited = ("maxmemory", "1000");
         for policy in ["allkeys-lru", "volatile-ttl", "volatile-lfu", "something-new"] {
             let changes = [limited, ("maxmemory_policy", policy)];
@@ -188,6 +195,7 @@ mod tests {
             assert_eq!(kind(&changes, true), None, "{policy}");
         }
         assert_eq!(kind(&[limited, ("maxmemory_policy", "noeviction")], false), None);
+
         assert_eq!(kind(&[("role", "slave")], true), Some(BackendErrorKind::Unavailable));
         assert_eq!(kind(&[("cluster_enabled", "1")], true), Some(BackendErrorKind::Unsupported));
         assert_eq!(kind(&[("redis_version", "5.0.14")], true), Some(BackendErrorKind::Unsupported));

@@ -159,6 +159,7 @@ impl Store for RedisStore {
         let keys = &self.keyspace.script_keys();
         let args = &self.args(&[ttl.as_bytes()]);
         let call = Call { what, idempotency: ReadOnly, script: &scripts::RENEW, keys, args };
+
         let reply = self.connection.renew(self.ttl, &call).await?;
         if is_ok(&reply) { Ok(()) } else { Err(BackendError::session_ended(what)) }
     }
@@ -173,6 +174,7 @@ impl Store for RedisStore {
         if !is_awaited {
             return Ok(None);
         }
+
         let reply = self.run(WHAT, ReadOnly, &scripts::SWEEP, &[]).await?;
         let next_expiry = reply.first().ok_or_else(|| corrupt(WHAT))?;
         Ok(codec::parse_delay(next_expiry))
@@ -190,6 +192,7 @@ impl Store for RedisStore {
         let mode = entry.mode.to_string();
         let more =
             [self.name(queue), attempt.as_bytes(), mode.as_bytes(), &entry.value, flag(entry.only_if_free)];
+
         let reply = self.run(WHAT, AtMostOnce, &scripts::ENQUEUE, &more).await?;
         reply::parse_enqueue(&reply, entry).ok_or_else(|| corrupt(WHAT))
     }
@@ -242,11 +245,13 @@ impl Store for RedisStore {
         const WHAT: &str = "listing of entries";
         let mut entries = Vec::new();
         let mut after = Vec::new();
+
         loop {
             let more = [self.name(queue), &after, ENTRIES_PAGE_SIZE];
             let reply = self.run(WHAT, ReadOnly, &scripts::ENTRIES, &more).await?;
             let [last, page @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
             entries.extend(codec::parse_entries(page).ok_or_else(|| corrupt(WHAT))?);
+
             if last.is_empty() {
                 return Ok(entries);
             }
@@ -260,6 +265,7 @@ impl Store for RedisStore {
             ReplicaScope::Whole => &scripts::LOAD,
             ReplicaScope::Own => &scripts::PREDECESSOR,
         };
+
         let reply = self.run(WHAT, ReadOnly, script, &[self.name(queue)]).await?;
         reply::parse_load(&reply).ok_or_else(|| corrupt(WHAT))
     }
@@ -287,12 +293,14 @@ impl Store for RedisStore {
         if !self.connection.needs_replicas() {
             return None;
         }
+
         Some(Box::pin(async move {
             let what = "confirmation of the grant";
             let attempt = attempt.to_string();
             let keys = &self.keyspace.script_keys();
             let args = &self.args(&[self.name(queue), attempt.as_bytes()]);
             let call = Call { what, idempotency: ReadOnly, script: &scripts::CONFIRM_GRANT, keys, args };
+
             let (reply, receipt) = self.run_with_receipt(&call).await?;
             let rows = codec::parse_listing(&reply).ok_or_else(|| corrupt(what))?;
             receipt.wait(what, BackendErrorKind::Unavailable).await?;
@@ -304,11 +312,13 @@ impl Store for RedisStore {
         const WHAT: &str = "listing of queues";
         let mut found = Vec::new();
         let mut cursor = Vec::new();
+
         loop {
             let more = [kind.segment().as_bytes(), prefix.as_bytes(), &cursor, QUEUES_PAGE_SIZE];
             let mut reply = self.run(WHAT, ReadOnly, &scripts::QUEUES, &more).await?.into_iter();
             cursor = reply.next().ok_or_else(|| corrupt(WHAT))?;
             found.extend(reply.filter_map(|name| String::from_utf8(name).ok()));
+
             if cursor.is_empty() {
                 return Ok(found);
             }
@@ -321,6 +331,7 @@ impl Store for RedisStore {
             let (name, attempt) = std::str::from_utf8(member).ok()?.rsplit_once('/')?;
             Some(OwnEntry { queue: self.keyspace.parse_queue(name)?, attempt: attempt.parse().ok()? })
         };
+
         let mut entries = Vec::new();
         let mut cursor = Vec::new();
         loop {
@@ -328,6 +339,7 @@ impl Store for RedisStore {
                 self.run(WHAT, ReadOnly, &scripts::OWN_ENTRIES, &[&cursor, OWN_ENTRIES_PAGE_SIZE]).await?;
             let [next, members @ ..] = reply.as_slice() else { return Err(corrupt(WHAT)) };
             entries.extend(members.iter().filter_map(parse));
+
             match next.strip_prefix(b":") {
                 Some(next) if *next > *cursor => cursor = next.to_vec(),
                 _ => return Ok(entries),

@@ -50,6 +50,7 @@ impl SqliteBackend {
         if path.as_ref() == Path::new(":memory:") {
             return Err(invalid("processes cannot share :memory:; name a file, or use memory://".into()));
         }
+
         let path = std::path::absolute(path).map_err(|error| invalid(format!("invalid path: {error}")))?;
         Ok(Self { path })
     }
@@ -74,6 +75,7 @@ impl LockBackend for SqliteBackend {
         report.version = Some(rusqlite::version().to_owned());
         report.role = Some("as linked into this program".into());
         let mut add = |severity, what, remedy| report.findings.push(Finding::new(severity, what, remedy));
+
         // "The WAL-Reset Bug" in https://www.sqlite.org/wal.html
         let has_wal_fix =
             matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..);
@@ -81,6 +83,7 @@ impl LockBackend for SqliteBackend {
             let what = "this SQLite has a rare race between checkpoints, which can damage the file";
             add(Severity::Warning, what, "use SQLite 3.51.3 or later in all processes");
         }
+
         if self.path.parent().is_some_and(location::is_in_memory) {
             let what = "the file system is in memory, so a reboot loses all records";
             add(Severity::Warning, what, "use a directory on a disk, such as /var/lib");
@@ -89,6 +92,7 @@ impl LockBackend for SqliteBackend {
             let what = "every user can place files beside the database, and so block or damage the locks";
             add(Severity::Warning, what, "use a directory that only trusted users can write");
         }
+
         let what = "a file excludes only the processes of this machine";
         add(Severity::Note, what, "for several machines, use a service with a server");
         Ok(vec![report])

@@ -63,6 +63,7 @@ impl Failure {
 
     pub(crate) fn describe(self, what: &str, path: &Path, idempotency: Idempotency) -> BackendError {
         use BackendErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unavailable};
+
         let (cause, (kind, remedy)) = match self {
             Self::SessionEnded => return BackendError::session_ended(what),
             Self::Refused(kind, cause, remedy) => (cause, (kind, remedy)),
@@ -93,6 +94,7 @@ impl Failure {
                 (error.to_string(), class)
             }
         };
+
         BackendError::new(kind, format!("{what}: {}: {cause}", path.display())).with_remedy(kind, remedy)
     }
 }

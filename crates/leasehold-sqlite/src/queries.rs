@@ -51,9 +51,11 @@ pub(crate) fn queue_names(
 ) -> impl Work<Vec<String>> + use<> {
     let start = KeyPath::prefix(namespace, kind);
     let first = format!("{start}{prefix}");
+
     move |tx: &Transaction<'_>| {
         let sql = "SELECT DISTINCT session, queue FROM entries WHERE queue >= ?1 AND queue < ?1 || char(127) ORDER BY session";
         let rows = tx.rows::<(String, String)>(sql, [&first])?;
+
         let mut names = Vec::new();
         for of_session in rows.chunk_by(|(session, _), (next, _)| session == next) {
             let (session, _) = &of_session[0];
@@ -90,6 +92,7 @@ pub(crate) fn register_keys(
             "SELECT path FROM registers WHERE path > ?1 || ?2 AND path < ?1 || ?3 ORDER BY path LIMIT ?4";
         let after = String::from_utf8_lossy(&page.after);
         let paths = tx.texts(sql, (&prefix, &*after, &page.before, page.limit as i64))?;
+
         Ok(paths.iter().filter_map(|path| Some(path.strip_prefix(&prefix)?.into())).collect())
     }
 }

@@ -37,6 +37,7 @@ impl SqliteReader {
         let path = self.path.clone();
         let limit = self.options.request_timeout;
         let begun = Instant::now();
+
         let request = async {
             let turn = self.turn.clone().lock_owned().await;
             let read = spawn_blocking(move || {
@@ -82,6 +83,7 @@ impl Reader for SqliteReader {
             }
             Ok(entries)
         };
+
         self.select("listing of entries", read).await
     }
 

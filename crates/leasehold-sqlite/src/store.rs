@@ -69,6 +69,7 @@ impl SqliteStore {
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
         const WHAT: &str = "opening of a session";
         let failed = |failure: Failure| failure.describe(WHAT, &backend.path, Idempotency::ReadOnly);
+
         let database = Arc::new(Database::start(&backend.path, id, options.request_timeout).map_err(failed)?);
         let opening =
             database.run_within(options.connect_timeout, WHAT, Access::Write, move |tx| tx.open_session(ttl));
@@ -77,9 +78,11 @@ impl SqliteStore {
             BackendErrorKind::Indeterminate => error.reworded(BackendErrorKind::Unavailable, error.message()),
             _ => error,
         })?;
+
         if options.include_children {
             file_lock::pass_to_children(&files.lock).map_err(|error| failed(Failure::Io(error)))?;
         }
+
         let wake_ups = pipe::Receiver::from_file(files.pipe).map_err(|error| failed(error.into()))?;
         let watches = Arc::<Watches>::default();
         let namespace = options.namespace.clone();
@@ -164,6 +167,7 @@ fn make_room(tx: &Transaction<'_>, queue: &KeyPath, mode: Mode) -> error::Result
 fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Result<EnqueueReply> {
     let path = queue.as_str();
     let attempt = entry.attempt.to_string();
+
     if let Some(EntryRow { contender, version, .. }) = find(tx, queue, entry.attempt)? {
         return Ok(EnqueueReply::Placed { order: contender.position, version, len: None, contenders: None });
     }
@@ -180,6 +184,7 @@ fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Re
             return Ok(EnqueueReply::Busy);
         }
     }
+
     tx.raise_revision()?;
     let next_revision = tx.revision()?.cast_signed() + 1;
     let row = (next_revision, path, &attempt, tx.session, entry.mode.to_string(), &entry.value[..]);
@@ -243,10 +248,12 @@ impl Store for SqliteStore {
                 let row = (queue.as_str(), attempt.to_string(), tx.session);
                 tx.execute("INSERT OR IGNORE INTO tombstones VALUES (?, ?, ?)", row)?;
             }
+
             let Some(row) = find(tx, &queue, attempt)? else { return Ok(None) };
             tx.execute("DELETE FROM entries WHERE entry_order = ?", [row.contender.position.cast_signed()])?;
             Ok(Some(EntryRevision { revision: tx.revision()?, is_own: row.session == tx.session }))
         };
+
         self.change("removal of an entry", Access::Write, withdraw).await
     }
 
@@ -258,6 +265,7 @@ impl Store for SqliteStore {
             if change.if_version.is_some_and(|version| version != row.version) {
                 return Ok(UpdateReply::VersionDiffers);
             }
+
             tx.execute(
                 "UPDATE entries SET version = (SELECT revision + 1 FROM sequence), mode = ?, value = ? \
                  WHERE entry_order = ?",
@@ -268,6 +276,7 @@ impl Store for SqliteStore {
                 is_own: row.session == tx.session,
             }))
         };
+
         self.change("change of an entry", Access::Write, update).await
     }
 
@@ -341,6 +350,7 @@ impl Store for SqliteStore {
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
         let sql = "SELECT queue, attempt FROM entries WHERE session = ?";
         let rows = self.select("listing of the session's entries", |tx| tx.rows(sql, [tx.session])).await?;
+
         let parse = |(queue, attempt): (String, String)| {
             Some(OwnEntry {
                 queue: KeyPath::parse_queue(&self.namespace, &queue)?,
@@ -363,15 +373,18 @@ impl Store for SqliteStore {
                     return Ok(RegisterWriteOutcome::NotHeld);
                 }
             }
+
             let version = register_version(tx, &register)?;
             if write.if_version.is_some_and(|expected| expected != version) {
                 return Ok(RegisterWriteOutcome::VersionDiffers);
             }
+
             tx.raise_revision()?;
             let sql = "REPLACE INTO registers SELECT ?, revision + 1, ? FROM sequence";
             tx.execute(sql, (register.as_str(), &write.value[..]))?;
             Ok(RegisterWriteOutcome::Written { version: register_version(tx, &register)? })
         };
+
         self.change("write of a register", Access::Durable, write).await
     }
 
@@ -390,6 +403,7 @@ impl Store for SqliteStore {
             tx.execute("DELETE FROM registers WHERE path = ?", [register.as_str()])?;
             Ok(DeleteOutcome::Deleted)
         };
+
         self.change("deletion of a register", Access::Durable, delete).await
     }
 

@@ -86,9 +86,11 @@ impl Watches {
         let mut all = self.all.lock();
         let watch = all.entry(key(path, scope)).or_default();
         let events = watch.events.subscribe();
+
         // The task then sends the first event.
         watch.has_row = false;
         self.added.notify_one();
+
         stream::unfold(events, async |mut events| {
             events.changed().await.ok()?;
             Some((WatchEvent::Resync, events))
@@ -136,6 +138,7 @@ impl Watches {
         if updates.is_empty() {
             return Ok(());
         }
+
         let rows = updates.clone();
         let update = move |tx: &Transaction<'_>| {
             tx.check_session()?;
@@ -151,6 +154,7 @@ impl Watches {
             Ok(())
         };
         database.run("change of the watches", Access::Write, update).await?;
+
         let mut all = self.all.lock();
         for (key, is_open) in updates.iter() {
             let Some(watch) = all.get_mut(key) else { continue };
@@ -177,8 +181,10 @@ impl Watches {
                 _ => None,
             }
         };
+
         let read = move |tx: &Transaction<'_>| {
             tx.check_session()?;
+
             let sql = "SELECT path, is_whole FROM watches WHERE changed_at > ? AND session = ?";
             let changed: Vec<Key> = tx.rows(sql, (before.revision.cast_signed(), tx.session))?;
 
@@ -195,6 +201,7 @@ impl Watches {
             let is_any_over = tx.is_any_over(&awaited)?;
             Ok((changed, now, is_any_over))
         };
+
         let (changed, now, is_any_over) = database.run("check of the watches", Access::Read, read).await?;
         *seen = now;
 
@@ -205,11 +212,13 @@ impl Watches {
             }
             self.restored.notify_one();
         }
+
         for key in changed {
             if let Some(watch) = self.all.lock().get(&key) {
                 watch.events.send_replace(());
             }
         }
+
         if is_any_over {
             database
                 .run("removal of sessions", Access::Write, |tx| tx.remove_sessions_that_are_over())

@@ -37,12 +37,14 @@ impl Certificates {
             None => system.to_vec(),
         };
         let authorities_pem = pem::encode_certificates(&authorities);
+
         let mut trusted = RootCertStore::empty();
         trusted.add_parsable_certificates(authorities.iter().cloned());
         if trusted.is_empty() && verification != Some(Verification::None) {
             let message = "there is no authority to trust: the system has none, and none were given";
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
+
         let provider = provider()?;
         let trusted = Arc::new(trusted);
         let algorithms = provider.signature_verification_algorithms;
@@ -56,6 +58,7 @@ impl Certificates {
                 builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             }
         };
+
         let mut config = match &contents.identity {
             Some([_, key]) if pem::is_encrypted(key) => {
                 let message = "the client key has a passphrase; write an unencrypted copy with `openssl pkey -in KEY -out COPY`";
@@ -72,6 +75,7 @@ impl Certificates {
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = protocols.to_vec();
+
         Ok(Self { contents, config: Arc::new(config), authorities_pem })
     }
 
@@ -119,6 +123,7 @@ fn certified_key(
     if key.public_key().is_some_and(|own| own != certified) {
         return Err(InconsistentKeys::KeyMismatch.into());
     }
+
     Ok(CertifiedKey::new(chain, key))
 }
 

@@ -107,6 +107,7 @@ impl TlsClient {
     /// Cancel safe.
     pub async fn certificates(&self) -> Arc<Certificates> {
         self.tls.read_files().await;
+
         let mut current = self.current.lock();
         let contents = self.tls.contents();
         if contents != current.contents
@@ -175,6 +176,7 @@ impl TlsClient {
         };
         let error =
             BackendError::new(kind.backend_kind(), format!("{server}: {kind}{more}")).with_source(kind);
+
         match kind {
             TlsErrorKind::UntrustedIssuer if self.tls.is_pinned() => error.with_remedy(
                 kind.backend_kind(),
@@ -225,6 +227,7 @@ impl TlsClient {
     ) -> Option<BackendError> {
         let server = &format!("{what} at {endpoint}");
         let socket = TcpStream::connect(endpoint.address()).await.ok()?;
+
         let refused = match self.connect(server, endpoint.host().name(), socket).await {
             Ok(mut stream) => {
                 let greeted = async {
@@ -239,6 +242,7 @@ impl TlsClient {
             }
             Err(error) => error,
         };
+
         // The caller already knows that the server is unavailable.
         if refused.kind() == BackendErrorKind::Unavailable { None } else { Some(refused) }
     }

@@ -151,13 +151,16 @@ mod tests {
             assert_eq!(classify(error.clone(), false), expected, "{error}");
             assert_eq!(expected.backend_kind(), kind, "{expected}");
         }
+
         assert_eq!(
             classify(AlertReceived(AlertDescription::HandshakeFailure), false),
             TlsErrorKind::HandshakeRefused
         );
+
         let bad = || AlertReceived(AlertDescription::BadCertificate);
         assert_eq!(classify(bad(), false), TlsErrorKind::ClientCertificateRequired);
         assert_eq!(classify(bad(), true), TlsErrorKind::ClientCertificateRejected);
+
         assert_eq!(TlsErrorKind::of(&io::ErrorKind::ConnectionReset.into(), true), TlsErrorKind::Interrupted);
         assert_eq!(TlsErrorKind::Interrupted.backend_kind(), Kind::Unavailable);
         assert_eq!(TlsErrorKind::ClientCertificateRequired.backend_kind(), Kind::Unauthenticated);

@@ -38,6 +38,7 @@ mod tests {
             let bytes: Vec<u8> = (0..length).map(|n| (n * 7 % 256) as u8).collect();
             let certificates = [CertificateDer::from(bytes.clone()), CertificateDer::from(bytes)];
             let text = encode_certificates(&certificates);
+
             assert!(text.lines().all(|line| line.len() <= LINE_WIDTH));
             let read: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::unwrap).collect();
             assert_eq!(read, certificates);

@@ -150,9 +150,11 @@ impl Tls {
                 return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
             }
         };
+
         if let Some(name) = url.take_option("tls_server_name") {
             tls = tls.server_name(name);
         }
+
         match (url.take_option("tls_cert"), url.take_option("tls_key")) {
             (Some(certificate), Some(key)) => tls.identity_files(certificate, key),
             (None, None) => Ok(tls),
@@ -229,8 +231,10 @@ mod tests {
             let mut url = ServiceUrl::parse(&format!("a://b?{options}")).unwrap();
             Tls::from_url(&mut url).and_then(|tls| url.finish().map(|()| tls))
         };
+
         assert_eq!(from("").unwrap(), Tls::new());
         assert_eq!(from("tls_server_name=etcd.internal").unwrap(), Tls::new().server_name("etcd.internal"));
+
         for (options, named) in [
             ("tls_ca=/nowhere/ca.pem", "/nowhere/ca.pem"),
             ("tls_cert=a.pem", "tls_key"),

@@ -52,6 +52,7 @@ impl ServerCertVerifier for Verifier {
             Verification::None | Verification::Pinned => return Ok(ServerCertVerified::assertion()),
             Verification::Issuer | Verification::IssuerAndHost => {}
         }
+
         let parsed = ParsedCertificate::try_from(certificate)?;
         let verified = verify_server_cert_signed_by_trust_anchor(
             &parsed,
@@ -64,6 +65,7 @@ impl ServerCertVerifier for Verifier {
             Err(error) if is_authority(&error) && self.authorities.contains(certificate) => {}
             verified => verified?,
         }
+
         if self.verification == Verification::IssuerAndHost {
             verify_server_name(&parsed, host)?;
         }
@@ -110,6 +112,7 @@ pub(crate) fn public_key(
 
     let mut store = RootCertStore::empty();
     store.add(certificate.clone())?;
+
     // The store drops the tag and the length.
     let content = &*store.roots[0].subject_public_key_info;
     let length = u16::try_from(content.len()).map_err(|_| CertificateError::BadEncoding)?;

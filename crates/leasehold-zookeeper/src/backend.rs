@@ -111,6 +111,7 @@ impl ZooKeeperBackend {
             let message = format!("a ZooKeeper session cannot have a TTL of {:?}", options.ttl);
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
+
         let connecting = async {
             match &self.source {
                 ClientSource::Config(ensemble) => {
@@ -121,6 +122,7 @@ impl ZooKeeperBackend {
                 ClientSource::Provided(client) => self.use_provided_client(client, options, access).await,
             }
         };
+
         let begun = Instant::now();
         let limit = options.connect_timeout;
         let connected =
@@ -152,6 +154,7 @@ impl ZooKeeperBackend {
         } else {
             Setup::for_provided_client(client, &options.namespace).await?
         };
+
         Ok(ConnectedClient {
             client: client.clone(),
             ownership: ClientOwnership::Provided,
@@ -181,6 +184,7 @@ impl ZooKeeperBackend {
         } else {
             Setup::for_new_client(&client, ensemble, &settings, options).await?
         };
+
         let ownership = ClientOwnership::Owned(Box::new(Dialer { settings, ttl: setup.ttl }));
         let window = RenewalWindow::new(self.checked_tick(setup.ttl)?);
         Ok(ConnectedClient { client, ownership, setup, renewed_at, window })
@@ -230,6 +234,7 @@ impl ConnectedClient {
         let connection = Arc::new(Connection::new(client, ownership, acl, liveness, options.request_timeout));
         connection.warnings.send_replace(warnings);
         tokio::spawn(renewal::keep_renewed(connection.clone(), ttl, window, renewed_at));
+
         ZooKeeperSession::new(connection, options.namespace.clone(), ttl)
     }
 }
@@ -290,9 +295,11 @@ impl ZooKeeperBackend {
         if tick.is_zero() {
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, "the tick is zero"));
         }
+
         if tick < renewal::max_tick(ttl) {
             return Ok(tick);
         }
+
         let message = format!("with a tick of {tick:?} nothing is left of the granted TTL of {ttl:?}");
         Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
     }
@@ -304,6 +311,7 @@ impl ZooKeeperBackend {
         if error.kind() != BackendErrorKind::Unavailable {
             return error;
         }
+
         #[cfg(feature = "tls")]
         if let Some(tls_settings) = &ensemble.tls_settings {
             let endpoints = ensemble.endpoints.known();
@@ -312,8 +320,10 @@ impl ZooKeeperBackend {
                 return explained;
             }
         }
+
         let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
         let Some(cause @ (Error::NoHosts | Error::ConnectionLoss)) = cause else { return error };
+
         let limit = remaining.min(DIAGNOSIS_TIMEOUT);
         let Ok(Ok(reports)) = tokio::time::timeout(limit, self.server_reports(limit / 2)).await else {
             return error;

@@ -172,6 +172,7 @@ impl ZooKeeperConfig {
     /// Checks the settings, and returns the hosts.
     pub(crate) fn validate(&self) -> Result<Vec<Host>, BackendError> {
         let bad = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
+
         if self.hosts.is_empty() {
             return bad("a ZooKeeper ensemble needs at least one host".into());
         }
@@ -182,6 +183,7 @@ impl ZooKeeperConfig {
                 "{root:?} is not a root: expected an absolute path like /apps, without a final slash"
             ));
         }
+
         if let Some(login) = &self.login {
             login.validate()?;
         }
@@ -190,9 +192,11 @@ impl ZooKeeperConfig {
         {
             return bad(format!("invalid ZooKeeper user: scheme {scheme:?} and id {id:?} must not be empty"));
         }
+
         if self.tick.is_some_and(|tick| tick.is_zero()) {
             return bad("the tick is zero".into());
         }
+
         let has_port = |host: &str| host.contains(':') && !host.ends_with(']');
         let with_port =
             |host: &String| if has_port(host) { host.clone() } else { format!("{host}:{DEFAULT_PORT}") };
@@ -249,6 +253,7 @@ mod tests {
     #[test]
     fn valid_and_invalid_configurations() {
         let check = |config: ZooKeeperConfig| config.validate().map(drop).map_err(|e| e.kind());
+
         for host in ["a", "a:2181", "127.0.0.1:1", "[::1]:2181", "[::1]"] {
             assert_eq!(check(ZooKeeperConfig::new([host])), Ok(()), "{host}");
         }
@@ -258,12 +263,14 @@ mod tests {
             assert_eq!(check(ZooKeeperConfig::new([host])), Err(BackendErrorKind::InvalidConfig), "{host}");
         }
         assert!(ZooKeeperConfig::new(Vec::<String>::new()).validate().is_err());
+
         for root in ["/", "/a", "/a/b"] {
             assert_eq!(check(ZooKeeperConfig::new(["a"]).root(root)), Ok(()), "{root}");
         }
         for root in ["", "a", "/a/", "//a", "/a/../b", "/."] {
             assert!(ZooKeeperConfig::new(["a"]).root(root).validate().is_err(), "{root}");
         }
+
         assert!(ZooKeeperConfig::new(["a"]).digest("a:b", "c").validate().is_err());
         assert!(ZooKeeperConfig::new(["a"]).tick(Duration::ZERO).validate().is_err());
         let config = ZooKeeperConfig::new(["a:1", "b"]).root("/c").digest("u", "hidden");

@@ -20,6 +20,7 @@ pub(crate) fn kind_of(error: &Error, idempotency: Idempotency) -> BackendErrorKi
         Idempotency::ReadOnly => otherwise,
         Idempotency::Idempotent | Idempotency::AtMostOnce => BackendErrorKind::Indeterminate,
     };
+
     match error {
         Error::UnexpectedErrorCode(LOCAL_SESSION) => BackendErrorKind::InvalidConfig,
         // The reply was lost, or there was none.
@@ -93,6 +94,7 @@ pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) 
         BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper does not permit it"),
         _ => format!("{what}: ZooKeeper answered with an error: {error}"),
     };
+
     BackendError::new(kind, message).with_source(error)
 }
 
@@ -132,6 +134,7 @@ mod tests {
             (Error::MarshallingError, Kind::Corrupt, Kind::Corrupt),
             (Error::RuntimeInconsistent, Kind::Corrupt, Kind::Corrupt),
         ];
+
         for (error, read, write) in table {
             assert_eq!(kind_of(&error, Idempotency::ReadOnly), read, "{error}");
             assert_eq!(kind_of(&error, Idempotency::AtMostOnce), write, "{error}");

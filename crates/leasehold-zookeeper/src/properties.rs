@@ -23,17 +23,20 @@ const LAYOUTS: [Layout; 8] = [
 /// Checks a node name in every layout.
 fn node_name(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
+
     let mut clients = HashSet::new();
     for layout in LAYOUTS {
         let Some(name) = layout.parse_entry(text) else { continue };
         assert_eq!(layout.format_name(&name), text, "{layout:?}");
         assert!(name.original_zxid.is_none_or(|origin| origin >= 0));
         clients.insert(layout.display_name());
+
         for other in LAYOUTS.into_iter().filter(|other| other.display_name() != layout.display_name()) {
             let expected = if other == Layout::Native { Child::Ignored } else { Child::Foreign };
             assert_eq!(other.parse_name(text), expected, "{text:?} of {layout:?} in {other:?}");
         }
     }
+
     assert!(clients.len() <= 1, "{clients:?}");
     !clients.is_empty()
 }
@@ -47,14 +50,17 @@ fn directory(bytes: &[u8]) -> bool {
 fn directory_of(layout: Layout, lines: &[String]) -> bool {
     let children = Children::new(layout, lines, 7);
     assert!(children.names.len() <= lines.len());
+
     let attempts: HashSet<_> = children.names.iter().map(|name| name.attempt).collect();
     let zxids = (1..).zip(&children.names).map(|(zxid, name)| (*name, zxid)).collect();
     let saturated = children.is_saturated();
     let listing = if saturated { children.by_creation(zxids) } else { children.by_sequence() };
+
     let listed: Vec<_> = listing.contenders.iter().map(|contender| contender.attempt).collect();
     assert_eq!(listed.iter().copied().collect::<HashSet<_>>(), attempts);
     assert_eq!(listed.len(), attempts.len(), "each attempt is listed once");
     assert!(listed.iter().all(|attempt| listing.name_of(*attempt).is_some()));
+
     let refused = listing.check_no_foreign_node(&Directory { path: "/".into(), layout }).is_err();
     assert_eq!(refused, lines.iter().any(|line| layout.parse_name(line) == Child::Foreign));
     !listed.is_empty()

@@ -49,6 +49,7 @@ impl Scheme for ZooKeeperScheme {
             }
             (Some(_), Some(_)) => return Err(invalid("the URL's option auth must be digest or sasl".into())),
         };
+
         while let Some(share) = url.take_option("share") {
             config = match share.split_once(':') {
                 Some((scheme, id)) => config.share_with(scheme, id),
@@ -56,6 +57,7 @@ impl Scheme for ZooKeeperScheme {
                 None => return Err(invalid("the URL's option share must be everybody or SCHEME:ID".into())),
             };
         }
+
         #[cfg(feature = "tls")]
         if url.scheme() == "zookeepers" {
             config = config.tls(leasehold_tls::Tls::from_url(url)?);
@@ -63,6 +65,7 @@ impl Scheme for ZooKeeperScheme {
         if let Some(tick) = url.take_duration("tick")? {
             config = config.tick(tick);
         }
+
         let root = url.take_option("root");
         let mut backend = ZooKeeperBackend::new(config.root(root.as_deref().unwrap_or("/")))?;
         backend.has_ambiguous_root = root.is_none() && url.namespace()?.is_some();

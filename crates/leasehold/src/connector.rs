@@ -115,6 +115,7 @@ impl Connector {
             let detail = format!("{scheme:?} has no scheme name");
             return Err(Error::new(ErrorKind::InvalidArgument, "scheme", detail));
         }
+
         for name in scheme.names() {
             if !is_valid_scheme(name) {
                 let detail = format!(
@@ -177,6 +178,7 @@ impl Connector {
         let Some(scheme) = self.schemes.get(url.scheme()) else {
             return Err(self.no_backend_error(url.scheme()));
         };
+
         url.read_password().map_err(connect_error)?;
         if let Some(password) = self.password.clone() {
             url.set_password(password).map_err(connect_error)?;

@@ -135,6 +135,7 @@ impl Checker {
         let holds = holds::collect(history, self.grace);
         let queues = event_log::queues(history);
         let case = CheckInput { history, holds: &holds, queues: &queues, checker: self };
+
         let mut report = Report::count(history, &queues);
         report.violations = history.malformed();
         for check in [
@@ -155,6 +156,7 @@ impl Checker {
         if self.mutual_exclusion {
             report.violations.extend(mutual_exclusion::check(&case));
         }
+
         if report.stale_rejections < self.expected_rejections {
             let why = format!(
                 "{} stale accesses were rejected, and at least {} were expected",
@@ -162,6 +164,7 @@ impl Checker {
             );
             report.violations.push(Violation::new(history, ViolationKind::NotSeen, why, []));
         }
+
         report.violations.sort_by_key(|violation| violation.events.first().map(|(index, _)| *index));
         report
     }

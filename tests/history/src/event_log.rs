@@ -42,6 +42,7 @@ impl QueueHistory {
 pub(super) fn queues(history: &History) -> HashMap<&str, QueueHistory> {
     let mut queues: HashMap<&str, QueueHistory> = HashMap::new();
     let mut present: HashMap<(&str, &str), usize> = HashMap::new();
+
     for (index, event) in history.events().iter().enumerate() {
         match &event.kind {
             EventKind::EntryCreated { lock, entry, order, position, mode } => {
@@ -72,5 +73,6 @@ pub(super) fn queues(history: &History) -> HashMap<&str, QueueHistory> {
             _ => {}
         }
     }
+
     queues
 }

@@ -97,11 +97,13 @@ pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
         else {
             continue;
         };
+
         let process = operation.process.as_str();
         let observed = session.as_deref().and_then(|session| events_by_session.get(&(process, session)));
         let killed = history.killed(process);
         // A loss before the grant also ends the hold. Another check reports this case.
         let lost = observed.and_then(|observed| observed.lost).map(|lost| lost.max(granted));
+
         places.insert((process, operation.id), holds.len());
         holds.push(Hold {
             lock: lock.clone(),
@@ -116,6 +118,7 @@ pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
             deadline: observed.and_then(|observed| final_deadline(history, observed, grace)),
         });
     }
+
     let mut notified = |process, hold, index: usize| {
         if let Some(place) = places.get(&(process, hold)) {
             let notified = &mut holds[*place].ended;
@@ -130,6 +133,7 @@ pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
             _ => {}
         }
     }
+
     for operation in history.operations() {
         if let (Call::Downgrade { hold }, Completion::Done(_) | Completion::Unknown(_)) =
             (&operation.call, &operation.completion)
@@ -138,6 +142,7 @@ pub(super) fn collect(history: &History, grace: u64) -> Vec<Hold> {
             holds[*place].modes.push((history.moment(operation.begin), Mode::Shared));
         }
     }
+
     holds.sort_by_key(|hold| hold.granted);
     holds
 }

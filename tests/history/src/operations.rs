@@ -125,6 +125,7 @@ impl History {
             }
             _ => None,
         };
+
         self.malformed.extend(malformed);
     }
 
@@ -220,6 +221,7 @@ impl History {
         let end = Moment { at: u64::MAX, index: usize::MAX };
         let mut lasting: HashMap<u64, Moment> = HashMap::new();
         let mut spans: Vec<Span> = self.pauses.values().flatten().copied().collect();
+
         for (index, event) in self.events.iter().enumerate() {
             let now = Moment { at: event.at, index };
             match &event.kind {
@@ -233,6 +235,7 @@ impl History {
                 _ => {}
             }
         }
+
         spans.extend(lasting.into_values().map(|from| Span { from, to: end }));
         spans.sort_unstable_by_key(|span| span.from);
         spans

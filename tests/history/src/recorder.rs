@@ -113,6 +113,7 @@ impl Recorder {
     pub async fn record_session(self, session: String, cell: Arc<LivenessCell>) {
         let mut states = cell.subscribe();
         drop(cell);
+
         let mut written = None;
         loop {
             match *states.borrow_and_update() {
@@ -128,6 +129,7 @@ impl Recorder {
                     return self.record(EventKind::SessionLost { session, reason });
                 }
             }
+
             if states.changed().await.is_err() {
                 return;
             }

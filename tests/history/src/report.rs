@@ -47,6 +47,7 @@ impl Report {
                 Completion::Unknown(_) => report.unanswered += 1,
             }
         }
+
         for event in history.events() {
             let kind = match &event.kind {
                 EventKind::Lost { .. } => {
@@ -60,6 +61,7 @@ impl Report {
             };
             *report.faults.entry(kind.to_owned()).or_default() += 1;
         }
+
         let lives = queues.values().flat_map(|queue| &queue.entries);
         report.expiries =
             lives.filter(|entry| matches!(entry.removed, Some((_, RemovalCause::Expired)))).count();
@@ -92,8 +94,10 @@ impl fmt::Display for Report {
             self.expiries,
             self.stale_rejections
         )?;
+
         let faults: Vec<_> = self.faults.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
         writeln!(f, "faults: {}", if faults.is_empty() { "none".into() } else { faults.join(", ") })?;
+
         for violation in self.violations.iter().take(MAX_SHOWN) {
             writeln!(f, "{violation}")?;
         }

@@ -79,6 +79,7 @@ impl<'a> Picture<'a> {
             r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12">"#
         )?;
         writeln!(svg, r##"<rect width="{WIDTH}" height="{height}" fill="#fff"/>"##)?;
+
         self.axis(svg, lanes)?;
         for (lane, name) in self.processes.iter().chain(&self.faults).enumerate() {
             let y = self.y(lane);
@@ -89,6 +90,7 @@ impl<'a> Picture<'a> {
                 y + LANE - 2.0
             )?;
         }
+
         self.holds(svg)?;
         self.disturbances(svg)?;
         self.marks(svg)?;
@@ -155,6 +157,7 @@ impl<'a> Picture<'a> {
                 self.bar(svg, lane, at, at, r##"fill="#000""##, "killed")?;
             }
         }
+
         let mut healed = BTreeMap::new();
         for event in self.history.events().iter().rev() {
             match &event.kind {
@@ -172,6 +175,7 @@ impl<'a> Picture<'a> {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -191,12 +195,14 @@ impl<'a> Picture<'a> {
                 )?;
             }
         }
+
         for event in self.history.events() {
             if let (EventKind::Lost { reason, .. }, Some(lane)) = (&event.kind, self.lane(&event.process)) {
                 let style = r##"fill="#d00""##;
                 self.bar(svg, lane, event.at, event.at, style, &format!("lost: {reason}"))?;
             }
         }
+
         Ok(())
     }
 }

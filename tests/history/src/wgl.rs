@@ -126,6 +126,7 @@ pub fn linearizable<M: Model>(
         points.extend(operation.end.map(|end| (end, place, false)));
     }
     points.sort_unstable();
+
     let mut pending: BTreeSet<usize> = BTreeSet::new();
     let first = Configuration { state: model.initial(), returning: BTreeSet::new(), lost: BTreeSet::new() };
     let mut configurations = vec![first];
@@ -134,15 +135,18 @@ pub fn linearizable<M: Model>(
             pending.insert(place);
             continue;
         }
+
         let Some(reached) = returned(model, operations, &pending, place, configurations, most) else {
             return Linearizability::Undecided { operation: place };
         };
         if reached.is_empty() {
             return Linearizability::Broken { operation: place };
         }
+
         pending.remove(&place);
         configurations = settled(model, operations, &mut pending, reached);
     }
+
     Linearizability::Holds
 }
 
@@ -162,12 +166,14 @@ fn returned<M: Model>(
     let mut reached = Configurations::new();
     let mut open: VecDeque<_> = configurations.into_iter().filter(|start| seen.admit(start)).collect();
     let mut looked_at = 0;
+
     // Breadth first, so configurations with fewer operations keep redundant larger ones out.
     while let Some(mut configuration) = open.pop_front() {
         if configuration.returning.remove(&returns) {
             reached.admit(&configuration);
             continue;
         }
+
         let mut after_lost = None;
         for place in returning.iter().filter(|place| !configuration.returning.contains(place)) {
             let operation = &operations[*place].operation;
@@ -183,6 +189,7 @@ fn returned<M: Model>(
                     after_lost.iter().filter_map(step).collect()
                 }
             };
+
             for mut next in next {
                 next.returning.insert(*place);
                 if seen.admit(&next) {
@@ -190,11 +197,13 @@ fn returned<M: Model>(
                 }
             }
         }
+
         looked_at += 1;
         if looked_at > most {
             return None;
         }
     }
+
     Some(reached.into_iter().collect())
 }
 
@@ -238,6 +247,7 @@ fn with_lost<M: Model>(
         next.lost.insert(place);
         Some(next)
     };
+
     let mut seen = Configurations::new();
     let mut found = Vec::new();
     // Retry only operations that cannot apply at once. The rest would just overwrite the previous
@@ -245,6 +255,7 @@ fn with_lost<M: Model>(
     let mut later = Vec::new();
     // Equal operations are interchangeable.
     let mut distinct: Vec<usize> = Vec::new();
+
     for place in lost.iter().filter(|place| !configuration.lost.contains(place)) {
         if distinct.iter().any(|other| operations[*other].operation == operations[*place].operation) {
             continue;
@@ -255,6 +266,7 @@ fn with_lost<M: Model>(
             None => later.push(*place),
         }
     }
+
     let mut done = 0;
     while done < found.len() && found.len() < most {
         for place in &later {
@@ -267,5 +279,6 @@ fn with_lost<M: Model>(
         }
         done += 1;
     }
+
     found
 }

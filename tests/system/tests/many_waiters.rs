@@ -20,11 +20,13 @@ async fn a_thousand_wait(url: &str) -> JoinSet<()> {
     const WAITERS: usize = 1_000;
     let coordinator = leasehold::connect(url).await.unwrap();
     let held = coordinator.mutex("one").lock().await.unwrap();
+
     let mut waiters = JoinSet::new();
     for _ in 0..WAITERS {
         let mutex = coordinator.mutex("one");
         waiters.spawn(async move { mutex.lock().await.unwrap().release().await.unwrap() });
     }
+
     // Let all waiters start watching: their requests precede these on the shared connection.
     let other = coordinator.mutex("another");
     for _ in 0..10 {
@@ -32,6 +34,7 @@ async fn a_thousand_wait(url: &str) -> JoinSet<()> {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     assert!(waiters.try_join_next().is_none(), "a waiter was granted a held lock");
+
     waiters.spawn(async move {
         held.release().await.unwrap();
         drop(coordinator);

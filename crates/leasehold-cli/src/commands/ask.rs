@@ -40,6 +40,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
             "the holder of a redis-py key cannot be asked; leasehold force-release takes the lock from it";
         return Err(CliError::usage(message));
     }
+
     let coordinator = connection.connect().await?;
     let admin = lock_target.admin(&coordinator);
     let name = lock_target.name_or_path();
@@ -48,6 +49,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         None => 0,
     };
     close_session(&coordinator).await;
+
     if arguments.format.json {
         output::json(&json!({ "name": name, "asked": asked }))?;
     } else {

@@ -119,6 +119,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     if timetable.counts_seconds() {
         note("warning: the expression has six fields, so its first field counts seconds");
     }
+
     if let Some(count) = arguments.next {
         return print_next(&timetable, count, arguments.json);
     }

@@ -56,6 +56,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     let name = lock_target.name_or_path();
     let request = LockRequest::Leadership { value: arguments.value };
     lock_target.check_supports(&request)?;
+
     let mut signals = Signals::listen()?;
     let purpose = purpose_of(&arguments.command);
     let connect = Service::connect(connection, lock_target, arguments.ttl, &purpose, AcquireTimeout::Never);
@@ -79,6 +80,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
         Err(error) => Err(error),
     };
+
     service.shutdown().await;
     outcome
 }
@@ -96,6 +98,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
     let token = leadership.fencing_token().map(|token| token.to_string()).unwrap_or_default();
     let print = |json: Value, text: String| line_aside(if format.json { json.to_string() } else { text });
     let event = |event: &str| json!({ "event": event, "name": name, "token": token });
+
     let mut leading = pin!(print(event("leading"), format!("leading {name:?} with token {token}")).fuse());
     let loss = loop {
         tokio::select! {
@@ -122,6 +125,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
             (print(event("released"), format!("released {name:?}")), Ok(Exit::SUCCESS))
         }
     };
+
     let printed = async {
         if !leading.is_terminated() {
             leading.await?;

@@ -49,10 +49,12 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
             "there is no terminal to ask on; give --yes to release without a confirmation",
         ));
     }
+
     #[cfg(feature = "redis")]
     if arguments.lock_target.is_single_key() {
         return release_single_key(connection, arguments).await;
     }
+
     let coordinator = connection.connect().await?;
     let outcome = release(&coordinator, arguments).await;
     close_session(&coordinator).await;
@@ -96,6 +98,7 @@ async fn release_single_key(connection: &ConnectionArgs, arguments: &Arguments) 
             return Ok(Exit::SUCCESS);
         }
     }
+
     // The holder of a single key cannot be asked, so there is no grace period.
     let is_removed = lock.force_release(&holder).await?;
     let outcome = if is_removed { Released::ByForce } else { Released::ByHolder };
@@ -114,6 +117,7 @@ fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
         Released::ByHolder => ("by-holder", "the lock was released within the grace period"),
         Released::ByForce => ("by-force", "the lock was taken from its holder, which may still be working"),
     };
+
     if format.json {
         output::json(&json!({ "name": name, "released": word }))?;
     } else {

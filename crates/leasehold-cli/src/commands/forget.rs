@@ -26,9 +26,11 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let name = &arguments.name;
     let occurrence = arguments.occurrence.as_deref();
+
     let coordinator = connection.connect().await?;
     let deleted = occurrence::select(&coordinator, name, occurrence).delete().await;
     close_session(&coordinator).await;
+
     let subject = subject(name, occurrence);
     if !deleted? {
         let remedy = match occurrence {
@@ -37,6 +39,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         };
         return Err(CliError::new(NO_RECORD, format!("{subject} has no record; {remedy}")));
     }
+
     output::line(&format!("deleted the record of {subject}"))?;
     Ok(Exit::SUCCESS)
 }

@@ -40,6 +40,7 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let Arguments { name, occurrence, within, last, format } = arguments;
+
     let coordinator = connection.read_only()?.connect().await?;
     let history = occurrence::select(&coordinator, name, occurrence.as_deref()).history().await;
     let schedule = match &history {
@@ -55,9 +56,11 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     {
         history.retain(|occurrence| completed_at(occurrence).is_none_or(|time| time >= start));
     }
+
     let status = arguments.status(&history);
     let is_empty = history.is_empty();
     occurrence::keep_latest(&mut history, last.unwrap_or(usize::MAX));
+
     if format.json {
         output::write(&occurrence::json_lines(name, &history))?;
     } else if schedule.is_some() {

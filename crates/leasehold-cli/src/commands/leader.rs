@@ -27,6 +27,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if arguments.lock_target.is_single_key() {
         return Err(arguments.lock_target.unsupported("leader election", "select an election by its name"));
     }
+
     let coordinator = connection.read_only()?.connect().await?;
     let election = arguments.lock_target.election(&coordinator)?;
     let name = arguments.lock_target.name_or_path();
@@ -37,6 +38,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         close_session(&coordinator).await;
         return Ok(Exit::SUCCESS);
     }
+
     let mut leaders = election.watch()?;
     while let Some(leader) = leaders.next().await {
         print(name, leader.as_ref(), arguments.format)?;
@@ -48,6 +50,7 @@ fn print(name: &str, leader: Option<&Candidate>, format: Format) -> Result<(), C
     if format.json {
         return output::json(&json!({ "name": name, "leader": leader.map(leader_json) }));
     }
+
     match leader {
         // Another process wrote the value, so escape line breaks.
         Some(leader) => output::line(&String::from_utf8_lossy(leader.value()).escape_debug().to_string()),

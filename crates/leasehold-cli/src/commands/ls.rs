@@ -93,6 +93,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
              PATH --layout {layout}"
         )));
     }
+
     let coordinator = connection.read_only()?.connect().await?;
     let outcome = if arguments.watch {
         watch(&coordinator, arguments).await
@@ -111,6 +112,7 @@ async fn list(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     } else {
         StoredNames::read(admin, arguments.recipe, &arguments.prefix).await?
     };
+
     if queues.is_empty() && stored.is_empty() {
         note_empty(coordinator, arguments);
     }
@@ -188,6 +190,7 @@ async fn read_queues(admin: &Admin, arguments: &Arguments) -> Result<Vec<Queue>,
         let queues_of_kind: Vec<_> = reads.buffered(CONCURRENT_READS).try_collect().await?;
         queues.extend(queues_of_kind);
     }
+
     queues.retain(|queue| !queue.contenders.is_empty());
     Ok(queues)
 }
@@ -217,6 +220,7 @@ impl Queue {
         if holders.len() > 1 {
             holder += &format!(" +{}", holders.len() - 1);
         }
+
         vec![
             self.kind.cli_name(),
             self.name.escape_debug().to_string(),

@@ -44,6 +44,7 @@ pub(crate) fn run() -> CliResult {
 fn page() -> io::Result<Vec<u8>> {
     let mut command = Cli::command();
     command.build();
+
     let mut page = Vec::new();
     let man = Man::new(command.clone());
     man.render_title(&mut page)?;
@@ -57,6 +58,7 @@ fn page() -> io::Result<Vec<u8>> {
             subcommand_section(&mut page, subcommand)?;
         }
     }
+
     for (title, text) in [("EXIT STATUS", statuses()), ("ENVIRONMENT", ENVIRONMENT), ("EXAMPLES", EXAMPLES)] {
         section(&mut page, title, text)?;
     }

@@ -94,11 +94,13 @@ impl Arguments {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     let timeout = AcquireTimeout::start(arguments.wait, arguments.no_wait);
     let mut signals = Signals::listen()?;
+
     let purpose = purpose_of(&arguments.command);
     let coordinator = tokio::select! {
         connected = timeout.open_session(connection, arguments.ttl, &purpose) => connected?,
         signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
     };
+
     let mut job = coordinator.once(&arguments.name);
     if let Some(retention) = arguments.retention {
         job = job.retention(retention);
@@ -106,8 +108,10 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if let Some(occurrence) = &arguments.occurrence {
         job = job.occurrence(occurrence);
     }
+
     let lock = join_names(&arguments.name, arguments.occurrence.as_deref().unwrap_or_default());
     let blocker = Blocker::new(&coordinator, coordinator.admin(), Recipe::Once, &lock);
+
     let outcome = run_within(&job, &blocker, arguments, timeout, &mut signals).await;
     close_session(&coordinator).await;
     outcome
@@ -157,6 +161,7 @@ async fn run_within(
         }
     });
     let mut last_error = timeout.error(&arguments.name, arguments.quiet);
+
     loop {
         let is_busy = matches!(outcome, CallOutcome::Busy);
         match outcome {
@@ -217,12 +222,14 @@ async fn call_job(
                 Err(error) if error.is_retryable() => return Ok(CallOutcome::Unavailable(error.into())),
                 Err(error) => return Err(error.into()),
             };
+
             arguments.report(&format!("was completed at {}", format_timestamp(done.completed_at())));
             return Ok(CallOutcome::Ended(Exit::SUCCESS));
         }
         Ok(held) = granted => held,
         () = elapsed => return Ok(CallOutcome::TimedOut),
     };
+
     let Arguments { name, command, occurrence, limits, .. } = arguments;
     let policy = JobPolicy { is_retried: true, ..JobPolicy::new(limits) };
     let guard = AnyGuard::Job(held.clone());

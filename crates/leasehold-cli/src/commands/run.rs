@@ -107,6 +107,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
             "--min-hold is longer than --max-hold; lower the minimum or raise the maximum",
         ));
     }
+
     let request = match arguments.permits {
         Some(Permits { count, limit }) => LockRequest::Permits { count, limit },
         None if arguments.shared => LockRequest::Shared,
@@ -116,6 +117,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     let acquire_timeout = AcquireTimeout::start(arguments.wait, arguments.no_wait);
     let lock_target = &arguments.lock_target;
     lock_target.check_supports(&request)?;
+
     let mut signals = Signals::listen()?;
     let purpose = arguments.purpose.unwrap_or_else(|| purpose_of(&arguments.command));
     let connect = Service::connect(connection, lock_target, arguments.ttl, &purpose, acquire_timeout);
@@ -134,6 +136,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
         Ok(WaitOutcome::Signalled(signal)) => Ok(Exit::Signal(signal)),
         Err(error) => Err(error),
     };
+
     service.shutdown().await;
     outcome
 }

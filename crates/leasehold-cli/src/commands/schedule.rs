@@ -77,6 +77,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, Arguments { action }: Argum
         Action::Ls { .. } => connection.read_only()?.connect().await?,
         _ => connection.connect().await?,
     };
+
     let outcome = act(&coordinator.admin(), action).await;
     close_session(&coordinator).await;
     outcome

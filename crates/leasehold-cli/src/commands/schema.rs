@@ -32,6 +32,7 @@ pub(crate) fn run(arguments: &Arguments) -> CliResult {
             if arguments.fence_only { schema::fence_grant_sql(role) } else { schema::grant_sql(role) };
         sql += &grant.map_err(|error| CliError::usage(format!("--grant: {error}")))?;
     }
+
     output::write(&sql)?;
     Ok(Exit::SUCCESS)
 }

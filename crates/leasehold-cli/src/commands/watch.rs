@@ -52,6 +52,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
 
     let coordinator = connection.read_only()?.connect().await?;
     let admin = lock_target.admin(&coordinator);
+
     let mut queues = Vec::new();
     let mut watchers = Vec::new();
     for (kind, name) in lock_target.locks(&admin, *recipe).await? {
@@ -125,6 +126,7 @@ pub(super) fn frame(text: &str, size: Option<Winsize>) -> String {
         None => (0, 0),
     };
     let mut lines: Vec<_> = text.lines().map(|line| truncate_to_width(line, columns)).collect();
+
     // The last line is reserved for the cursor.
     let room = rows.saturating_sub(1);
     if room > 0 && lines.len() > room {
@@ -132,6 +134,7 @@ pub(super) fn frame(text: &str, size: Option<Winsize>) -> String {
         lines.truncate(room - 1);
         lines.push(format!("… and {hidden} more"));
     }
+
     // Start at the top left. Clear the rest of each line, then the rest of the screen.
     let lines: String = lines.iter().map(|line| format!("{line}\x1b[K\n")).collect();
     format!("\x1b[H{lines}\x1b[J")
@@ -145,6 +148,7 @@ mod tests {
     fn a_frame_fits_the_terminal() {
         let size = |rows, columns| Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
         let shown = |size| frame("head\n1\n2\n3\n", size).replace("\x1b[K", "").replace("\x1b[J", "");
+
         assert_eq!(shown(None), "\x1b[Hhead\n1\n2\n3\n");
         assert_eq!(shown(Some(size(5, 80))), "\x1b[Hhead\n1\n2\n3\n");
         assert_eq!(shown(Some(size(4, 80))), "\x1b[Hhead\n1\n… and 2 more\n");

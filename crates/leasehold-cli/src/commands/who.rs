@@ -39,10 +39,12 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> CliResult {
     arguments.lock_target.check_recipe(arguments.recipe)?;
     let connection = &connection.read_only()?;
+
     #[cfg(feature = "redis")]
     if arguments.lock_target.is_single_key() {
         return show_single_key(connection, arguments).await;
     }
+
     let coordinator = connection.connect().await?;
     let outcome = show(&coordinator, arguments).await;
     close_session(&coordinator).await;
@@ -62,6 +64,7 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         let locks = running.map(|found| join_names(job, &found.name.unwrap_or_default()));
         queues.extend(locks.filter(|lock| lock != name).map(|lock| (RecipeArg::Once, lock)));
     }
+
     let mut is_empty = true;
     let mut is_held = false;
     for (kind, name) in &queues {
@@ -69,8 +72,10 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
         if contenders.is_empty() {
             continue;
         }
+
         is_empty = false;
         is_held |= contenders.iter().any(ContenderInfo::holds);
+
         if arguments.format.json {
             output::json(&contender::queue_json(*kind, name, &contenders))?;
         } else {
@@ -78,9 +83,11 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
             output::write(&contender::table(&contenders))?;
         }
     }
+
     if is_empty && !arguments.format.json {
         output::line(&format!("{name:?} has no holder or waiter"))?;
     }
+
     for (job, records) in jobs.into_iter().filter(|(_, records)| !records.is_empty()) {
         show_records(&job, records, arguments.format)?;
     }
@@ -138,6 +145,7 @@ async fn show_single_key(connection: &ConnectionArgs, arguments: &Arguments) -> 
 
     let lock = connect(connection, &arguments.lock_target, None, AcquireTimeout::Never).await?;
     let holder = lock.holder().await?;
+
     if arguments.format.json {
         output::json(&holder_json(&lock, holder.as_ref()))?;
         return Ok(exit_for(holder.is_some()));

@@ -47,6 +47,7 @@ async fn explain(coordinator: &Coordinator, arguments: &Arguments) -> CliResult 
             let running = admin.names(kind.recipe(), join_names(&arguments.name, "")).await?;
             names.extend(running);
         }
+
         for name in names {
             let chain = admin.why(kind.recipe(), &name).await?;
             if !chain.links.is_empty() {
@@ -70,6 +71,7 @@ fn print(kind: RecipeArg, name: &str, chain: &WaitChain, format: Format) -> Resu
     // A forced release takes a shared lock from uninvolved holders too.
     let victim = chain.deadlock.iter().min_by_key(|link| link.holder.mode != Mode::Exclusive);
     let remedy = victim.map(release_command);
+
     if !format.json {
         let drawing: String = chain.links.iter().map(draw_link).collect();
         return output::write(&(drawing + &verdict(chain, remedy)));
@@ -106,6 +108,7 @@ fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
         };
         return format!("no deadlock found; {hint}\n");
     };
+
     let cycle: Vec<_> = chain.deadlock.iter().chain([first]).map(lock_name).collect();
     format!(
         "possible deadlock, unchanged for 2s: {}\n\
@@ -129,6 +132,7 @@ fn release_command(link: &WaitLink) -> String {
     let is_plain =
         link.name.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:".contains(character));
     let name = if is_plain { link.name.clone() } else { format!("'{}'", link.name.replace('\'', r"'\''")) };
+
     let separator = if link.name.starts_with('-') { "-- " } else { "" };
     format!("leasehold force-release --recipe {} {separator}{name}", RecipeArg::name_of(link.recipe))
 }

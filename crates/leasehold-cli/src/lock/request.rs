@@ -65,6 +65,7 @@ impl LockRequest {
             #[cfg(feature = "redis")]
             Service::SingleKey(lock) => {
                 lock_target.check_supports(self)?;
+
                 let guard = match acquire_timeout {
                     AcquireTimeout::Never => lock.lock().await,
                     AcquireTimeout::After(wait) => lock.try_lock_for(wait.remaining()).await,
@@ -130,6 +131,7 @@ impl LockRequest {
                 leadership.map(AnyGuard::Leadership)
             }
         };
+
         any_guard.optional()
     }
 }

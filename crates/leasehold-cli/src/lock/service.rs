@@ -31,6 +31,7 @@ impl Service {
             return single_key::connect(connection, lock_target, ttl, timeout).await.map(Service::SingleKey);
         }
         let _ = lock_target;
+
         timeout.open_session(connection, ttl, purpose).await.map(Service::Queues)
     }
 

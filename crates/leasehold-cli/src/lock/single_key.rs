@@ -25,6 +25,7 @@ pub(crate) async fn connect(
     if let Some(ttl) = ttl {
         builder = builder.ttl(ttl);
     }
+
     let client = match timeout.connect_limit() {
         Some(limit) => builder.connect_within(limit).await?,
         None => builder.connect().await?,
@@ -62,6 +63,7 @@ pub(crate) fn holder_json(lock: &SingleKeyLock, holder: Option<&SingleKeyHolder>
             "expires_in_seconds": holder.expires_in().map(|left| left.as_secs_f64()),
         })
     };
+
     let queue: Vec<_> = holder.map(entry).into_iter().collect();
     json!({ "recipe": "mutex", "name": lock.key(), "layout": "redis-py", "queue": queue, "waiters": null })
 }

@@ -78,6 +78,7 @@ impl LockTarget {
         if !self.is_single_key() || matches!(request, LockRequest::Mutex) {
             return Ok(());
         }
+
         let what = request.recipe();
         Err(self.unsupported(&format!("the {what} recipe"), "use a name instead of --path and --layout"))
     }
@@ -157,6 +158,7 @@ impl LockTarget {
         let target = self.name_or_path();
         let recipes = self.recipes(chosen);
         let mut locks: Vec<_> = recipes.iter().map(|kind| (*kind, target.to_owned())).collect();
+
         if self.layout.is_none() && recipes.contains(&RecipeArg::Once) {
             let runs = admin.names(Recipe::Once, join_names(target, "")).await?;
             locks.extend(runs.into_iter().map(|name| (RecipeArg::Once, name)));
@@ -181,6 +183,7 @@ impl LockTarget {
                 held.push(HeldLock { kind, name, holders });
             }
         }
+
         if held.len() <= 1 {
             return Ok(held.pop());
         }

@@ -91,6 +91,7 @@ impl DeadlineSender {
     fn send(&self, deadline: Timestamp) {
         let nanoseconds = u64::try_from(deadline.since_origin().as_nanos()).unwrap_or(u64::MAX);
         let message: Message = nanoseconds.to_ne_bytes();
+
         loop {
             match (&self.writer).write_all(&message) {
                 // This read fails only if the watchdog has emptied the pipe meanwhile.

@@ -124,8 +124,10 @@ impl Descendants {
         let Some(mut members) = self.members(spared) else {
             return self.groups().filter(|group| !spared.contains(group)).map(Target::Group).collect();
         };
+
         // The group witness would report the signal as the terminal's.
         members.retain(|member| is_kill || member.pid != self.group);
+
         let leaders: HashSet<_> = members.iter().map(|member| member.pid).chain(self.groups()).collect();
         let mut seen = HashSet::new();
         let mut targets = Vec::new();
@@ -148,6 +150,7 @@ impl Descendants {
         let root = self.root?;
         let tree = ProcessTree::open();
         let our_session = unistd::getsid(None);
+
         // Unlike rustix, nix allows the id 0 of a group or session in an outer PID namespace.
         let member = |id| {
             let pid = tree.pid(id)?;

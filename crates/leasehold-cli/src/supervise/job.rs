@@ -150,6 +150,7 @@ impl Job {
         become_subreaper().map_err(cannot_start)?;
         let inherited = own_descendants();
         let terminal = Terminal::open_controlling();
+
         let deadlines = DeadlineSender::new(session).map_err(cannot_start)?;
         let mut link = Link::spawn(command, environment, record, deadlines).map_err(cannot_start)?;
 
@@ -169,6 +170,7 @@ impl Job {
                 signalled => early_reports.push(signalled),
             }
         };
+
         let mut job = Self {
             control: JobControl::new(first, group, terminal),
             link,
@@ -304,9 +306,11 @@ impl Job {
                 None => return,
             }
         }
+
         if self.descendants.is_empty(self.witness.as_slice()) {
             self.delayed = None;
         }
+
         let delay = if self.delayed.is_some() { WITNESS_DELAY } else { Duration::ZERO };
         self.kill_within(self.grace.saturating_add(delay));
     }
@@ -323,6 +327,7 @@ impl Job {
             if !self.is_first_running && self.delayed.is_none() {
                 self.link.dismiss_witness();
             }
+
             if !self.is_watched && self.descendants.is_empty(&[]) {
                 return JobEvent::Gone;
             }
@@ -355,6 +360,7 @@ impl Job {
     /// process has terminated the job.
     pub(super) async fn finish(mut self, exit: Option<Exit>) -> JobEnd {
         self.link.dismiss_witness();
+
         // An orphaned witness would stay a zombie in a container without an init process.
         let reaped = async {
             while self.witness.is_some() && self.is_watched {
@@ -368,8 +374,10 @@ impl Job {
             }
         };
         let _ = timeout(WITNESS_TIMEOUT, reaped).await;
+
         self.link.kill_watchdog();
         self.control.finish(exit);
+
         JobEnd {
             is_interrupted: self.is_interrupted || self.is_signalled,
             is_expired: self.is_expired,
@@ -528,6 +536,7 @@ impl Job {
 
     fn interrupt_except(&mut self, signal: Signal, group: Option<Pid>) {
         self.is_interrupted = true;
+
         let spared: Vec<_> = self.witness.into_iter().chain(group).collect();
         // A stopped process cannot handle the signal.
         self.descendants.signal(&[signal, Signal::CONT], &spared);

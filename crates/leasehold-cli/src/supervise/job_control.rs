@@ -68,6 +68,7 @@ impl JobControl {
             lacks_terminal: false,
             had_terminal: false,
         };
+
         // The command may have been stopped for reading before it had the terminal.
         control.resume();
         control
@@ -100,6 +101,7 @@ impl JobControl {
         {
             terminal.give_to(self.foreground);
         }
+
         self.signal_group(Signal::CONT);
     }
 
@@ -154,7 +156,9 @@ impl JobControl {
         if matches!(signal, Some(Signal::TTIN | Signal::TTOU)) {
             return self.handle_terminal_request(group);
         }
+
         self.is_first_stopped = true;
+
         // The `suspend` of a shell sends SIGSTOP to a group without a witness.
         let is_by_key =
             signal == Some(Signal::TSTP) || self.is_group_stopped || terminal.is_foreground(Some(self.first));

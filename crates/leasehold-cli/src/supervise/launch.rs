@@ -31,6 +31,7 @@ pub(super) fn own_command() -> io::Result<Command> {
         // Linux needs `/proc` for the answer.
         Err(error) => return std::env::args_os().next().map(Command::new).ok_or(error),
     };
+
     // An upgrade may have replaced the file.
     let file = if program.exists() { &program } else { Path::new("/proc/self/exe") };
     let mut command = Command::new(file);
@@ -62,8 +63,10 @@ pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult
     if !is_parent_alive {
         return Ok(Exit::SUCCESS);
     }
+
     SigSet::empty().thread_set_mask().map_err(|error| CliError::os("cannot unblock signals", error))?;
     let error = Command::new(&program).args(arguments).exec();
+
     let status = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
     let reason = explain_exec_error(&program, &error);
     Err(CliError::new(status, format!("cannot run {}: {reason}", program.display())))
@@ -79,21 +82,25 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
     if error.kind() != io::ErrorKind::NotFound {
         return error.to_string();
     }
+
     // The file exists, so the missing file is the program that runs it.
     if let Some(file) = find_executable(&text) {
         let content = fs::read(file).unwrap_or_default();
         let Some(script) = content.strip_prefix(b"#!") else {
             return format!("the loader or interpreter that it needs cannot be run on this machine: {error}");
         };
+
         let line = script.split(|byte| *byte == b'\n').next().unwrap_or_default();
         return format!(
             "the interpreter of its first line cannot be run: {:?}",
             String::from_utf8_lossy(line)
         );
     }
+
     if path.is_file() {
         return format!("no command has this name; the file here is ./{text}");
     }
+
     // A file name with spaces looks like a command line, so the hint has a condition.
     if text.contains(' ') {
         let quoted = text.replace('\'', r"'\''");
@@ -101,6 +108,7 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
             "{error}; if this is a command line and not one file name, a shell runs it: sh -c '{quoted}'"
         );
     }
+
     error.to_string()
 }
 
@@ -119,6 +127,7 @@ pub(crate) fn find_executable(program: &str) -> Option<PathBuf> {
 #[cfg(target_os = "linux")]
 fn exit_with_parent(parent: Option<i32>) -> Result<bool, CliError> {
     use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+
     set_parent_process_death_signal(Some(Signal::KILL))
         .map_err(|error| CliError::os("cannot bind the command to this process", error))?;
     Ok(getppid().map(Pid::as_raw_pid) == parent)

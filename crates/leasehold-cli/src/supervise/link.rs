@@ -57,6 +57,7 @@ impl Order {
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&descriptors));
         sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+
         let words = self.command.iter().map(|word| word.as_bytes()).collect::<Vec<_>>().join(&0);
         socket.write_all(&words.len().to_ne_bytes())?;
         socket.write_all(&words)
@@ -66,19 +67,23 @@ impl Order {
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(3))];
         let mut control = RecvAncillaryBuffer::new(&mut space);
         recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::empty())?;
+
         let descriptors = match control.drain().next() {
             Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
             _ => Vec::new(),
         };
         let [stdin, witness_stdin, deadlines]: [OwnedFd; 3] =
             descriptors.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+
         fcntl_setfd(&stdin, FdFlags::CLOEXEC)?;
         fcntl_setfd(&witness_stdin, FdFlags::CLOEXEC)?;
         fcntl_setfd(&deadlines, FdFlags::CLOEXEC)?;
+
         let mut length = [0; size_of::<usize>()];
         socket.read_exact(&mut length)?;
         let mut words = vec![0; usize::from_ne_bytes(length)];
         socket.read_exact(&mut words)?;
+
         let command = words.split(|byte| *byte == 0).map(|word| OsString::from_vec(word.to_vec())).collect();
         Ok(Self { command, stdin, witness_stdin, deadlines })
     }
@@ -129,6 +134,7 @@ impl Report {
             Report::Expired => "expired\n".to_owned(),
             Report::Childless => "childless\n".to_owned(),
         };
+
         // An error means that leasehold has exited, which the watchdog's main thread notices.
         let _ = socket.write_all(line.as_bytes());
     }
@@ -182,6 +188,7 @@ impl Link {
     ) -> io::Result<Self> {
         let (socket, peer) = UnixStream::pair()?;
         let (witness_stdin, witness_input) = io::pipe()?;
+
         let mut watchdog = own_command()?;
         watchdog.arg(WATCHDOG_ARG).args(record).process_group(0).stdin(OwnedFd::from(peer));
         for (name, value) in environment {
@@ -190,10 +197,12 @@ impl Link {
                 None => watchdog.env_remove(name),
             };
         }
+
         let child_changes = unix::signal(SignalKind::child())?;
         let process = watchdog.spawn()?;
         // Closes our copy of the watchdog's end.
         drop(watchdog);
+
         let stdin = io::stdin().as_fd().try_clone_to_owned()?;
         let order = Order {
             command: command.to_vec(),
@@ -202,6 +211,7 @@ impl Link {
             deadlines: deadlines.receiving_end()?,
         };
         order.send(&socket)?;
+
         socket.set_nonblocking(true)?;
         let reports = BufReader::new(tokio::net::UnixStream::from_std(socket)?).lines();
         Ok(Self { process, reports, deadlines, child_changes, witness_input: Some(witness_input) })

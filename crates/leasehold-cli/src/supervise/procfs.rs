@@ -67,6 +67,7 @@ impl ProcessTree {
         if let Some(scanned) = &self.scanned {
             return Some(scanned.get(&parent).cloned().unwrap_or_default());
         }
+
         let lists =
             threads.map(|thread| fs::read_to_string(format!("/proc/{parent}/task/{thread}/children")));
         let lists: String = lists.flatten().collect();
@@ -110,10 +111,12 @@ mod tests {
     #[test]
     fn a_child_is_found_with_and_without_the_children_files() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
+
         for tree in [ProcessTree::open(), ProcessTree { scanned: Some(scan()), ..ProcessTree::open() }] {
             let children = tree.children(own_id().unwrap()).unwrap();
             assert!(children.into_iter().any(|id| tree.pid(id) == Some(Pid::from_child(&child))));
         }
+
         child.kill().unwrap();
         child.wait().unwrap();
     }

@@ -71,6 +71,7 @@ impl Signals {
 
     fn install() -> std::io::Result<Self> {
         print_notes_aside()?;
+
         let is_heard = |kind: &Signal| !is_ignored_by("self", *kind);
         let last = Arc::<AtomicUsize>::default();
         for (kind, value) in [(Signal::TSTP, STOP), (Signal::CONT, CONTINUE)] {
@@ -78,6 +79,7 @@ impl Signals {
                 flag::register_usize(kind.as_raw(), last.clone(), value)?;
             }
         }
+
         let mut streams = Vec::new();
         let exit_requested = Arc::<AtomicBool>::default();
         let unreported = Arc::<AtomicUsize>::default();
@@ -89,9 +91,11 @@ impl Signals {
             // Handlers run in the order of their registration.
             streams.push((kind, signal(SignalKind::from_raw(kind.as_raw()))?));
         }
+
         // A child does not inherit a handler, so its SIGTERM and SIGCHLD have the default action.
         flag::register(Signal::TERM.as_raw(), Arc::default())?;
         let child_changes = signal(SignalKind::child())?;
+
         SigSet::empty().thread_set_mask()?;
         reap_children();
         Ok(Self { streams, last, exit_requested, unreported, child_changes })
@@ -127,6 +131,7 @@ impl Signals {
             while self.child_changes.poll_recv(context).is_ready() {
                 reap_children();
             }
+
             for (kind, stream) in &mut self.streams {
                 while stream.poll_recv(context).is_ready() {
                     let _ = self.unreported.compare_exchange(
@@ -226,6 +231,7 @@ pub(crate) fn exit_by_signal(signal: Signal) {
     if rustix::process::getpid().is_init() {
         return;
     }
+
     // Only the command's core dump is useful, so disable ours.
     let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());

@@ -85,6 +85,7 @@ pub(crate) async fn run(
             }
         }
     }
+
     match guard.release().await {
         Ok(()) => outcome,
         Err(error) if error.kind() == ErrorKind::Lost && was_lost && outcome.is_ok() => {
@@ -116,6 +117,7 @@ pub(crate) async fn supervise(
         let loss = guard.lost().await;
         return Err(CliError::new(LOST, format!("{name:?} was lost before the command had started: {loss}")));
     }
+
     let mut environment = vec![
         ("LEASEHOLD_TOKEN", guard.fencing_token().map(|token| token.to_string())),
         ("LEASEHOLD_NAME", Some(name.to_owned())),
@@ -258,6 +260,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
 
     fn handle_loss(&mut self, loss: &Loss) {
         self.is_lost = true;
+
         let why = format!("{:?} was lost: {loss}", self.name);
         if !self.policy.needs_lock() {
             return note(&format!("{why}; the command continues without the lock"));
@@ -269,6 +272,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             self.end_job();
         }
         self.job.expire_at_kill();
+
         self.record(LOST, why);
     }
 
@@ -322,6 +326,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
 
         self.had_sigterm = true;
         self.job.request_stop();
+
         if self.job.may_finish() {
             let time = humantime::format_duration(self.policy.finish_time);
             note(&format!(

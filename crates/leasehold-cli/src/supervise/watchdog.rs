@@ -60,6 +60,7 @@ pub(crate) fn run_watchdog(record: Option<OsString>) -> CliResult {
     let socket = io::stdin().as_fd().try_clone_to_owned();
     let socket = socket.map_err(|error| CliError::os("cannot read the standard input", error))?;
     let socket = Arc::new(UnixStream::from(socket));
+
     // Without a record, the lock is free after the TTL.
     let record = match record {
         Some(path) if cfg!(target_os = "linux") => JobRecord::open(path.as_ref()).ok(),
@@ -89,6 +90,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     // A stopped watchdog could not kill the job.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::CONT))?;
+
     let Order { command, stdin, witness_stdin, deadlines } = Order::receive(socket)?;
     let mut deadlines = DeadlineReceiver::new(deadlines, Clock::system());
 
@@ -101,6 +103,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
             reap(first, witness, group_witness, &announced, &reports);
         }
     })?;
+
     // A job that sends SIGTERM to its parent means leasehold.
     thread::Builder::new().spawn(move || {
         while SigSet::from(SIGTERM).wait().is_ok() {
@@ -125,6 +128,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
 
     let job = Descendants { root: own_id(), strangers: Vec::new(), first, group };
     let deadline = deadlines.wait();
+
     // The signal witness outlasts a job that has ended by itself.
     if deadline == DeadlineState::Passed && !job.is_empty(witness.as_slice()) {
         let _ = announce.send(Report::Expired);
@@ -164,6 +168,7 @@ fn reap(
             Err(Errno::CHILD) => return Report::Childless.send(socket),
             _ => continue,
         };
+
         for report in announced.try_iter() {
             report.send(socket);
         }

@@ -83,10 +83,12 @@ pub(crate) fn run_witness() -> Exit {
 fn report_signals() -> io::Result<()> {
     set_own_name("lh-witness");
     let socket = UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?);
+
     // The job ignores the same signals, as under `nohup`.
     let heard = TERMINAL_SIGNALS.into_iter().filter(|kind| !is_ignored_by("self", *kind));
     let awaited = heard.chain([LAST_SIGNAL]).map(|kind| signal::Signal::try_from(kind.as_raw()));
     let awaited = awaited.collect::<Result<SigSet, _>>()?;
+
     thread::Builder::new().spawn(|| {
         let _ = io::stdin().read(&mut [0]);
         let _ = kill_process(getpid(), LAST_SIGNAL);
@@ -94,6 +96,7 @@ fn report_signals() -> io::Result<()> {
 
     // The watchdog waits for this byte before it starts the job.
     io::stderr().write_all(&[0])?;
+
     loop {
         let signal = awaited.wait()? as i32;
         if signal == LAST_SIGNAL.as_raw() {

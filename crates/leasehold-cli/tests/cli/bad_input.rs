@@ -43,6 +43,7 @@ async fn every_duration_with_the_unit_m_is_refused_with_both_spellings() {
         assert_eq!((ended.status.code(), said.lines().count()), (Some(64), 1), "{arguments:?}: {said}");
         assert!(said.contains(r#""1h5m" for minutes or "1h5months""#), "{url} {arguments:?}: {said}");
     };
+
     let url = "zookeeper://127.0.0.1:1";
     for subcommand in ["run", "once", "elect", "force-release", "doctor"] {
         let help = text(&output(url, &[subcommand, "--help"]).await.stdout);
@@ -52,9 +53,11 @@ async fn every_duration_with_the_unit_m_is_refused_with_both_spellings() {
             assert_refused(url, &[subcommand, option, "1h5M"]).await;
         }
     }
+
     for option in ["ttl", "connect_timeout", "request_timeout", "tick"] {
         assert_refused(&format!("{url}?{option}=1h5M"), &["ls"]).await;
     }
+
     let single_key = ["who", "--layout", "redis-py", "--path", "key"];
     assert_refused("redis://127.0.0.1:1?ttl=1h5M", &single_key).await;
 }

@@ -64,11 +64,13 @@ async fn the_manual_page_renders_without_warnings_in_80_columns() {
     groff.args(["-man", "-Kutf8", "-Tutf8", "-ww", "-rLL=80n", "-P-cbou"]).kill_on_drop(true);
     groff.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut groff = groff.spawn().expect("Debian package groff-base, as ci/install.sh installs it");
+
     let mut input = groff.stdin.take().unwrap();
     let (_, set) = tokio::join!(
         async move { input.write_all(page.as_bytes()).await.unwrap() },
         timeout(TEST_TIMEOUT, groff.wait_with_output())
     );
+
     let set = set.expect("the process exits").unwrap();
     assert_eq!(text(&set.stderr), "");
     let shown = text(&set.stdout);
@@ -115,6 +117,7 @@ async fn completions_load_and_complete() {
             assert!(!script.contains(hidden), "{shell}: internal arguments are not completed");
         }
     }
+
     let script = stdout_of(&["completions", "bash"]).await;
     let ask = r#"
         set -eu
@@ -124,6 +127,7 @@ async fn completions_load_and_complete() {
         COMP_WORDS=(leasehold run a --on-lost '') COMP_CWORD=4
         _leasehold leasehold '' --on-lost
         printf '%s\n' "${COMPREPLY[@]}""#;
+
     let mut bash = Command::new("bash");
     bash.args(["-c", &format!("{script}\n{ask}")]).stdin(Stdio::null()).kill_on_drop(true);
     let message = timeout(TEST_TIMEOUT, bash.output()).await.expect("the process exits").unwrap();

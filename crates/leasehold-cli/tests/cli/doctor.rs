@@ -69,6 +69,7 @@ async fn reports_lost_etcd_quorum_and_unreachable_members() {
         format!("etcd://{}/doctor?connect_timeout=2s&request_timeout=2s", cluster.endpoints().join(","));
     cluster.node(1).kill().await;
     cluster.node(2).pause();
+
     // The remaining member needs time to notice the lost majority.
     let findings = timeout(TEST_TIMEOUT, async {
         loop {
@@ -80,6 +81,7 @@ async fn reports_lost_etcd_quorum_and_unreachable_members() {
         }
     });
     let findings = findings.await.expect("a finding of the lost majority");
+
     for silent in [1, 2] {
         let endpoint = format!("{}: ", cluster.node(silent).endpoint());
         assert_eq!(count(&findings, "server", "problem", &endpoint), 1, "{findings:?}");

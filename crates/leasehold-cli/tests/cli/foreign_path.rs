@@ -33,12 +33,14 @@ fn etcdctl(server: &EtcdServer, arguments: &[&str]) -> Command {
 #[ignore = "needs etcdctl"]
 async fn etcdctl_and_the_command_keep_each_other_out() {
     let server = EtcdServer::start(ServerOptions::default()).await;
+
     // While etcdctl holds the lock, `run` fails and the holder is listed.
     let script = format!(
         "{BINARY} run {place} --no-wait -- true; echo $?; {BINARY} who {place} --json",
         place = TARGET_ARGS.join(" ")
     );
     let inside = run_to_end(etcdctl(&server, &["lock", "/app/lock", "--", "sh", "-c", &script])).await;
+
     let message = String::from_utf8(inside.stdout).unwrap();
     let (status, shown) = message.split_once('\n').unwrap();
     assert_eq!(status, "75", "{message}");
@@ -55,9 +57,11 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     holding.stdin(Stdio::piped());
     let mut holding = Worker::spawn(holding);
     holding.expect("in").await;
+
     let mut waiting = etcdctl(&server, &["lock", "/app/lock", "echo", "theirs"]);
     waiting.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true);
     let mut waiting = waiting.spawn().unwrap();
+
     let two = [&["who"], &TARGET_ARGS[..], &["--json"]].concat();
     timeout(TEST_TIMEOUT, async {
         loop {
@@ -71,6 +75,7 @@ async fn etcdctl_and_the_command_keep_each_other_out() {
     .await
     .expect("etcdctl waits in the queue");
     assert!(waiting.try_wait().unwrap().is_none(), "etcdctl waits");
+
     holding.send("go on").await;
     holding.expect("out").await;
     let theirs = timeout(TEST_TIMEOUT, waiting.wait_with_output()).await.expect("etcdctl acquires").unwrap();

@@ -44,6 +44,7 @@ async fn thirty_jobs_wait_out_an_election<S: Service>(scheme: &str) {
     let follower = cluster.node((leader + 1) % 3);
     follower.kill().await;
     cluster.node(leader).kill().await;
+
     // Each job has its own link to the remaining server, which shows that the job has tried.
     let remaining = cluster.node((leader + 2) % 3).endpoint();
     let down = [follower, cluster.node(leader)];
@@ -53,6 +54,7 @@ async fn thirty_jobs_wait_out_an_election<S: Service>(scheme: &str) {
         let url = format!("{scheme}://{hosts}/prod?connect_timeout=90s");
         command(&url, &["run", &format!("job-{job}"), "--", "echo", "ran"]).output()
     }));
+
     let election = async {
         until(async || links.iter().all(|link| link.counts().accepted > 1)).await;
         follower.restart().await;

@@ -99,6 +99,7 @@ async fn why_finds_a_cycle_of_nested_runs_and_prints_a_command_that_ends_it() {
         for (held, awaited) in names.iter().zip(names.iter().cycle().skip(1)) {
             runs.push(start_nested(&job, url, held, awaited).await);
         }
+
         for (run, awaited) in runs.iter_mut().zip(names.iter().cycle().skip(1)) {
             assert_eq!(
                 json_output(url, &["why", names[0], "--json"]).await["remedy"],
@@ -107,12 +108,15 @@ async fn why_finds_a_cycle_of_nested_runs_and_prints_a_command_that_ends_it() {
             run.send("").await;
             wait_until_queued(url, awaited, 2).await;
         }
+
         let found = json_output(url, &["why", names[0], "--json"]).await;
         let holders = found["deadlock"].as_array().unwrap().iter().map(|link| link["holder"]["pid"].as_u64());
         assert!(holders.eq(runs.iter().map(|run| run.pid().map(u64::from))), "{found}");
+
         let drawn = text(&output(url, &["why", names[0]]).await.stdout);
         let remedy = drawn.lines().last().unwrap().trim();
         assert!(drawn.contains("possible deadlock") && remedy == found["remedy"], "{drawn}");
+
         job.shell(url, &format!("{} --yes", remedy.replacen("leasehold", "$L", 1))).wait().await;
         for run in &mut runs[1..] {
             run.expect("granted").await;

@@ -53,12 +53,14 @@ async fn a_key_or_a_hangup_ends_the_job_and_prevents_the_record() {
             let job = Job::new(GRACEFUL_SCRIPT);
             let line = format!("leasehold once a --grace 100ms -- {wrapper} sh job");
             let (mut shell, Processes { leasehold, .. }) = start(url, &job, &line);
+
             // At the exit of a session's leader, only the foreground group gets SIGHUP.
             if key == "hangup" {
                 drop(shell);
             } else {
                 shell.type_text(key);
             }
+
             wait_until_exited(leasehold).await;
             assert_eq!(
                 (status(url, &["history", "a"]).await, job.is_gone()),
@@ -89,6 +91,7 @@ async fn ctrl_z_stops_all_processes_until_any_process_continues_the_command() {
         let job = Job::new(GRACEFUL_SCRIPT);
         let line = format!("leasehold run a --ttl 1h --grace 0s -- {wrapper} sh job");
         let (mut shell, Processes { leasehold, first, worker }) = start(url, &job, &line);
+
         if stop == "key" {
             shell.type_text(CTRL_Z);
         } else {
@@ -97,12 +100,14 @@ async fn ctrl_z_stops_all_processes_until_any_process_continues_the_command() {
         shell.expect("Stopped");
         let all = [leasehold, first, worker];
         wait_until("all are stopped", || all.into_iter().all(is_stopped)).await;
+
         if resume == "fg" {
             shell.type_line("fg")
         } else {
             send(first, Signal::CONT)
         }
         wait_until("all run", || all.into_iter().all(|pid| is_running(pid) && !is_stopped(pid))).await;
+
         send(leasehold, Signal::TERM);
         wait_until_exited(leasehold).await;
     }

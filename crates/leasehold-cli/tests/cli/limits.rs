@@ -173,6 +173,7 @@ async fn a_command_of_another_user_is_waited_for() {
     const NOBODY: u32 = 65534;
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
+
     let directory = tempfile::tempdir().unwrap();
     let copy = |program: &str, mode| {
         let copy = directory.path().join(std::path::Path::new(program).file_name().unwrap());
@@ -184,11 +185,13 @@ async fn a_command_of_another_user_is_waited_for() {
     let leasehold = copy(BINARY, 0o755);
     // The copy of setpriv is setuid root.
     let as_root = copy("/usr/bin/setpriv", 0o4755);
+
     let mut run = tokio::process::Command::new(leasehold);
     run.args(["run", "a", "--max-hold", "1s", "--grace", "100ms", "--"]).arg(as_root);
     run.args(["--reuid=0", "--clear-groups", "sh", "-c", "setsid sh -c 'sleep 4; echo done' & sleep 2"]);
     run.uid(NOBODY).gid(NOBODY).env("LEASEHOLD_URL", url).current_dir("/");
     let ended = run.output().await.unwrap();
+
     let message = text(&ended.stderr);
     assert_eq!((ended.status.code(), text(&ended.stdout).trim()), (Some(74), "done"), "{message}");
     assert!(message.contains("another user") && !message.contains("was ended"), "{message}");
@@ -202,6 +205,7 @@ async fn an_upgrade_of_the_program_does_a_waiting_run_no_harm() {
     let directory = tempfile::tempdir().unwrap();
     let program = directory.path().join("leasehold");
     copy_program(BINARY, &program);
+
     let (mut first, _) = spawn_holder(url, "a", &[]).await;
     let mut waits = tokio::process::Command::new(&program);
     let waits = waits.args(["run", "a", "--", "echo", "in"]).env("LEASEHOLD_URL", url).output();
@@ -212,6 +216,7 @@ async fn an_upgrade_of_the_program_does_a_waiting_run_no_harm() {
         first.terminate();
         wait_for_exit_code(&mut first).await;
     };
+
     let (ended, ()) = tokio::join!(waits, replaced);
     let ended = ended.unwrap();
     assert_eq!((ended.status.code(), text(&ended.stdout).trim()), (Some(0), "in"), "{}", text(&ended.stderr));

@@ -12,10 +12,12 @@ async fn an_error_is_one_line_with_cause_and_remedy() {
             ["ACL", "SETUSER", name, "on", ">pw", "~{team}*", "&*", "+@connection", "+time", "+info", rights];
         server.command(&user).await;
     }
+
     let at = server.endpoint();
     let redis = &format!("redis://{at}");
     let run = |url: &str| (url.to_owned(), vec!["run", "x", "--no-wait", "--", "true"]);
     let call = |arguments: &[&'static str]| (redis.clone(), arguments.to_vec());
+
     for ((url, arguments), status, cause, remedy) in [
         (run(""), 64, "no service is named", "LEASEHOLD_URL"),
         (run("host:1"), 64, "lacks a scheme", "etcd://"),
@@ -80,6 +82,7 @@ async fn an_error_is_one_line_with_cause_and_remedy() {
         let ended = output(&url, &arguments).await;
         let message = text(&ended.stderr);
         let label = format!("{url} {arguments:?}: {message}");
+
         assert_eq!(ended.status.code(), Some(status), "{label}");
         assert!(
             message.contains(cause) && message.contains(remedy) && message.lines().count() == 1,

@@ -155,6 +155,7 @@ async fn the_server_user_and_database_are_those_of_psql() {
     if query(&site.servers[0], &format!("SELECT 1 FROM pg_roles WHERE rolname = '{me}'")).await.is_empty() {
         query(&site.servers[0], &format!("CREATE ROLE \"{me}\" LOGIN SUPERUSER")).await;
     }
+
     site.assert_like_psql(&[
         ("postgresql://shop@127.0.0.1:$A", "shop shop a tcp"),
         ("postgres://127.0.0.1:$A/shop", &format!("{me} shop a tcp")),
@@ -192,6 +193,7 @@ async fn encryption_and_verification_are_those_of_psql() {
     let mut site = Site::new();
     let authority = Authority::new("ca");
     let stranger = Authority::new("stranger");
+
     site.write("ca.crt", &authority.pem);
     site.write("stranger.crt", &stranger.pem);
     site.write_identity("a", &authority.sign_for(&["localhost"]));
@@ -201,6 +203,7 @@ async fn encryption_and_verification_are_those_of_psql() {
     site.write_identity("home/.postgresql/postgresql", &authority.sign_client("certified"));
     site.start().await;
     site.start().await;
+
     site.assert_like_psql(&[
         ("postgres://shop@localhost:$A", "shop shop a tls"),
         ("postgres://shop@localhost:$A?sslmode=disable", "shop shop a tcp"),
@@ -267,9 +270,11 @@ async fn certificates_from_the_manual_work_as_with_psql() {
         cp twin.key d.key",
     )
     .await;
+
     for _ in 0..4 {
         site.start().await;
     }
+
     site.assert_like_psql(&[
         ("postgres://shop@localhost:$A?sslmode=verify-full&sslrootcert=a.crt", "shop shop a tls"),
         ("postgres://shop@127.0.0.1:$A?sslmode=verify-full&sslrootcert=a.crt", "!another host"),

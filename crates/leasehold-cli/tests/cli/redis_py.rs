@@ -143,6 +143,7 @@ async fn unsupported_operations_on_a_single_key_are_refused() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let etcd = &format!("etcd://{}", etcd.endpoint());
     server.command(&["LPUSH", "list", "a"]).await;
+
     let run = ["--", "true"];
     for (url, arguments, status, hint) in [
         (redis, args_with_target("run", &[&["--shared"], &run[..]].concat()), 64, "read/write lock"),

@@ -106,6 +106,7 @@ async fn the_fence_alone_rejects_a_stale_script() {
         query(&server, "SELECT tablename FROM pg_tables WHERE schemaname = 'leasehold'").await,
         ["fences"]
     );
+
     let at_epoch = async |epoch: u32| {
         run_example(&format!("redis://{}?epoch={epoch}", redis.endpoint()), &database(&server, "app")).await
     };
@@ -113,6 +114,7 @@ async fn the_fence_alone_rejects_a_stale_script() {
     assert_names_remedy(&at_epoch(0).await, 3, "stale fencing token");
     assert!(at_epoch(1).await.status.success());
     assert_eq!(query(&server, "SELECT number FROM invoices").await, ["1", "2"]);
+
     let unfenced =
         Command::new("psql").args(["-Xc", "DELETE FROM invoices", &database(&server, "app")]).output();
     assert_names_remedy(&unfenced.await.unwrap(), 1, "is not fenced");
@@ -124,6 +126,7 @@ async fn commands_without_a_lock_of_the_user_create_nothing() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let plain = server.url("cli");
     let separator = if plain.contains('?') { '&' } else { '?' };
+
     for url in [&plain, &format!("{plain}{separator}create_schema=true")] {
         for line in [
             "who a",
@@ -144,6 +147,7 @@ async fn commands_without_a_lock_of_the_user_create_nothing() {
             assert!(schemas.is_empty(), "{line}");
         }
     }
+
     install(&server, &[], "").await;
     assert_eq!(status(&plain, &["ls"]).await, Some(0));
 }
@@ -169,6 +173,7 @@ async fn the_guides_restore_keeps_jobs_out_and_loses_no_record() {
     let old = url(&server, "app");
     let endpoint = server.endpoint();
     let new = old.replace("/postgres/", "/restored/");
+
     let (host, port) = endpoint.split_once(':').unwrap();
     let run = async |line: &str| {
         let mut shell = Command::new("sh");
@@ -176,15 +181,18 @@ async fn the_guides_restore_keeps_jobs_out_and_loses_no_record() {
         let ended = shell.args(["-c", line]).current_dir(server.dir()).output().await.unwrap();
         assert!(ended.status.success(), "{line}: {ended:?}");
     };
+
     assert_eq!(status(&old, &["once", "billing", "--", "true"]).await, Some(0));
     run("pg_dump --format=custom --file=shop.dump").await;
     let before = token(&old).await;
+
     let guide = include_str!("../../../leasehold/src/guide/postgres.md").lines();
     for line in guide.skip_while(|line| !line.contains("CREATE DATABASE")).take_while(|line| *line != "```") {
         let early = format!("postgres://app@{endpoint}/restored?connect_timeout=1");
         assert_ne!(status(&early, &["run", "a", "--", "true"]).await, Some(0), "before {line}");
         run(line).await;
     }
+
     assert!(token(&new).await > before);
     assert_eq!(status(&new, &["once", "billing", "--", "false"]).await, Some(0));
 }

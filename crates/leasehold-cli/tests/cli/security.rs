@@ -35,6 +35,7 @@ async fn a_password_is_in_no_process_list() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("password");
     std::fs::write(&file, "hunter2-of-the-command\n").unwrap();
+
     // Prints the command lines of all processes, which every user can read.
     let list = "cat /proc/[0-9]*/cmdline | tr '\\0' ' '";
     for option in ["password_env=APP_PASSWORD".to_owned(), format!("password_file={}", file.display())] {
@@ -44,10 +45,12 @@ async fn a_password_is_in_no_process_list() {
         let seen = text(&ran.stdout);
         assert!(seen.contains("__leash") && !seen.contains("hunter2-of-the-command"), "{seen}");
     }
+
     for arguments in [&["ls"][..], &["run", "nightly", "--wait", "1h", "--", "true"]] {
         let wrong = output(&format!("redis://app:wrong@{}", server.endpoint()), arguments).await;
         assert_eq!(wrong.status.code(), Some(77), "{}", text(&wrong.stderr));
     }
+
     let missing = output(&format!("redis://app@{}?password_env=NO_SUCH", server.endpoint()), &["ls"]).await;
     assert_eq!(missing.status.code(), Some(64));
     assert!(text(&missing.stderr).contains("NO_SUCH"), "{}", text(&missing.stderr));

@@ -172,6 +172,7 @@ async fn a_slow_service_is_waited_for() {
         let ended = output(url, &["run", "a", "--wait", "10m", "--", "true"]).await;
         assert!(ended.status.success(), "{url}: {ended:?}");
     };
+
     let options = ServerOptions::default;
     let (etcd, zookeeper, redis, postgres) = tokio::join!(
         EtcdServer::start(options()),
@@ -179,6 +180,7 @@ async fn a_slow_service_is_waited_for() {
         RedisServer::start(options()),
         PostgresServer::start(options()),
     );
+
     let at = |scheme, endpoint: String| {
         assert_runs(endpoint.clone(), format!("{scheme}://{endpoint}?connect_timeout=800ms"))
     };

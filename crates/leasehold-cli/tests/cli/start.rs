@@ -48,6 +48,7 @@ async fn a_lack_of_descriptors_or_threads_gives_an_error_before_the_job_starts()
     let job = Job::new("");
     copy_program(BINARY, job.path("leasehold"));
     fs::set_permissions(job.path(""), fs::Permissions::from_mode(0o777)).unwrap();
+
     for resource in ["nofile", "nproc"] {
         let least = if resource == "nofile" { 4 } else { 1 };
         for limit in least.. {
@@ -57,6 +58,7 @@ async fn a_lack_of_descriptors_or_threads_gives_an_error_before_the_job_starts()
                 "setpriv --reuid={user} --regid={user} --clear-groups prlimit --{resource}={limit} \
                  ./leasehold run {resource}{limit} --wait 1s -- touch {resource}"
             );
+
             let code = wait_for_exit_code(&mut job.shell(url, &line)).await;
             if job.path(resource).exists() {
                 assert_eq!(code, Some(0), "{line}");

@@ -192,11 +192,13 @@ async fn a_stopped_command_is_killed_at_the_deadline_and_fg_reports_it() {
 async fn a_pipeline_shares_the_terminal() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
+
     // The command reads the terminal from within a pipeline.
     shell.type_line(&format!("leasehold run a -- {READER} | sed s/got/heard/"));
     shell.expect("has-");
     shell.type_line("word");
     shell.expect("heard-word");
+
     // So does the pipeline's second process while the command runs.
     let other = "sh -c 'head -1; read answer </dev/tty; echo answered-$answer'";
     shell.type_line(&format!(
@@ -206,6 +208,7 @@ async fn a_pipeline_shares_the_terminal() {
     shell.type_line("yes");
     shell.expect("answered-yes");
     shell.expect("after-2");
+
     // Ctrl-C reaches the whole pipeline.
     shell.type_line(&format!("leasehold run a -- {} | cat", print_and_sleep_command("has-2")));
     shell.expect("has-2");
@@ -260,11 +263,13 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
         host(&url, "a").await,
         first.pid().unwrap()
     );
+
     shell.type_line("leasehold run a -- echo has-$((1+1))");
     shell.expect(&line);
     shell.type_text(CTRL_Z);
     let before = shell.expect("Stopped");
     assert!(before.contains("\r\x1b[K"), "the line is cleared first: {before:?}");
+
     shell.type_line("fg");
     shell.expect(&line);
     let before = shell.interrupt();
@@ -283,6 +288,7 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     let before = shell.expect("has-2");
     assert!(before.ends_with("\r\x1b[K"), "the line is gone when the command begins: {before:?}");
     assert_eq!(shell.status().0, 0);
+
     // No progress is shown without a terminal.
     let (mut first, _) = spawn_holder(&url, "a", &[]).await;
     shell.type_line("leasehold run a --wait 1500ms -- true 2>&1 | sed s/^/piped:/; echo over-$((1+1))");
@@ -303,6 +309,7 @@ async fn force_release_prompts_for_confirmation() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let (mut first, child) = spawn_holder(&url, "a", &["--purpose", "backup"]).await;
+
     for (answer, message) in
         [("n", "nothing was released"), ("", "nothing was released"), ("yes", "was released")]
     {
@@ -312,12 +319,15 @@ async fn force_release_prompts_for_confirmation() {
             shown.contains("backup") && shown.contains(&first.pid().unwrap_or_default().to_string()),
             "{shown}"
         );
+
         shell.type_line(answer);
         shell.expect(message);
         assert_eq!(shell.status().0, 0);
     }
+
     assert_eq!(first.wait().await.signal(), Some(15));
     wait_until_exited(child).await;
+
     // There is no prompt if stderr is not a terminal.
     shell.type_line("leasehold force-release a 2>/dev/null");
     assert_eq!(shell.status().0, 64);

@@ -34,10 +34,12 @@ impl Shell {
         grantpt(&terminal).unwrap();
         unlockpt(&terminal).unwrap();
         tcsetwinsize(&terminal, Winsize { ws_row: 24, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+
         let name = ptsname(&terminal, Vec::new()).unwrap();
         let end =
             rustix::fs::open(name, OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty()).unwrap();
         let stdio = |end: &OwnedFd| Stdio::from(end.try_clone().unwrap());
+
         let directory = std::path::Path::new(BINARY).parent().unwrap().display();
         // Tests started in the background ignore terminal signals, and the shell would inherit
         // this.
@@ -52,6 +54,7 @@ impl Shell {
             .stderr(stdio(&end))
             .spawn()
             .expect("setsid (Debian package util-linux) and bash are there");
+
         let terminal = File::from(terminal);
         let seen = Arc::<(Mutex<String>, Condvar)>::default();
         let mut reader = terminal.try_clone().unwrap();
@@ -64,6 +67,7 @@ impl Shell {
                 writer.1.notify_all();
             }
         });
+
         let mut shell = Self { terminal, shell, output: seen, read_offset: 0 };
         shell.type_line("stty -echo; echo quiet-$((1+1))");
         shell.expect("quiet-2");

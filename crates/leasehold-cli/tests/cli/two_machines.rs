@@ -51,12 +51,14 @@ async fn check_each_occurrence_completes_once(url: &str) {
     let directory = tempfile::tempdir().unwrap();
     let [early, late] =
         &[(); 2].map(|()| Machine { url, directory: directory.path(), clock: WallClock::start() });
+
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     let set_clocks = |minute: u64, second: u64| {
         let offset = Duration::from_secs(minute * 60 + second) - now();
         early.clock.set(ClockOffset::Forward(offset));
         late.clock.set(ClockOffset::Forward(offset - Duration::from_secs(30)));
     };
+
     let first = now().as_secs() / 60 + 60;
     let mut expected: Vec<_> = (first..first + OCCURRENCES).collect();
     for (index, minute) in (first..first + OCCURRENCES).enumerate() {
@@ -66,6 +68,7 @@ async fn check_each_occurrence_completes_once(url: &str) {
             early.run_job().await;
             late.run_job().await;
         }
+
         set_clocks(minute, 30);
         let (victim, survivor) = if index % 40 < 20 { (early, late) } else { (late, early) };
         match index % 20 {
@@ -95,8 +98,10 @@ async fn check_each_occurrence_completes_once(url: &str) {
             }
             _ => {}
         }
+
         tokio::join!(victim.run_job(), survivor.run_job());
     }
+
     // The oldest record has survived all later records.
     set_clocks(first, 30);
     late.run_job().await;

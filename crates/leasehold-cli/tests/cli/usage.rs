@@ -50,6 +50,7 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         (UNREACHABLE_URL, &["whoo", "a"], "'who'"),
         (UNREACHABLE_URL, &["--url", UNREACHABLE_URL], "subcommand"),
     ];
+
     for (url, arguments, hint) in cases {
         let ended = output(url, arguments).await;
         let message = text(&ended.stderr);
@@ -57,6 +58,7 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         assert!(message.contains(hint) && message.lines().count() == 1, "{url} {arguments:?}: {message}");
         assert!(ended.stdout.is_empty(), "{url} {arguments:?}");
     }
+
     let refused = output(UNREACHABLE_URL, &["who", "a"]).await;
     assert_eq!((refused.status.code(), text(&refused.stderr).lines().count()), (Some(69), 1));
 }
@@ -67,6 +69,7 @@ async fn invalid_names_and_ttls_exit_64_with_one_line() {
     let url = &format!("redis://{}/usage", server.endpoint());
     let long = "x".repeat(256);
     let empty = "";
+
     for (arguments, hint) in [
         (&["run", &long, "--", "true"][..], "255"),
         (&["run", empty, "--", "true"], "at least one"),
@@ -97,6 +100,7 @@ async fn non_utf8_arguments_are_accepted_only_for_the_command() {
     let url = OsString::from(format!("redis://{}/usage", server.endpoint()));
     let odd = OsStr::from_bytes(b"a\xffb");
     let word = OsStr::new;
+
     for (arguments, url) in [
         (&[word("who"), odd][..], &*url),
         (&[word("run"), word("a"), word("--purpose"), odd, word("--"), word("true")], &url),
@@ -109,6 +113,7 @@ async fn non_utf8_arguments_are_accepted_only_for_the_command() {
         assert_eq!(ended.status.code(), Some(64), "{arguments:?}: {message}");
         assert!(message.lines().count() == 1 && !message.contains("panicked"), "{arguments:?}: {message}");
     }
+
     let passed =
         run_with_os_args(&[word("run"), word("a"), word("--"), word("printf"), word("%s"), odd], &url).await;
     assert_eq!((passed.status.code(), &*passed.stdout), (Some(0), odd.as_bytes()));
@@ -147,6 +152,7 @@ async fn printing_to(place: Stdio, url: &str, arguments: &[&str]) -> Output {
 async fn broken_pipe_exits_silently_and_write_error_exits_71() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/usage", server.endpoint());
+
     for arguments in
         [&["man"][..], &["--help"], &["ls", "--json"], &["who", "a"], &["elect", "a", "--value", "x"]]
     {
@@ -155,6 +161,7 @@ async fn broken_pipe_exits_silently_and_write_error_exits_71() {
         drop(reader);
         let ended = printing_to(Stdio::from(writer), url, arguments).await;
         let message = text(&ended.stderr);
+
         // Without names, `ls` prints only a note.
         let expected = match arguments[0] {
             "ls" => (Some(0), "leasehold: nothing to list in the namespace \"usage\"\n"),
@@ -162,6 +169,7 @@ async fn broken_pipe_exits_silently_and_write_error_exits_71() {
         };
         assert_eq!((ended.status.code(), &*message), expected, "{arguments:?}");
     }
+
     // `elect` released the leadership because it could not print.
     let free = output(url, &["who", "a"]).await;
     assert!(text(&free.stdout).contains("no holder or waiter"), "{}", text(&free.stdout));

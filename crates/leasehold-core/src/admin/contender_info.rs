@@ -136,6 +136,7 @@ impl ContenderInfo {
             claims: value.claims.as_deref().and_then(ClaimsInfo::decode),
             job: value.job,
         });
+
         Self {
             entry: EntryId(entry.attempt),
             state,
@@ -164,6 +165,7 @@ impl fmt::Display for ContenderInfo {
         let Some(details) = &self.details else {
             return write!(f, "with a value of {} bytes not in leasehold's format", self.raw_value.len());
         };
+
         // Escape text from other processes, so the output stays on a single line.
         let HolderInfo { host, pid, purpose } = &details.holder;
         write!(f, "{} pid {pid}", host.escape_debug())?;
@@ -217,6 +219,7 @@ mod tests {
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(now);
             ContenderInfo::new(ValueFormat::Native, entry.clone(), ContenderState::Holding, 1, now)
         };
+
         let found = info(&entry, 103);
         assert_eq!(
             found.to_string(),
@@ -227,12 +230,15 @@ mod tests {
         assert_eq!(found.fencing_token, FencingToken::new(1, 5, 0));
         assert_eq!(found.entry.to_string().parse(), Ok(found.entry));
         assert_eq!("x".parse::<EntryId>(), Err(ParseEntryIdError));
+
         let details = info(&entry, 50).details.unwrap();
         assert_eq!((details.age, &details.value[..]), (Duration::ZERO, &b"payload"[..]));
+
         let foreign = Entry { value: Bytes::from_static(b"\xff\n"), ..entry.clone() };
         let found = info(&foreign, 103);
         assert_eq!((found.details.is_none(), &found.raw_value[..]), (true, &b"\xff\n"[..]));
         assert!(found.to_string().ends_with("with a value of 2 bytes not in leasehold's format"));
+
         let elsewhere =
             ContenderInfo::new(ValueFormat::PayloadOnly, entry.clone(), ContenderState::Holding, 1, since);
         assert_eq!(

@@ -30,12 +30,14 @@ impl fmt::Display for ContenderState {
 /// Returns the state of each entry under the recipe's rule. `entries` must be in queue order.
 pub(crate) fn contender_states(recipe: Recipe, entries: &[Entry]) -> Vec<ContenderState> {
     let Some(rule) = rule_of(recipe) else { return vec![ContenderState::Holding; entries.len()] };
+
     let place = |(position, entry): (usize, &Entry)| Contender {
         attempt: entry.attempt,
         position: position as u64,
         mode: entry.mode,
     };
     let queue: Contenders = entries.iter().enumerate().map(place).collect();
+
     let state = |entry: &Entry| match rule.decide(&queue, entry.attempt) {
         Decision::Granted => ContenderState::Holding,
         _ => ContenderState::Waiting,
@@ -69,6 +71,7 @@ mod tests {
         let permits = |count, limit| Mode::Permits { count, limit, granted: false };
         let x = Mode::Exclusive;
         let s = Mode::Shared;
+
         assert_eq!(states_of(Recipe::Mutex, &[x, x]), [Holding, Waiting]);
         assert_eq!(states_of(Recipe::RwLock, &[s, s, x, s]), [Holding, Holding, Waiting, Waiting]);
         assert_eq!(
@@ -81,8 +84,10 @@ mod tests {
             [Holding, Holding, Waiting],
             "the smallest limit applies"
         );
+
         let most = permits(u32::MAX, u32::MAX);
         assert_eq!(states_of(Recipe::Semaphore, &[most, most]), [Holding, Waiting], "without an overflow");
+
         for recipe in [Recipe::Group, Recipe::DoubleBarrier] {
             assert_eq!(states_of(recipe, &[s, s]), [Holding, Holding]);
         }

@@ -151,6 +151,7 @@ impl Admin {
             let detail = format!("the paths of the {layout} layout cannot be listed");
             return Err(key.error(ErrorKind::Unsupported, "list", &detail));
         }
+
         let paths = key.list_queues("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(|path| path.name()).collect();
         names.sort_unstable();
@@ -292,6 +293,7 @@ fn check_requester(key: &KeyHandle, operation: &'static str, requester: &str) ->
     if requester.len() <= key_path::MAX_NAME_BYTES {
         return Ok(());
     }
+
     let detail = format!(
         "the requester name may have at most {} bytes, but has {}",
         key_path::MAX_NAME_BYTES,

@@ -109,6 +109,7 @@ impl ReleaseFlag {
         if field.is_some() {
             return false;
         }
+
         *field = Some(requester.to_string());
         true
     }
@@ -126,9 +127,11 @@ impl KeyHandle {
         let path = self.path("contenders")?;
         let value_format = ValueFormat::of(&path);
         let entries = self.entries("contenders", path).await?;
+
         let engine = self.coordinator().engine();
         let epoch = engine.epoch;
         let now = engine.options.clock.wall_time();
+
         let states = contender_states(recipe, &entries);
         let infos = entries.into_iter().zip(states);
         Ok(infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect())
@@ -171,6 +174,7 @@ impl KeyHandle {
         let (admin, requester) = self.queue_admin(FORCE, requester)?;
         // Keep the coordinator alive: the task may outlive all its handles.
         let coordinator = self.coordinator().clone();
+
         self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
             let holders = admin.holders(recipe).await?;
@@ -197,6 +201,7 @@ impl KeyHandle {
     ) -> Result<Released, Error> {
         let (admin, requester) = self.queue_admin(FORCE, requester)?;
         let coordinator = self.coordinator().clone();
+
         self.run_to_completion(FORCE, async move {
             let _coordinator = coordinator;
             match admin.state_of(recipe, entry.attempt()).await? {
@@ -213,6 +218,7 @@ impl KeyHandle {
     fn queue_admin(&self, operation: &'static str, requester: &str) -> Result<(QueueAdmin, Arc<str>), Error> {
         let path = self.path(operation)?;
         check_requester(self, operation, requester)?;
+
         Ok((QueueAdmin { engine: self.coordinator().engine().clone(), path }, requester.into()))
     }
 
@@ -245,6 +251,7 @@ impl QueueAdmin {
     ) -> Result<impl Iterator<Item = (Entry, ContenderState)> + use<>, RequestError> {
         let entries = self.request_with_retry(|queue| async move { queue.entries().await }).await;
         let entries = entries.map_err(RequestError::for_read_only)?;
+
         let states = contender_states(recipe, &entries);
         Ok(entries.into_iter().zip(states))
     }
@@ -268,6 +275,7 @@ impl QueueAdmin {
         let deadline = deadline_after(Instant::now(), self.engine.request_timeout);
         let value_format = ValueFormat::of(&self.path);
         let unanswered = AtomicBool::new(false);
+
         self.request_with_retry(|queue| {
             let flag = flag.clone();
             let unanswered = &unanswered;
@@ -330,6 +338,7 @@ impl QueueAdmin {
             Err(error) if error.affects_only_flag() => {}
             Err(error) => return Err(error),
         }
+
         match timeout(time, self.wait_until_deleted(attempt)).await {
             Ok(true) => Ok(ReleaseWait::Withdrawn),
             Ok(false) | Err(_) => Ok(ReleaseWait::TimedOut),
@@ -359,12 +368,14 @@ impl QueueAdmin {
                 Err(_) => sleep(backoff.next_delay()).await,
             }
         }
+
         // The following withdrawal reports the error.
         false
     }
 
     async fn withdraw(&self, attempt: AttemptId) -> Result<Released, RequestError> {
         let unanswered = AtomicBool::new(false);
+
         self.request_with_retry(|queue| {
             let unanswered = &unanswered;
             async move {

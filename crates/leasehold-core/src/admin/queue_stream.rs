@@ -64,9 +64,11 @@ impl Stream for QueueStream {
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Vec<ContenderInfo>>> {
         let this = self.get_mut();
         let Some(entries) = ready!(this.states.poll_next(context)) else { return Poll::Ready(None) };
+
         let engine = this.coordinator.engine();
         let epoch = engine.epoch;
         let now = engine.options.clock.wall_time();
+
         let placed = entries.iter().zip(contender_states(this.recipe, &entries));
         let contenders = placed
             .map(|(entry, state)| ContenderInfo::new(this.value_format, entry.clone(), state, epoch, now));

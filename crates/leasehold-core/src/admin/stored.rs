@@ -89,6 +89,7 @@ impl Admin {
             let detail = format!("the {layout} layout has no stored data");
             return Err(key.error(ErrorKind::Unsupported, "list", &detail));
         }
+
         let paths = key.list_registers("list", kind, prefix).await?;
         let mut names: Vec<_> = paths.iter().map(KeyPath::name).collect();
         if stored == Stored::Record {

@@ -110,6 +110,7 @@ impl Admin {
             names.retain(|(other_recipe, other)| *other_recipe != recipe || other != name);
             locks.extend(self.read_locks(names).await?);
         }
+
         let graph = Graph::new(&locks);
         let (links, reached) = graph.follow();
         let stuck = graph.stuck_holders(&reached);
@@ -117,8 +118,10 @@ impl Admin {
         if suspects.is_empty() {
             return Ok(WaitChain { links, deadlock: Vec::new() });
         }
+
         // The timer runs on the driver, so the caller needs no runtime.
         let _ = self.coordinator.engine().driver.spawn(async { tokio::time::sleep(SECOND_LOOK).await }).await;
+
         let names = suspects.iter().map(|lock| (locks[*lock].recipe, locks[*lock].name.clone()));
         let mut again = self.read_locks(names.collect()).await?;
         for (now, before) in again.iter_mut().zip(&suspects) {
@@ -126,6 +129,7 @@ impl Admin {
             let holders: HashSet<_> = holders.map(|holder| holder.entry).collect();
             now.contenders.retain(|contender| !contender.holds() || holders.contains(&contender.entry));
         }
+
         Ok(WaitChain { links, deadlock: Graph::new(&again).cycle() })
     }
 
@@ -210,6 +214,7 @@ impl<'a> Graph<'a> {
                 }
             }
         }
+
         Self { locks, waiters }
     }
 
@@ -291,6 +296,7 @@ impl<'a> Graph<'a> {
                 }
             }
         }
+
         (links, reached)
     }
 
@@ -330,6 +336,7 @@ impl<'a> Graph<'a> {
         let all_locks = (0..self.locks.len()).collect();
         let holders = self.stuck_holders(&all_locks);
         let waiters = self.stuck_waiters(&holders);
+
         for start in &holders {
             let arrivals = self.search_from(*start, &holders, &waiters);
             if arrivals.contains_key(start) {

@@ -325,6 +325,7 @@ impl CoordinatorBuilder {
         let backend = self.backend.name();
         let (first, opened) = oneshot::channel();
         let coordinator = self.start(Some(FirstSession { limit, opened: first }))?;
+
         match opened.await {
             Ok(Ok(())) => Ok(coordinator),
             Ok(Err(error)) => Err(Error::from_backend("connect", error).with_backend(backend)),
@@ -365,8 +366,10 @@ impl CoordinatorBuilder {
     /// Dropping the future has no effect.
     pub async fn server_reports(mut self) -> Result<Vec<ServerReport>, Error> {
         const OPERATION: &str = "server_reports";
+
         let (driver, _) = self.prepare(OPERATION)?;
         let name = self.backend.name();
+
         let asking = driver.spawn(self.ask_servers());
         let reports = match AbortOnDropHandle::new(asking).await {
             Ok(reports) => reports.map_err(|error| Error::from_backend(OPERATION, Arc::new(error))),
@@ -379,6 +382,7 @@ impl CoordinatorBuilder {
     async fn ask_servers(self) -> Result<Vec<ServerReport>, BackendError> {
         let limit = self.request_timeout;
         let names = AwaitedNames::new();
+
         loop {
             let delay_before = names.delay();
             let reports = names.observe(self.backend.server_reports(limit)).await;
@@ -397,6 +401,7 @@ impl CoordinatorBuilder {
         let backend = self.backend.name();
         let invalid =
             |detail: &str| Err(Error::new(ErrorKind::InvalidConfig, operation, detail).with_backend(backend));
+
         if self.ttl.is_zero() {
             return invalid("the TTL must not be zero");
         }
@@ -412,6 +417,7 @@ impl CoordinatorBuilder {
             Some(handle) => (Delivery::for_custom_runtime(handle), handle.clone()),
             None => (Delivery::Queued, driver_runtime()?),
         };
+
         let mut driver = Driver::on_runtime(handle);
         if let Some(poll_hook) = self.poll_hook.clone() {
             driver = driver.with_poll_hook(poll_hook);
@@ -422,6 +428,7 @@ impl CoordinatorBuilder {
     fn start(mut self, first: Option<FirstSession>) -> Result<Coordinator, Error> {
         let backend = self.backend.name();
         let (driver, delivery) = self.prepare("connect")?;
+
         let (session_sender, current_session) = watch::channel(CurrentSession::default());
         let (commands, received) = mpsc::unbounded();
         let status = Status {
@@ -439,6 +446,7 @@ impl CoordinatorBuilder {
             last_failure: None,
             warnings: Vec::new(),
         };
+
         let options = SessionOptions {
             namespace: self.namespace,
             ttl: self.ttl,
@@ -484,6 +492,7 @@ impl CoordinatorBuilder {
             abandon: CancellationToken::new(),
             shutdown_result: Arc::default(),
         });
+
         let manager = SessionManager::new(engine.clone(), session_sender, received);
         driver.spawn(manager.run(first));
         Ok(Coordinator::new(engine, commands))

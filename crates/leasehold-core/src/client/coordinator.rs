@@ -126,6 +126,7 @@ impl Coordinator {
         if unfinished == 0 {
             return Ok(());
         }
+
         let detail = format!(
             "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
         );

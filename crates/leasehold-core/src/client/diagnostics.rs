@@ -21,6 +21,7 @@ impl Coordinator {
             let error = Error::new(ErrorKind::Closed, "server_reports", "the coordinator is shut down");
             return Err(error.with_backend(self.backend_name()));
         }
+
         self.to_builder().server_reports().await
     }
 }

@@ -117,10 +117,12 @@ mod tests {
     fn a_flight_lasts_as_long_as_its_seats() {
         let flights = Flights::default();
         let join = |name| flights.join(KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap());
+
         let first = join("a");
         let second = join("a");
         let stranger = join("b");
         assert!(!first.flight.same_channel(&stranger.flight));
+
         drop((first, stranger));
         assert!(second.flight.same_channel(&join("a").flight));
         assert_eq!(flights.table.lock().len(), 1);

@@ -34,6 +34,7 @@ impl ForeignPath {
             let error = Error::new(ErrorKind::Unsupported, OPERATION, detail);
             return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
         }
+
         self.key_with_layout(ForeignQueueLayout { limit, ..ForeignQueueLayout::new(*layout, recipe.kind()) })
     }
 
@@ -58,6 +59,7 @@ impl ForeignPath {
             let error = Error::new(ErrorKind::InvalidConfig, OPERATION, detail);
             return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
         }
+
         let key_path = KeyPath::verbatim(coordinator.namespace(), layout, path).map_err(|cause| {
             let error = Error::new(ErrorKind::InvalidName, OPERATION, cause.to_string());
             error.with_name(path.clone()).with_backend(coordinator.backend_name()).with_source(cause)
@@ -107,12 +109,15 @@ mod tests {
     async fn unsupported_recipe_error_names_layout_recipe_and_backend() {
         let coordinator = FakeBackend::new().coordinator().await;
         let at = |layout, path| coordinator.at(layout, path);
+
         let refused = at(ClientLayout::EtcdV3, "/app/lock").rw_lock().unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unsupported);
         let line = r#"at "/app/lock" on fake: the layout etcd-v3 has no read/write lock on fake"#;
         assert_eq!(refused.to_string(), line);
+
         let refused = at(ClientLayout::Kazoo, "/a").mutex().unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unsupported);
+
         let refused = at(ClientLayout::EtcdV3, "leasehold/x").mutex().unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::InvalidName);
         assert!(at(ClientLayout::EtcdV3, "/app/lock").mutex().is_ok());
@@ -138,10 +143,12 @@ mod tests {
         assert!(at.election().unwrap().is_leader() && !coordinator.election("/app/lock").is_leader());
         leadership.set_value("b").await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, "b");
+
         // Another client writes to the entry. Then wait until the holder's watch has started.
         fake.write(set_raw_value(b"host=a&pid=1&since=1&purpose=&broken=b"));
         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         assert!(leadership.is_held());
+
         leadership.set_value("c").await.unwrap();
         assert_eq!(fake.first_entry().unwrap().value, "c");
     }
@@ -154,12 +161,15 @@ mod tests {
         let mutex = at.mutex().unwrap();
         let guard = mutex.lock().await.unwrap();
         let admin = coordinator.admin().layout(ClientLayout::EtcdV3);
+
         let [contender] = &admin.contenders(Recipe::Mutex, "/app/lock").await.unwrap()[..] else { panic!() };
         assert!(contender.holds() && contender.details.is_none());
+
         let unsupported = |error: Error| assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
         unsupported(admin.ask_to_release(Recipe::Mutex, "/app/lock", "ops").await.unwrap_err());
         unsupported(admin.names(Recipe::Mutex, "").await.unwrap_err());
         unsupported(admin.contenders(Recipe::Semaphore, "/app/lock").await.unwrap_err());
+
         assert_eq!(admin.force_release(Recipe::Mutex, "/app/lock", "ops").await.unwrap(), Released::ByForce);
         assert!(fake.first_entry().is_none());
         drop(guard);

@@ -53,6 +53,7 @@ impl LocalLeaders {
     pub(crate) async fn wait(&self, path: &KeyPath) -> Held {
         let slot = self.slot(path);
         let mut changes = slot.holds.subscribe();
+
         loop {
             if let Some(held) = slot.held() {
                 return held;
@@ -96,11 +97,13 @@ mod tests {
         let election = coordinator.election("one");
         assert!(!election.is_leader());
         assert_eq!(slots(), 0);
+
         let mut waiting = election.wait_until_leader().boxed();
         assert!((&mut waiting).now_or_never().is_none());
         let leadership = election.campaign().await.unwrap();
         drop(waiting);
         assert_eq!(slots(), 1);
+
         drop(leadership);
         assert_eq!(slots(), 0);
     }

@@ -86,6 +86,7 @@ impl KeyHandle {
         let engine = self.coordinator().engine().clone();
         let timeout = engine.request_timeout;
         let task = async move { request(&engine, Idempotency::ReadOnly, timeout, send).await };
+
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
@@ -118,6 +119,7 @@ impl KeyHandle {
         let timeout = engine.request_timeout;
         let caller_gone = CancellationToken::new();
         let _caller = caller_gone.clone().drop_guard();
+
         let task = async move {
             let send = &send;
             let register = &register;
@@ -134,6 +136,7 @@ impl KeyHandle {
             };
             request(&engine, Idempotency::AtMostOnce, timeout, send).await
         };
+
         let answer = self.spawn(task).await.ok();
         self.map_request_error(operation, answer)
     }
@@ -149,6 +152,7 @@ impl KeyHandle {
     ) -> Result<S::Output, Error> {
         let engine = self.coordinator().engine().clone();
         let task = async move { poll_condition(&engine, &mut condition).await };
+
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
@@ -170,6 +174,7 @@ impl KeyHandle {
                 () = sleep_until_deadline(deadline) => Ok(None),
             }
         };
+
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
@@ -229,6 +234,7 @@ impl KeyHandle {
         let engine = self.coordinator().engine();
         let error = |kind, detail: &str| Err(self.error(kind, operation, detail));
         let backend = |error| Err(self.add_context(Error::from_backend(operation, error)));
+
         match answer {
             Some(Ok(answer)) => Ok(answer),
             Some(Err(RequestError::Backend(error))) => backend(error),
@@ -272,6 +278,7 @@ pub(super) async fn poll_condition<S: Condition>(
                 stepped = condition.check_or_wait(&live) => stepped,
                 _ = live.liveness().wait_loss_noticed() => continue,
             };
+
             match stepped {
                 Ok(Some(output)) => return Ok(output),
                 Ok(None) => backoff = transient_backoff(&engine.random_source),
@@ -284,6 +291,7 @@ pub(super) async fn poll_condition<S: Condition>(
             }
         }
     };
+
     tokio::select! {
         biased;
         () = engine.draining.cancelled() => Err(RequestError::Closed),
@@ -335,6 +343,7 @@ where
     // The error to report at the timeout.
     let mut last = RequestError::TimedOut;
     let mut is_retry = false;
+
     loop {
         let live = tokio::select! {
             biased;

@@ -113,11 +113,13 @@ impl UpdateTurns {
             }
             line.clone()
         };
+
         let (activity, mut counts) = watch::channel(0);
         let (mut go, may_go) = oneshot::channel::<()>();
         let turn = UpdateTurn { line: line.clone(), activity: Activity(activity) };
         let free = line.lock.clone().try_lock_owned();
         let must_wait = free.is_err();
+
         driver.spawn(async move {
             let _current = current;
             let _turn = match free {
@@ -134,6 +136,7 @@ impl UpdateTurns {
 
             line.wait_for_end_of_turn(&mut counts).await;
         });
+
         if must_wait {
             // Dropping the sender is the signal.
             let _ = may_go.await;

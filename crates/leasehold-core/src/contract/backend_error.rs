@@ -120,6 +120,7 @@ impl BackendError {
         if value.len() <= max_bytes {
             return Ok(());
         }
+
         let message = format!(
             "{operation}: a value of {} bytes exceeds the service's limit of {max_bytes}",
             value.len()
@@ -214,13 +215,16 @@ impl fmt::Display for BackendError {
 fn shorten(text: &str, limit: usize) -> String {
     const GAP: &str = " … ";
     const SEPARATORS: [char; 2] = [' ', ','];
+
     let starts: Vec<usize> = text.char_indices().map(|(start, _)| start).collect();
     if starts.len() <= limit {
         return text.to_owned();
     }
+
     let half = (limit - GAP.chars().count()) / 2;
     let head = &text[..starts[half]];
     let tail = &text[starts[starts.len() - half]..];
+
     let head = head.rsplit_once(SEPARATORS).map_or(head, |(words, _)| words);
     let tail = tail.split_once(SEPARATORS).map_or(tail, |(_, words)| words);
     format!("{}{GAP}{}", head.trim_end(), tail.trim_start())
@@ -253,10 +257,12 @@ mod tests {
             let error = BackendError::new(kind, format!("write: at {middle}: no space"))
                 .with_remedy(kind, "free space");
             let line = error.to_string();
+
             assert!(line.starts_with("write: at") && line.ends_with("no space; free space"), "{line}");
             assert!(line.chars().count() <= MAX_LINE_CHARS && !line.contains(char::is_control), "{line}");
             assert!(format!("{error:?}").contains(&middle));
         }
+
         let longest = "a".repeat(MAX_LINE_CHARS);
         assert_eq!(BackendError::new(kind, &longest).to_string(), longest);
     }

@@ -149,6 +149,7 @@ mod tests {
                 assert!(client.invalid_path_reason(bad).is_some(), "{bad}");
             }
         }
+
         for good in ["a", "/", "/a/", "//a", ".."] {
             assert_eq!(ClientLayout::EtcdV3.invalid_path_reason(good), None, "{good}");
         }

@@ -122,12 +122,14 @@ impl FromIterator<Contender> for Contenders {
         // Build the maps in bulk, because long queues are often listed again.
         let entries: Vec<Contender> = entries.into_iter().collect();
         let positions: HashMap<_, _> = entries.iter().map(|entry| (entry.attempt, entry.position)).collect();
+
         let placed = entries.iter().map(|entry| ((entry.position, entry.attempt), entry.mode));
         let mut by_position: BTreeMap<_, _> = placed.collect();
         let has_repeated_attempts = by_position.len() > positions.len();
         if has_repeated_attempts {
             by_position.retain(|(position, attempt), _| positions.get(attempt) == Some(position));
         }
+
         Self { by_position, positions, revision: 0 }
     }
 }
@@ -180,6 +182,7 @@ pub(crate) fn permits_fit(modes: impl Iterator<Item = Mode>) -> bool {
             // No permit is granted alongside the entry of another recipe.
             Mode::Exclusive | Mode::Shared => (1, 1),
         };
+
         taken += u64::from(count);
         smallest_limit = smallest_limit.min(limit);
         if taken > u64::from(smallest_limit) {
@@ -290,6 +293,7 @@ impl FromStr for AttemptId {
             b'a'..=b'f' => Ok(id << 4 | u128::from(digit - b'a' + 10)),
             _ => Err(ParseAttemptIdError),
         })?;
+
         Ok(Self { session_nonce: (id >> 64) as u64, number: id as u64 })
     }
 }
@@ -341,15 +345,19 @@ mod tests {
         let b = ids.next();
         let c = ids.next();
         let entry = |attempt, position| Contender { attempt, position, mode: Mode::Exclusive };
+
         let mut queue: Contenders = [entry(b, 20), entry(a, 10), entry(c, 30)].into_iter().collect();
         assert_eq!(queue.iter().map(|e| e.attempt).collect::<Vec<_>>(), [a, b, c]);
         assert_eq!(queue.ahead_of(c).map(|e| e.attempt).collect::<Vec<_>>(), [b, a]);
         assert_eq!(queue.ahead_of(a).count(), 0);
+
         assert!(queue.remove(b) && !queue.remove(b));
         assert_eq!(queue.ahead_of(c).next(), Some(entry(a, 10)));
         assert_eq!(queue.ahead_of(b).count(), 0);
+
         queue.insert(Contender { mode: Mode::Shared, ..entry(a, 10) });
         assert_eq!((queue.len(), queue.get(a).unwrap().mode), (2, Mode::Shared));
+
         // Collecting is equivalent to inserting in sequence.
         let twice =
             [entry(a, 10), entry(b, 20), entry(a, 30), Contender { mode: Mode::Shared, ..entry(b, 20) }];
@@ -373,6 +381,7 @@ mod tests {
         for mode in [Mode::Exclusive, Mode::Shared, permits(false), permits(true)] {
             assert_eq!(mode.to_string().parse(), Ok(mode));
         }
+
         for bad in [
             "",
             "X",
@@ -401,6 +410,7 @@ mod tests {
         assert!(queue(&[permits(1)]).admits(permits(2)));
         assert!(!queue(&[permits(1), permits(1)]).admits(permits(2)));
         assert!(!queue(&[Mode::Exclusive]).admits(permits(1)));
+
         let other = Mode::Permits { count: 1, limit: 4, granted: false };
         assert!(queue(&[other]).admits(permits(2)));
         assert!(!queue(&[permits(3)]).admits(other), "the smallest limit applies");
@@ -412,6 +422,7 @@ mod tests {
         assert_eq!(stranger(b"/a/1", 7), stranger(b"/a/1", 7));
         assert_ne!(stranger(b"/a/1", 7), stranger(b"/a/1", 8), "the key was created again");
         assert_ne!(stranger(b"/a/1", 7), stranger(b"/a/2", 7), "by one transaction");
+
         let known = stranger(b"/a/1", 7);
         assert_eq!(known.to_string(), "cc61805e9606c4920000000000000007", "in every process and version");
     }
@@ -421,9 +432,11 @@ mod tests {
         let ids = AttemptIds::new().unwrap();
         let a = ids.next();
         let b = ids.next();
+
         assert_ne!(a, b);
         assert_eq!(a.session_nonce(), b.session_nonce());
         assert_eq!(a.to_string().parse(), Ok(a));
+
         for bad in
             ["", "0", &"0".repeat(31), &"0".repeat(33), &"A".repeat(32), &"+".repeat(32), &"é".repeat(16)]
         {

@@ -131,11 +131,13 @@ mod tests {
                 tokens.extend(parts.map(|sub| FencingToken::new(epoch, order, sub)));
             }
         }
+
         assert!(tokens.is_sorted());
         for pair in tokens.windows(2) {
             assert!(pair[0].to_string() < pair[1].to_string());
             assert!(pair[0].to_bytes() < pair[1].to_bytes());
         }
+
         for token in tokens {
             assert_eq!(FencingToken::new(token.epoch(), token.order(), token.sub_order()), token);
             assert_eq!(token.to_string().parse(), Ok(token));

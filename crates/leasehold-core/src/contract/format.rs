@@ -51,6 +51,7 @@ pub async fn check_format(
         BackendErrorKind::Unavailable,
         "the service did not reply within the connect timeout",
     );
+
     let checked = timeout(limit, async {
         let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
@@ -61,6 +62,7 @@ pub async fn check_format(
             sleep(backoff.next_delay()).await;
         }
     });
+
     match checked.await {
         Ok(Ok(())) => Ok(session),
         Ok(Err(error)) => {
@@ -89,6 +91,7 @@ pub fn check_deletable(register: &KeyPath) -> Result<(), BackendError> {
     if register.last_segment() != FORMAT_SEGMENT {
         return Ok(());
     }
+
     let message = format!("{register} is the format version of the namespace, and cannot be deleted");
     Err(BackendError::new(BackendErrorKind::Unsupported, message))
 }
@@ -98,6 +101,7 @@ async fn read_or_create(session: &dyn Session, path: &KeyPath, version: u32) -> 
         if let Some(stored) = session.read(path).await? {
             return compare_format(path, &stored.value, version);
         }
+
         let value = format!("{version} {THIS_BUILD}").into();
         let write = RegisterWrite { value, if_version: Some(0), if_held: None };
         let outcome = session.write(path, write).await?;
@@ -127,5 +131,6 @@ pub(crate) fn compare_format(path: &KeyPath, stored: &[u8], supported: u32) -> R
             "stop all processes of this namespace and delete this register".to_owned(),
         ),
     };
+
     Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
 }

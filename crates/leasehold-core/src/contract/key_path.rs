@@ -237,6 +237,7 @@ impl KeyPath {
     /// character.
     pub fn new(namespace: &Namespace, kind: KeyKind, name: &str) -> Result<Self, NameError> {
         check_name(name)?;
+
         let mut text = Self::prefix(namespace, kind);
         if kind.is_hashed() {
             // The hash is part of the stored format, so `std`'s unspecified hasher does not serve.
@@ -244,6 +245,7 @@ impl KeyPath {
             hasher.write(name.as_bytes());
             text += &format!("{:08x}!", hasher.finish() >> 32);
         }
+
         Ok(Self { text: text + &escape(name), foreign_layout: None })
     }
 
@@ -262,6 +264,7 @@ impl KeyPath {
         if let Some(why) = layout.client.invalid_path_reason(path) {
             return Err(NameError::InvalidForLayout { layout: layout.client, why });
         }
+
         let own = format!("{}/", namespace.as_str());
         // Services with absolute paths do not distinguish `/a` from `a`.
         let other = format!("{}/", path.trim_matches('/'));
@@ -269,6 +272,7 @@ impl KeyPath {
         if shares_keys {
             return Err(NameError::OwnNamespace(namespace.as_str().to_owned()));
         }
+
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
     }
 
@@ -341,6 +345,7 @@ impl KeyPath {
         if self.foreign_layout.is_some() {
             return self.text.clone();
         }
+
         unescape(self.last_segment()).decode_utf8_lossy().into_owned()
     }
 
@@ -445,6 +450,7 @@ mod tests {
             "/a",
             "🔒",
         ];
+
         let mut seen = std::collections::HashSet::new();
         for name in names {
             let path = path(name);
@@ -501,18 +507,22 @@ mod tests {
         let verbatim = |layout, path| {
             KeyPath::verbatim(&namespace, ForeignQueueLayout::new(layout, KeyKind::Mutex), path)
         };
+
         for path in ["/app/lock", "app/lock", "lock", "a b/", "/team/products", "/prod"] {
             let made = verbatim(ClientLayout::EtcdV3, path).unwrap();
             assert_eq!((made.as_str(), made.name().as_str()), (path, path));
             assert_eq!(made.foreign_layout().map(|wire| wire.client), Some(ClientLayout::EtcdV3));
         }
+
         for shared in ["team", "/team", "/team/", "/team/prod", "team/prod/locks/a", "/team/prod/", "/", "//"]
         {
             let refused = verbatim(ClientLayout::EtcdV3, shared);
             assert_eq!(refused, Err(NameError::OwnNamespace("team/prod".into())), "{shared}");
         }
+
         assert!(matches!(verbatim(ClientLayout::Kazoo, "lock"), Err(NameError::InvalidForLayout { .. })));
         assert_eq!(verbatim(ClientLayout::EtcdV3, ""), Err(NameError::Empty));
+
         let mutex = ForeignQueueLayout::new(ClientLayout::EtcdV3, KeyKind::Mutex);
         let election = KeyKind::Election;
         let election = ForeignQueueLayout { kind: election, ..mutex };

@@ -207,6 +207,7 @@ impl Loss {
             Some(facts) => facts.description.clone(),
             None => self.reason.to_string(),
         };
+
         let kind = BackendErrorKind::SessionLost;
         BackendError::new(kind, description).with_remedy(kind, self.remedy().unwrap_or_default())
     }

@@ -52,6 +52,7 @@ impl<T> PathCache<T> {
 
         let made = Arc::new(make());
         table.entries.insert(path.clone(), Arc::downgrade(&made));
+
         if table.entries.len() > table.sweep_at {
             table.entries.retain(|_, kept| kept.strong_count() > 0);
             table.sweep_at = next_sweep(table.entries.len());
@@ -87,6 +88,7 @@ mod tests {
         assert_eq!(*cache.get_or_insert_with(&path(1), || 'b'), 'a');
         assert_eq!(*cache.get_or_insert_with(&path(2), || 'c'), 'c');
         assert!(cache.all().iter().eq([&one]), "the second value is unreferenced");
+
         drop(one);
         assert_eq!(*cache.get_or_insert_with(&path(1), || 'd'), 'd');
     }
@@ -95,9 +97,11 @@ mod tests {
     fn path_cache_evicts_unreferenced_values() {
         let cache = PathCache::default();
         let held: Vec<_> = (0..10).map(|number| cache.get_or_insert_with(&path(number), || number)).collect();
+
         for number in 10..10_000 {
             cache.get_or_insert_with(&path(number), || number);
         }
+
         assert!(cache.0.lock().entries.len() <= 1 + next_sweep(held.len()));
         assert_eq!(cache.all().len(), held.len());
     }

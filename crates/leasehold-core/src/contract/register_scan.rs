@@ -75,6 +75,7 @@ where
             }
         };
     }
+
     Ok(found)
 }
 

@@ -75,6 +75,7 @@ pub async fn keep_renewed<R>(
     let mut waits_since = None;
     let mut sent = Instant::now();
     let mut next = next_renewal_at(liveness, ttl);
+
     loop {
         tokio::select! {
             biased;
@@ -84,9 +85,11 @@ pub async fn keep_renewed<R>(
                     if !is_alive {
                         return;
                     }
+
                     answered = answered.max(Some(sent_at));
                     waits_since = None;
                     backoff = Backoff::between_renewals(ttl);
+
                     // Without the lower bound, each slow reply would trigger a renewal at once.
                     let earliest = sent + resend_interval.min(ttl / 6);
                     next = next_renewal_at(liveness, ttl).max(earliest);
@@ -105,11 +108,13 @@ pub async fn keep_renewed<R>(
                 if !liveness.is_alive() {
                     return;
                 }
+
                 sent = Instant::now();
                 let first_unanswered = *waits_since.get_or_insert(sent);
                 if sent.duration_since(first_unanswered) >= renewal_timeout(ttl) {
                     liveness.mark_suspect(None);
                 }
+
                 let sent_at = liveness.clock().now();
                 let renewal = renew();
                 in_flight.push(async move { (sent_at, renewal.await) });
@@ -158,6 +163,7 @@ mod tests {
         let sent = AtomicU32::new(0);
         let liveness = LivenessCell::new(clock.clone(), clock.now(), ttl);
         let renew_now = Notify::new();
+
         let renewals = keep_renewed(&liveness, ttl, resend_interval, &renew_now, || {
             answer(sent.fetch_add(1, Ordering::Relaxed))
         });
@@ -168,6 +174,7 @@ mod tests {
             }
         })
         .await;
+
         (begun.elapsed(), sent.into_inner())
     }
 
@@ -225,6 +232,7 @@ mod tests {
     async fn a_session_without_answers_is_lost_after_a_ttl() {
         let (lived, _) = session_lifetime(async |_| std::future::pending().await).await;
         assert!(lived <= TTL && lived > TTL * 9 / 10, "{lived:?}");
+
         let refused = async |_| Err(BackendError::new(BackendErrorKind::Unavailable, "down"));
         let (lived, sent) = session_lifetime(refused).await;
         assert!(lived <= TTL && (10..100).contains(&sent), "{lived:?}, {sent} renewals");

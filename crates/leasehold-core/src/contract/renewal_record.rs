@@ -97,6 +97,7 @@ impl RenewalRecord {
             Thread::Driver => &mut self.driver,
             Thread::Timer => &mut self.timer,
         };
+
         runs.pause = runs.longest_pause(now, until);
         runs.last = now;
         runs.interval()
@@ -115,6 +116,7 @@ impl RenewalRecord {
         if cause != LossCause::NoAnswer || known.is_none() {
             self.failure = Some(Failure { cause, error: error.duplicate(), at: now });
         }
+
         self.refusal(now) != known
     }
 
@@ -214,6 +216,7 @@ mod tests {
         let ttl = Duration::from_secs(15);
         let mut record = RenewalRecord::new(start, ttl);
         let mut now = start;
+
         for letter in script.chars() {
             now = now + Duration::from_secs(1);
             if letter != ' ' {
@@ -233,6 +236,7 @@ mod tests {
                 record.record_failure(now, &error);
             }
         }
+
         record.explain(LossReason::DeadlinePassed, now, start + ttl)
     }
 

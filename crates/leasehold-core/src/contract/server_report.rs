@@ -93,6 +93,7 @@ impl Finding {
         if let Some(remedy) = error.remedy() {
             return Self::new(Severity::Problem, error.message(), remedy);
         }
+
         let remedy = match error.kind() {
             BackendErrorKind::Untrusted => {
                 "check the trusted authorities (tls_ca) and this server's certificate: its hosts, dates and issuer, and whether it may be used as a server certificate"

@@ -84,6 +84,7 @@ impl LivenessCell {
         let until = local_deadline(sent_at, ttl);
         let state = watch::Sender::new(Liveness::Live { until });
         let ended = CancellationToken::new();
+
         Self {
             record: Mutex::new(RenewalRecord::new(clock.now(), ttl)),
             explained: OnceLock::new(),
@@ -133,6 +134,7 @@ impl LivenessCell {
                 self.record.lock().record_answer(self.clock.now(), until);
             }
         });
+
         !matches!(*self.state.borrow(), Liveness::Lost(_))
     }
 
@@ -163,6 +165,7 @@ impl LivenessCell {
                 }
             }
         });
+
         if is_new_cause {
             self.state.send_modify(|_| {});
         }
@@ -215,6 +218,7 @@ impl LivenessCell {
             Liveness::Live { until } if self.clock.now() + self.max_margin < until => return None,
             Liveness::Live { until } | Liveness::Suspect { until } => until,
         };
+
         Some(self.record.lock().explain(LossReason::DeadlinePassed, self.clock.now(), until))
     }
 
@@ -290,6 +294,7 @@ impl LivenessCell {
                 Liveness::Lost(reason) => return reason,
                 Liveness::Live { until } | Liveness::Suspect { until } => until,
             };
+
             let now = self.clock.now();
             let interval = self.record.lock().record_run(thread, now, until);
             let remaining = until.saturating_since(now).min(interval);
@@ -317,6 +322,7 @@ impl LivenessCell {
             if left.is_zero() {
                 return;
             }
+
             let _ = tokio::time::timeout(left.min(MAX_SLEEP), self.ended.cancelled()).await;
         }
     }
@@ -362,9 +368,11 @@ impl LivenessCell {
             {
                 self.lose(state, LossReason::DeadlinePassed);
             }
+
             transition(state);
             *state != before
         });
+
         if matches!(*self.state.borrow(), Liveness::Lost(_)) {
             self.ended.cancel();
         }
@@ -440,9 +448,11 @@ mod tests {
     fn a_late_renewal_does_not_revive() {
         let (clock, hand) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
+
         hand.advance(Duration::from_secs(9));
         let sent_at = clock.now();
         hand.advance(Duration::from_secs(1));
+
         assert!(!cell.record_renewal(sent_at, TTL), "the answer came after the deadline");
         assert_eq!(cell.current(), Liveness::Lost(LossReason::DeadlinePassed));
         assert!(!cell.record_renewal(clock.now(), TTL), "lost is final");
@@ -455,10 +465,13 @@ mod tests {
         let early = clock.now();
         hand.advance(Duration::from_secs(3));
         let late = clock.now();
+
         assert!(cell.record_renewal(late, TTL) && cell.record_renewal(early, TTL));
         assert_eq!(cell.current(), Liveness::Live { until: local_deadline(late, TTL) });
+
         cell.mark_suspect(None);
         assert_eq!(cell.current(), Liveness::Suspect { until: local_deadline(late, TTL) });
+
         hand.advance(TTL - Duration::from_millis(111));
         assert!(cell.is_alive());
         hand.advance(Duration::from_millis(1));
@@ -469,6 +482,7 @@ mod tests {
     fn the_first_reason_stays() {
         let (clock, hand) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
+
         cell.end(LossReason::SessionEnded);
         hand.advance(TTL * 2);
         cell.end(LossReason::ShutDown);
@@ -502,9 +516,11 @@ mod tests {
         let waker = Waker::from(wakes.clone());
         let mut noticed = pin!(cell.wait_loss_noticed());
         assert!(noticed.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+
         assert!(cell.record_renewal(clock.now(), TTL));
         cell.mark_suspect(None);
         assert_eq!(wakes.0.load(Ordering::SeqCst), 0, "the session lives");
+
         hand.advance(TTL);
         assert!(!cell.is_alive());
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
@@ -521,8 +537,10 @@ mod tests {
         let (clock, hand) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let awake = tokio::time::Instant::now();
+
         hand.advance(TTL);
         assert_eq!(cell.lost().await, LossReason::DeadlinePassed);
+
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let (reason, ()) = tokio::join!(cell.lost(), async {
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -170,8 +170,10 @@ mod tests {
             starts.borrow_mut().push(begun.elapsed());
             connect(limit).await.map_err(|kind| BackendError::new(kind, "cause"))
         };
+
         let limit = ConnectLimit::Total(SECOND * 60);
         let error = retry_connect("host", limit, SECOND * 5, RandomSource::system(), &attempt).await.err();
+
         assert!(begun.elapsed() <= SECOND * 60 && error.iter().all(|error| error.message() == "cause"));
         (error.map(|error| error.kind()), starts.take())
     }

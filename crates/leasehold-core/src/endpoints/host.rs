@@ -37,6 +37,7 @@ impl Host {
             let message = format!("a host of {service} contains a user name; set the user separately");
             return Err(invalid(message));
         }
+
         Self::split(text).map_err(|why| invalid(format!("{text:?} is not a valid host of {service}: {why}")))
     }
 

@@ -111,6 +111,7 @@ impl Row {
         if host.address().is_some() || self.is_looking_up() {
             return false;
         }
+
         self.looking_up_since = Some(Instant::now());
         true
     }
@@ -241,6 +242,7 @@ impl Endpoints {
 
     async fn resolve_when(&self, is_usable: fn(&Table) -> bool) -> Result<Vec<Endpoint>, BackendError> {
         self.start_lookups();
+
         let mut table = self.table.subscribe();
         // The waits cannot fail, because `self` owns the sender.
         table.wait_for(is_usable).map(drop).await;
@@ -250,6 +252,7 @@ impl Endpoints {
         if !known.is_empty() {
             return Ok(known);
         }
+
         let failure = table.borrow().rows.iter().find_map(|row| row.failure.clone());
         Err(unresolved(self, failure.as_deref()))
     }
@@ -257,6 +260,7 @@ impl Endpoints {
     /// Returns the endpoints as of the last lookups, in the order of [`resolve`](Self::resolve).
     pub fn known(&self) -> Vec<Endpoint> {
         let table = self.table.borrow();
+
         let mut seen = HashSet::new();
         let mut known = Vec::new();
         for (host, row) in self.hosts.iter().zip(&table.rows) {
@@ -351,6 +355,7 @@ impl Endpoints {
         let mut failure: Option<BackendError> = None;
         let mut last_start: Option<Instant> = None;
         let mut refused_at: Option<Instant> = None;
+
         loop {
             let is_due = last_start.is_none_or(|start| start.elapsed() >= ATTEMPT_DELAY);
             let due_endpoint = if is_due { untried.pop_front() } else { None };
@@ -358,10 +363,12 @@ impl Endpoints {
                 running.insert(endpoint.address);
                 tries.push(attempt(endpoint.clone()).map(|result| (endpoint, result)));
                 last_start = Some(Instant::now());
+
                 if untried.is_empty() {
                     next_round.set(resolve_after(backoff.next_delay()));
                 }
             }
+
             let since = last_start.max(refused_at).unwrap_or_else(Instant::now);
             tokio::select! {
                 biased;
@@ -373,6 +380,7 @@ impl Endpoints {
                     Err(error) => {
                         running.remove(&endpoint.address);
                         last_start = None;
+
                         if refused_at.is_none() {
                             if !error.is_transient() {
                                 refused_at = Some(Instant::now());
@@ -392,6 +400,7 @@ impl Endpoints {
                     }
                 }
             }
+
             let awaits_name = refused_at.is_none() && self.table.borrow().awaits_first_lookup();
             let is_exhausted = tries.is_empty() && untried.is_empty() && !awaits_name;
             if is_exhausted && let Some(failure) = failure {
@@ -412,6 +421,7 @@ impl fmt::Display for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown: Vec<_> = self.hosts.iter().take(DISPLAYED_HOSTS).map(Host::to_string).collect();
         f.write_str(&shown.join(","))?;
+
         match self.hosts.len() - shown.len() {
             0 => Ok(()),
             more => write!(f, " and {more} more"),

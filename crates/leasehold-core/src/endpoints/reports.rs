@@ -26,9 +26,11 @@ impl Endpoints {
     {
         self.start_lookups();
         let _ = timeout(limit, self.table.subscribe().wait_for(Table::is_settled).map(drop)).await;
+
         let mut endpoints = self.known();
         endpoints.sort_by_key(|endpoint| self.hosts.iter().position(|host| *host == endpoint.host));
         let reports = join_all(endpoints.iter().cloned().map(report)).await;
+
         let answers = |like: &Endpoint, is_ipv4: bool| {
             endpoints.iter().zip(&reports).any(|(endpoint, report)| {
                 endpoint.host == like.host
@@ -42,6 +44,7 @@ impl Endpoints {
         };
         let used = endpoints.iter().zip(&reports).filter(|(endpoint, _)| is_used(endpoint));
         let mut all: Vec<_> = used.map(|(_, report)| report.clone()).collect();
+
         for (host, row) in self.hosts.iter().zip(&self.table.borrow().rows) {
             if row.addresses.is_empty() {
                 let error = unresolved(host, row.failure.as_deref());
@@ -50,6 +53,7 @@ impl Endpoints {
                 all.push(report);
             }
         }
+
         all
     }
 }

@@ -113,6 +113,7 @@ async fn names_are_resolved_again_and_outlive_a_failing_resolver() {
         }
     });
     let endpoints = names(&["svc"], resolver);
+
     assert_eq!(ports(&endpoints.resolve().await.unwrap()), [1]);
     for _ in 0..5 {
         let resolved = timeout(ATTEMPT_DELAY * 2, endpoints.resolve()).await;

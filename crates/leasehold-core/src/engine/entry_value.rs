@@ -77,6 +77,7 @@ impl EntryValue {
         // Writing to a `String` cannot fail.
         let _ = write!(text, "&pid={}&since={millis}", self.holder.pid);
         add(&mut text, "&purpose=", self.holder.purpose.as_bytes());
+
         if !self.payload.is_empty() {
             add(&mut text, "&value=", &self.payload);
         }
@@ -172,6 +173,7 @@ impl ValueFormat {
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_entry_value(bytes: &[u8]) -> bool {
     let Some(value) = EntryValue::decode(bytes) else { return false };
+
     let encoded = value.encode();
     let verbatim = [&value.unknown_fields, value.claims.as_deref().unwrap_or_default()].concat();
     assert!(encoded.is_ascii() || !verbatim.is_ascii(), "{value:?}");
@@ -196,11 +198,13 @@ mod tests {
             claims: Some("healthy.new.0.".into()),
             ..plain.clone()
         };
+
         for value in [plain, full] {
             let encoded = value.encode();
             assert!(encoded.is_ascii() && !encoded.contains(&b'\n'));
             assert_eq!(EntryValue::decode(&encoded), Some(value));
         }
+
         for foreign in [
             &b""[..],
             b"host=a",
@@ -218,8 +222,10 @@ mod tests {
     fn unknown_fields_are_preserved() {
         let found = b"host=a&later=1%26&pid=1&since=1&purpose=&flag&broken=b";
         let mut value = EntryValue::decode(found).unwrap();
+
         value.release_requested_by = Some("somebody".into());
         let written = value.encode();
+
         assert_eq!(written, "host=a&pid=1&since=1&purpose=&asked=somebody&broken=b&later=1%26&flag");
         assert_eq!(EntryValue::decode(&written), Some(value));
     }

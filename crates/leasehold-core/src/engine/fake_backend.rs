@@ -102,6 +102,7 @@ impl FakeState {
     fn write(&mut self, attempt: Option<AttemptId>, write: impl FnOnce(&mut Entry)) {
         self.order += 1;
         let order = self.order;
+
         let mut entries = self.entries.iter_mut();
         if let Some(entry) = entries.find(|entry| attempt.is_none_or(|attempt| entry.attempt == attempt)) {
             write(entry);
@@ -116,6 +117,7 @@ impl FakeState {
         if change.if_version.is_some_and(|version| version != entry.version) {
             return Ok(UpdateEntryOutcome::VersionDiffers);
         }
+
         self.write(Some(change.attempt), |entry| {
             entry.mode = change.mode;
             entry.value = change.value;
@@ -243,6 +245,7 @@ impl Queue for FakeBackend {
         let mut state = self.inner.state.lock();
         state.order += 1;
         state.revision += 1;
+
         let order = state.order;
         let NewEntry { attempt, mode, value, .. } = entry;
         state.entries.push(Entry { attempt, order, mode, value, version: order });
@@ -271,6 +274,7 @@ impl Queue for FakeBackend {
             if !same {
                 return Ok(WaitOutcome::ReadAgain);
             }
+
             // The sender is in `self`.
             let _ = changes.changed().await;
         }
@@ -283,6 +287,7 @@ impl Queue for FakeBackend {
     ) -> Result<WithdrawOutcome, BackendError> {
         let mut state = self.inner.state.lock();
         state.revision += 1;
+
         let before = state.entries.len();
         state.entries.retain(|entry| entry.attempt != attempt);
         let removed = state.entries.len() < before;
@@ -295,6 +300,7 @@ impl Queue for FakeBackend {
         let attempt = Some(change.attempt);
         let next = self.inner.state.lock().script.pop_front();
         let lost = || Err(BackendError::new(BackendErrorKind::Indeterminate, "the reply was lost"));
+
         let published = match next {
             None => self.inner.state.lock().update_entry(change),
             Some(UpdateFault::Fail(kind)) => return Err(BackendError::new(kind, "as the script says")),

@@ -162,6 +162,7 @@ where
     let work = Box::new(work);
     async move {
         held.check_ignoring_stop()?;
+
         let mut ended = pin!(held.lost());
         let mut work = start(held, work);
         poll_fn(|cx| {

@@ -147,6 +147,7 @@ fn report(
             });
         }
         drop(reporter);
+
         sleep(LINGER).await;
         drop(waiters);
     }

@@ -180,6 +180,7 @@ impl QueueEntry {
         let liveness = self.live.liveness().clone();
         let ttl = self.live.session.ttl();
         let reconnections = liveness.reconnections();
+
         async move {
             for delay in [GRANT_CHECK_DELAY, ttl] {
                 sleep(delay).await;
@@ -210,6 +211,7 @@ impl QueueEntry {
             outcome = self.queue.wait(self.scope(), target) => outcome?,
             outcome = self.wait_own_changed(self.scope()) => outcome?,
         };
+
         // An entry that may have been recreated needs the read of `evaluate`.
         Ok(if self.may_be_recreated() { WaitOutcome::ReadAgain } else { outcome })
     }
@@ -226,6 +228,7 @@ impl QueueEntry {
     /// `None` if it was removed. Starts watching at `watch_from`.
     pub(crate) async fn wait_modified(&self, seen: u64) -> Option<Entry> {
         sleep_until(self.watch_from).await;
+
         let target = WatchTarget::Entry { attempt: self.attempt, mode: self.mode, version: Some(seen) };
         let mut backoff = transient_backoff(&self.live.random_source);
         loop {
@@ -238,6 +241,7 @@ impl QueueEntry {
                 // An error says nothing about the entry. The session's deadline still applies.
                 Ok(_) | Err(_) => {}
             }
+
             sleep(backoff.next_delay()).await;
         }
     }
@@ -275,6 +279,7 @@ impl QueueEntry {
                 let _ = reply.send(outcome);
             }
         };
+
         let last_error = Mutex::new(None);
         let failed = Notify::new();
         let unknown = || ReleaseOutcome::Unknown(last_error.lock().take());
@@ -283,6 +288,7 @@ impl QueueEntry {
             LossReason::DeadlinePassed => unknown(),
             reason => ReleaseOutcome::Lost(reason),
         };
+
         if let Liveness::Lost(reason) = self.live.liveness().current() {
             return answer(after_loss(reason));
         }
@@ -297,6 +303,7 @@ impl QueueEntry {
             }
             .fuse()
         );
+
         loop {
             tokio::select! {
                 biased;
@@ -317,6 +324,7 @@ impl QueueEntry {
         let mut backoff = transient_backoff(&self.live.random_source);
         let mut may_be_applied = false;
         let mut denials = Denials::None;
+
         loop {
             let error = match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
@@ -325,6 +333,7 @@ impl QueueEntry {
                 Ok(WithdrawOutcome::NotFound) => return ReleaseOutcome::Lost(LossReason::EntryRemoved),
                 Err(error) => error,
             };
+
             match error.kind() {
                 BackendErrorKind::SessionLost => return ReleaseOutcome::Lost(self.live.mark_ended()),
                 BackendErrorKind::PermissionDenied => denials.record(&self.live, &error),
@@ -367,11 +376,13 @@ impl Denials {
         if let Self::None = self {
             *self = Self::Since(Instant::now());
         }
+
         if let Self::Since(since) = self
             && since.elapsed() >= live.session.ttl()
         {
             *self = Self::Lasting { _ignoring: live.liveness().ignore_renewals() };
         }
+
         if let Self::Lasting { .. } = self {
             live.liveness().mark_suspect(Some(error));
         }

@@ -73,6 +73,7 @@ impl RegisterView {
     async fn follow(&self, live: &LiveSession, path: &KeyPath) -> Result<Infallible, BackendError> {
         let mut pending = self.turn.lock().await;
         let mut tickets = self.last_ticket.subscribe();
+
         loop {
             let ticket = *tickets.borrow_and_update();
             if ticket > *self.last_served.borrow() {
@@ -90,6 +91,7 @@ impl RegisterView {
                 yield_now().await;
                 continue;
             }
+
             let seen = self.content.borrow().as_ref().map_or(0, |content| content.version);
             tokio::select! {
                 biased;
@@ -154,6 +156,7 @@ impl<'a> RegisterReader<'a> {
                 view.set(self.view.clone());
             }
         }
+
         Ok(self.content.borrow_and_update().clone())
     }
 
@@ -166,6 +169,7 @@ impl<'a> RegisterReader<'a> {
     async fn wait_for_new_read(&self) -> Result<(), BackendError> {
         let mut served = self.view.last_served.subscribe();
         let ticket = self.view.take_ticket();
+
         tokio::select! {
             biased;
             _ = served.wait_for(|served| *served >= ticket) => Ok(()),

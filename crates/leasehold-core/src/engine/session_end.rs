@@ -46,6 +46,7 @@ impl SessionEnd {
             holds: engine.holds.clone(),
             is_published: AtomicBool::new(false),
         });
+
         engine.timer.spawn(end.clone().run());
         end
     }

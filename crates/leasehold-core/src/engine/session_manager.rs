@@ -87,6 +87,7 @@ impl SessionManager {
         let mut backoff = self.backoff();
         // A session that has passed its local deadline, and may still exist at the service.
         let mut expired: Option<Arc<LiveSession>> = None;
+
         loop {
             let opened = tokio::select! {
                 opened = open(&self.engine, first.as_ref().map(|first| first.limit)) => opened,
@@ -170,6 +171,7 @@ impl SessionManager {
         // The timer needs the status's lock, so no code of the backend runs under this lock.
         let id = live.session.id();
         let ttl = live.session.ttl();
+
         let mut newly_shortened = false;
         self.engine.update_status(|status| {
             status.session = Some(id);
@@ -199,14 +201,17 @@ impl SessionManager {
         };
         let engine = self.engine.clone();
         let ended = session.liveness().cancellation_token();
+
         let publish = move |mut current: Vec<Finding>| {
             current.extend(engine.recovery.as_ref().and_then(Recovery::warning));
             let mut known = current.clone();
             engine.update_status(|status| std::mem::swap(&mut status.warnings, &mut known));
+
             for warning in current.into_iter().filter(|warning| !known.contains(warning)) {
                 observability::risky_setup(engine.origin(), warning);
             }
         };
+
         publish(warnings.borrow_and_update().clone());
         self.engine.driver.spawn(async move {
             while let Some(Ok(())) = ended.run_until_cancelled(warnings.changed()).await {
@@ -223,6 +228,7 @@ impl SessionManager {
         let mut states = liveness.subscribe();
         let lost = liveness.lost();
         tokio::pin!(lost);
+
         loop {
             tokio::select! {
                 reason = &mut lost => return StopReason::SessionLost(reason),
@@ -254,6 +260,7 @@ impl SessionManager {
     /// Closes a lost session. If the service still has the session, this frees its locks sooner.
     fn discard(&self, live: Arc<LiveSession>) {
         self.current_session.send_replace(CurrentSession::default());
+
         let bound = self.engine.request_timeout;
         self.engine.driver.spawn(async move { timeout(bound, live.session.close()).await });
     }
@@ -271,6 +278,7 @@ impl SessionManager {
             None => engine.request_timeout,
         };
         let is_in_time = timeout(grace, self.drain(live.as_deref())).await.is_ok();
+
         // If the driver was blocked, the timer may have ended the holds under running work.
         let drained = is_in_time && !engine.abandon.is_cancelled();
         // Tasks started after a complete drain are rejected and do not count as unfinished.
@@ -290,6 +298,7 @@ impl SessionManager {
                 });
             }
         }
+
         if drained {
             self.close_recovery().await;
         }
@@ -332,6 +341,7 @@ impl Drop for SessionManager {
 async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSession>, BackendError> {
     let try_once = |timeout| try_open(engine, timeout);
     let timeout = engine.options.connect_timeout;
+
     let Some(limit) = limit else {
         let names = AwaitedNames::new();
         return names.observe(try_once(timeout)).await.map_err(|error| names.explain(error));
@@ -344,6 +354,7 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
         BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
             .with_source(error)
     })?;
+
     let options = SessionOptions { connect_timeout, ..engine.options.clone() };
     let opened = if engine.is_read_only {
         engine.backend.open_read_only(options).await
@@ -359,14 +370,17 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
         _ => error,
     })?;
     session.liveness().set_endpoint(engine.backend.endpoint());
+
     let beliefs = Arc::new(Beliefs::new(attempts));
     let request_timeout = engine.request_timeout;
     let reconciler =
         Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());
     engine.driver.spawn(reconciler.run());
+
     let max_size = engine.backend.capabilities().max_concurrent_requests;
     let window = Arc::new(Window::new(request_timeout, session.ttl(), max_size));
     let session = ReconciledSession::new(session, beliefs.clone(), window.clone(), request_timeout);
+
     Ok(Arc::new(LiveSession {
         admitted: Arc::new(session.admitted()),
         session: Arc::new(session),

@@ -44,6 +44,7 @@ impl Stall {
     /// `error`, if it ends the loop.
     pub(crate) fn pause_after(&mut self, error: Error) -> Result<Duration, Error> {
         use ErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
+
         let can_be_undone = match error.kind() {
             Unauthenticated | PermissionDenied | Untrusted | InvalidConfig | Unavailable => true,
             // A loop that writes must be able to repeat its write.
@@ -58,6 +59,7 @@ impl Stall {
         if !(can_be_undone && had_session) {
             return Err(error);
         }
+
         self.record(&error);
         Ok(self.next_pause())
     }

@@ -37,6 +37,7 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
             sleep(Duration::from_secs(1)).await;
             asked
         });
+
         let together = Barrier::new(2);
         thread::scope(|scope| {
             scope.spawn(|| {
@@ -46,6 +47,7 @@ fn assert_all_calls_return<T, F: Future>(prepare: impl AsyncFn() -> T, ask: impl
             together.wait();
             asked.retain_mut(is_unanswered);
         });
+
         asked.retain_mut(is_unanswered);
         assert_eq!(asked.len(), 0, "unanswered in round {round}");
     }

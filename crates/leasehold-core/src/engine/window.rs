@@ -81,6 +81,7 @@ impl Window {
         let now = Instant::now();
         let max_size = max_size.max(1);
         let size = INITIAL_SIZE.min(max_size);
+
         Self {
             request_timeout,
             // The latency can double once more. A renewal may share the connection, and should get
@@ -127,6 +128,7 @@ impl Window {
         let since = Instant::now();
         let waiters = &self.waiters[lane as usize];
         let _first = waiters.first.lock().await;
+
         loop {
             let progress_at = self.state.lock().progress_at[lane as usize];
             let deadline = since.max(progress_at) + self.request_timeout;
@@ -135,6 +137,7 @@ impl Window {
                     format!("the service has answered no earlier request within {:?}", self.request_timeout);
                 return Err(BackendError::new(BackendErrorKind::Unavailable, message));
             }
+
             if let Some(slot) = self.take_slot(lane) {
                 return Ok(slot);
             }
@@ -148,9 +151,11 @@ impl Window {
         if !state.is_busy() && now - state.busy_at >= IDLE_TIME {
             state.size = self.initial_size;
         }
+
         if state.in_flight[lane as usize] >= state.size {
             return None;
         }
+
         state.in_flight[lane as usize] += 1;
         Some(Slot { window: self, lane, since: now, is_sample: true, outcome: Outcome::Abandoned })
     }
@@ -241,6 +246,7 @@ impl Drop for Slot<'_> {
         }
         state.in_flight[lane] -= 1;
         drop(state);
+
         window.waiters[lane].slot_freed.notify_one();
     }
 }
@@ -267,6 +273,7 @@ mod tests {
         let free_at = Cell::new(Instant::now());
         let sent = Cell::new(0);
         let most = Cell::new(0);
+
         let request = async || {
             sent.set(sent.get() + 1);
             most.set(most.get().max(window.state.lock().in_flight[0]));
@@ -274,6 +281,7 @@ mod tests {
             let reply = timeout(TIMEOUT, sleep_until(free_at.get() + latency)).await;
             reply.map_err(|_| BackendError::new(BackendErrorKind::Indeterminate, "no reply"))
         };
+
         let until_answered = |_| async { while window.run(Lane::New, request()).await.is_err() {} };
         timeout(TIMEOUT * 1000, join_all((0..count).map(until_answered))).await.expect("the burst ends");
         (sent.get(), most.get())
@@ -305,6 +313,7 @@ mod tests {
             sleep(TIMEOUT).await;
             Err::<(), _>(BackendError::new(BackendErrorKind::Indeterminate, "no reply"))
         };
+
         assert!(
             join_all((0..1_000).map(|_| window.run(Lane::New, silence()))).await.iter().all(Result::is_err)
         );
@@ -320,6 +329,7 @@ mod tests {
             sleep(Duration::from_millis(100)).await;
             Err::<(), _>(BackendError::new(BackendErrorKind::Unavailable, "connection refused"))
         };
+
         join_all((0..10_000).map(|_| window.run(Lane::New, refusal()))).await;
         assert!(begun.elapsed() <= TIMEOUT * 2, "{:?}", begun.elapsed());
     }
@@ -330,10 +340,12 @@ mod tests {
         let mut slots: Vec<_> = std::iter::from_fn(|| window.try_admit(Lane::New)).collect();
         assert!(window.admit(Lane::New).now_or_never().is_none());
         assert!(window.try_admit(Lane::Release).is_some() && window.try_admit(Lane::Upkeep).is_some());
+
         let mut waiter = Box::pin(window.admit(Lane::New));
         assert!((&mut waiter).now_or_never().is_none());
         slots.pop();
         assert!(window.try_admit(Lane::New).is_none(), "a waiter comes first");
+
         drop(waiter);
         assert!(window.try_admit(Lane::New).is_some());
     }

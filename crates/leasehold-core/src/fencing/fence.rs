@@ -205,6 +205,7 @@ impl StaleToken {
         if sqlstate != Self::SQLSTATE {
             return None;
         }
+
         let mut tokens = message.split([' ', ',']).filter_map(|word| word.parse().ok());
         Some(Self { token: tokens.next()?, highest: tokens.next()? })
     }

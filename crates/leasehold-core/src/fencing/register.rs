@@ -149,9 +149,11 @@ mod tests {
     fn threads_are_accepted_in_an_order_of_rising_tokens_and_rejected_ones_change_nothing() {
         const HOLDERS: u64 = 8;
         const ROUNDS: usize = 2000;
+
         // The holders of the accepted updates, in order.
         let register = FencedRegister::new(Vec::new());
         let start = Barrier::new(HOLDERS as usize);
+
         let accepted: Vec<usize> = thread::scope(|scope| {
             let holders: Vec<_> = (0..HOLDERS)
                 .map(|holder| {
@@ -166,6 +168,7 @@ mod tests {
                 .collect();
             holders.into_iter().map(|holder| holder.join().unwrap()).collect()
         });
+
         assert_eq!(register.fence().exclusive(), token(HOLDERS - 1));
         let by = register.into_inner();
         assert!(by.is_sorted());
@@ -180,10 +183,12 @@ mod tests {
         let register = FencedRegister::new("old");
         assert_eq!(register.read_shared(token(6)), Ok("old"));
         assert_eq!(register.read_shared(token(5)), Ok("old"));
+
         let rejected = Err(StaleToken { token: token(4), highest: token(6) });
         assert_eq!(register.write(token(4), "late"), rejected);
         assert_eq!(register.read(token(4)), Err(StaleToken { token: token(4), highest: token(6) }));
         assert_eq!(register.update(token(4), |_| unreachable!("it was rejected")), rejected);
+
         assert_eq!(register.write(token(7), "new"), Ok(()));
         assert_eq!(register.read_shared(token(6)), Err(StaleToken { token: token(6), highest: token(7) }));
         assert_eq!(register.read(token(7)), Ok("new"));
@@ -194,6 +199,7 @@ mod tests {
         let other = |order| FencingToken::new(1, order, 0);
         let register = FencedRegister::new("value");
         assert_eq!(register.read(token(6)), Ok("value"));
+
         let stale = register.hand_over(token(5), other(2));
         assert_eq!(stale, Err(StaleToken { token: token(5), highest: token(6) }), "the holder is stale");
         assert_eq!(
@@ -201,6 +207,7 @@ mod tests {
             Err(StaleToken { token: token(3), highest: token(6) })
         );
         assert_eq!(register.fence().exclusive(), token(6), "nothing was changed");
+
         assert_eq!(register.hand_over(token(7), other(3)), Ok(()));
         assert!(register.read(token(8)).is_err(), "tokens of the old lock are rejected");
         assert!(register.read(other(2)).is_err(), "an earlier holder of both locks is rejected");
@@ -214,8 +221,10 @@ mod tests {
             *value = 2;
             panic!("on purpose");
         };
+
         let panicked = catch_unwind(AssertUnwindSafe(|| register.update(token(2), change)));
         assert!(panicked.is_err());
+
         assert_eq!(register.read(token(1)), Err(StaleToken { token: token(1), highest: token(2) }));
         assert_eq!(register.read(token(2)), Ok(2));
         assert!(!format!("{register:?}").contains("value"));

@@ -83,6 +83,7 @@ pub(super) fn acquisition_ended(
 ) {
     let attempt = attempt.map(display);
     let waited = waited.as_secs_f64();
+
     match answer {
         Err(error) => {
             let error_kind = error_name(error.kind());
@@ -133,6 +134,7 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
     let LongWait { waited, waiters, holder_attempt, holder, is_own_process: own_process } = wait;
     let waited = waited.as_secs_f64();
     let holder_attempt = holder_attempt.map(display);
+
     lock_event(reporter, move |lock, kind, backend| {
         let (holder_host, holder_pid, holder_purpose) = match holder.as_deref() {
             Some(HolderInfo { host, pid, purpose }) => {
@@ -140,6 +142,7 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
             }
             None => (None, None, None),
         };
+
         macro_rules! emit {
             ($level:ident, $name:literal) => {
                 $level!(
@@ -148,6 +151,7 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
                 )
             };
         }
+
         // A candidate is meant to wait.
         let kinds_with_candidates = [KeyKind::Election, KeyKind::Partition, KeyKind::Schedule];
         let is_candidate = kinds_with_candidates.map(KeyKind::segment).contains(&kind);
@@ -305,6 +309,7 @@ pub(super) fn session_lost(origin: Origin, session: String, loss: Loss) {
     let reason = reason_name(loss.reason());
     let cause = cause_name(&loss);
     let detail = display(loss);
+
     origin.delivery.deliver(&EVENTS, move || {
         warn!(target: TARGET, backend, session, reason, cause, detail, "session lost");
     });

@@ -56,12 +56,14 @@ pub fn describe_metrics() {
     describe_gauge!(WAITERS, Unit::Count, "Acquisitions that wait for other contenders.");
     describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
+
     describe_counter!(WORK_FAILURES, Unit::Count, "Runs of the application's work that failed, by cause.");
     describe_gauge!(UNCLAIMED_ITEMS, Unit::Count, "Listed items that no member has claimed for 15 s.");
     describe_gauge!(OFFERING_MEMBERS, Unit::Count, "Members that offer their items, because the work fails.");
     describe_counter!(OCCURRENCES, Unit::Count, "Settled occurrences of schedules, by outcome.");
     describe_counter!(LATE_RUNS, Unit::Count, "Occurrences that started more than a minute late.");
     describe_gauge!(LATE_SCHEDULES, Unit::Count, "Schedules with a run that is more than a minute late.");
+
     describe_counter!(
         LATE_RENEWALS,
         Unit::Count,
@@ -119,6 +121,7 @@ pub(super) fn acquisition_ended(reporter: &Reporter, outcome: AcquireOutcome) {
         AcquireOutcome::Cancelled => "cancelled",
         AcquireOutcome::Failed => "failed",
     };
+
     let labels = [("backend", reporter.backend()), ("kind", reporter.kind), ("outcome", name)];
     Series::counter(ACQUISITIONS, &labels).add(reporter.origin.delivery, 1);
 }
@@ -133,6 +136,7 @@ pub(super) fn hold_ended(reporter: &Reporter, held: Duration, reason: LossReason
     let kind = ("kind", reporter.kind);
     Series::gauge(HOLDS, &[backend, kind]).add(reporter.origin.delivery, -1);
     sample(reporter, HOLD, held);
+
     if reason != LossReason::Released {
         let labels = [backend, kind, ("reason", reason_name(reason))];
         Series::counter(LOSSES, &labels).add(reporter.origin.delivery, 1);

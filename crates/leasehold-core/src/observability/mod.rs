@@ -304,6 +304,7 @@ impl Reporter {
         held: Duration,
     ) {
         events::held_long(self, attempt, token, held);
+
         metrics::alert(self.origin, "held_long");
         alerts.raise(Alert::HeldLong {
             name: self.name.clone(),

@@ -27,6 +27,7 @@ impl Reporter {
             PartitionEvent::Offered => ("items_offered", Alert::ItemsOffered { name, backend }),
             PartitionEvent::UnreadableClaims { .. } => return,
         };
+
         metrics::alert(self.origin, label);
         alerts.raise(alert);
     }

@@ -89,6 +89,7 @@ impl ReportQueue {
         if self.state.lock().reports.len() < CAPACITY {
             return true;
         }
+
         self.dropped.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "metrics")]
         super::series::report_dropped(self.name);
@@ -103,6 +104,7 @@ impl ReportQueue {
                 });
             });
         }
+
         false
     }
 
@@ -112,6 +114,7 @@ impl ReportQueue {
         let mut state = self.state.lock();
         state.reports.push_back(report);
         state.pushed += 1;
+
         if !state.has_thread {
             // After a failure, the next push tries again.
             let builder = thread::Builder::new().name(format!("leasehold-{}", self.name));
@@ -136,12 +139,15 @@ impl ReportQueue {
         if let Some(report) = self.state.lock().reports.pop_front() {
             return report;
         }
+
         thread::sleep(PAUSE);
+
         let mut state = self.state.lock();
         loop {
             if let Some(report) = state.reports.pop_front() {
                 return report;
             }
+
             state.is_idle = true;
             state = self.not_empty.wait(state).unwrap_or_else(PoisonError::into_inner);
         }

@@ -29,6 +29,7 @@ impl Reporter {
             ScheduleEvent::StateLost => ("schedule_state_lost", Alert::ScheduleStateLost { name, backend }),
             _ => return,
         };
+
         metrics::alert(self.origin, label);
         alerts.raise(alert);
     }

@@ -56,6 +56,7 @@ impl Series {
         if delivery.on_this_thread() == Delivery::InPlace {
             return contain_panic(|| self.record(change));
         }
+
         let mut pending = PENDING.lock();
         if let Some(sum) = pending.get_mut(&self) {
             *sum += change;

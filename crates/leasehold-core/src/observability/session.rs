@@ -35,6 +35,7 @@ impl SessionObserver {
         metrics::start_at_zero(origin);
         metrics::session_changed(origin, "opened");
         events::session_opened(origin, &*session);
+
         let until = deadline(session.liveness().current());
         Self { origin, session, alerts, suspect: false, until }
     }
@@ -42,6 +43,7 @@ impl SessionObserver {
     pub(crate) fn on_liveness_changed(&mut self, liveness: Liveness) {
         let origin = self.origin;
         let now = self.session.liveness().clock().now();
+
         match liveness {
             Liveness::Live { until } => {
                 let left = self.until.map(|before| before.saturating_since(now));
@@ -63,11 +65,13 @@ impl SessionObserver {
                 let remaining = until.saturating_since(now);
                 metrics::session_changed(origin, "suspect");
                 events::session_suspect(origin, &*self.session, remaining);
+
                 metrics::alert(origin, "suspect");
                 self.alerts.raise(Alert::SessionSuspect { backend: origin.backend, remaining });
             }
             Liveness::Suspect { .. } | Liveness::Lost(_) => {}
         }
+
         self.until = deadline(liveness);
     }
 }

@@ -93,6 +93,7 @@ impl Span {
         if delivery == Delivery::Queued && !parent.is_enabled() && !is_library_thread() {
             contain_panic(|| caller = Some(tracing::Span::current()));
         }
+
         let scope = Scope(Some(Arc::default()));
         let opened = scope.clone();
         let create = prepare();
@@ -101,6 +102,7 @@ impl Span {
             let enclosing = parent_span.as_deref().or(caller.as_ref());
             within(enclosing, || opened.set(Some(create())));
         });
+
         Self { scope, delivery }
     }
 

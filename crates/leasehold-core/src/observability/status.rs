@@ -198,6 +198,7 @@ impl StatusReceiver {
             if condition(&status) {
                 return Ok(status);
             }
+
             self.changed().await?;
         }
     }
@@ -227,6 +228,7 @@ mod tests {
             };
             status.shortened_ttl().map(|granted| granted.as_millis())
         };
+
         assert_eq!(shortened(1_500_999, 1_500), None);
         assert_eq!(shortened(1_500_000, 2_000), None);
         assert_eq!(shortened(40_500_000, 40_000), Some(40_000));

@@ -158,11 +158,13 @@ impl Barrier {
             Some(true) => ready(Err(in_use())),
             Some(false) | None => ready(Ok(())),
         };
+
         self.key.delete_record(OPERATION, check).await
     }
 
     async fn wait_until_lifted(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<(), Error> {
         let path = self.key.path(operation)?;
+
         let mut last_set = None::<VersionedValue>;
         let check = move |stored: Option<&VersionedValue>| {
             let Some(record) = RegisterRecord::decode(stored) else { return Some(WaitEnd::Corrupt) };
@@ -184,6 +186,7 @@ impl Barrier {
                 Some(WaitEnd::Vanished)
             }
         };
+
         match self.key.wait_for_register_within(operation, &path, timeout, check).await? {
             Some(WaitEnd::Lifted) => Ok(()),
             Some(WaitEnd::Corrupt) => Err(self.key.corrupt_register(operation)),

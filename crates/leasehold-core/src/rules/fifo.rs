@@ -37,6 +37,7 @@ impl GrantRule for FifoRule {
         if queue.get(me).is_none() {
             return Decision::NotQueued;
         }
+
         match queue.ahead_of(me).next() {
             None => Decision::Granted,
             Some(predecessor) => Decision::WaitFor(WatchTarget::Entry {
@@ -65,6 +66,7 @@ mod tests {
             .map(|(attempt, position)| Contender { attempt, position, mode })
             .into_iter()
             .collect();
+
         let wait_for = |attempt| Decision::WaitFor(WatchTarget::Entry { attempt, mode, version: None });
         assert_eq!(FifoRule.decide(&queue, a), Decision::Granted);
         assert_eq!(FifoRule.decide(&queue, b), wait_for(a));

@@ -79,6 +79,7 @@ impl Model {
         let attempts: Vec<_> = modes.iter().map(|_| ids.next()).collect();
         let start =
             ModelState { phases: vec![ContenderPhase::NotEnqueued; modes.len()], modes: modes.to_vec() };
+
         let mut seen = HashSet::from([start.clone()]);
         let mut open = vec![start];
         while let Some(state) = open.pop() {
@@ -98,11 +99,13 @@ impl Model {
             .map(|index| state.modes[index])
             .collect();
         assert!((self.compatible)(&holders), "{state:?}");
+
         let busy =
             |phase: &ContenderPhase| matches!(phase, ContenderPhase::Evaluating | ContenderPhase::Observing);
         if state.phases.iter().any(busy) {
             return;
         }
+
         let queue = state.queue();
         let modes: Vec<_> = queue.iter().map(|index| state.modes[*index]).collect();
         for (place, index) in queue.iter().enumerate() {
@@ -122,6 +125,7 @@ impl Model {
             state.phases[index] = if own { ContenderPhase::Evaluating } else { ContenderPhase::Foreign };
             next.push(state);
         }
+
         for index in state.queue() {
             next.push(self.withdraw(state, index));
             match state.phases[index] {

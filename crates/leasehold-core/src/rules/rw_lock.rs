@@ -37,6 +37,7 @@ pub(crate) struct RwLockRule;
 impl GrantRule for RwLockRule {
     fn decide(&self, queue: &Contenders, me: AttemptId) -> Decision {
         let Some(own) = queue.get(me) else { return Decision::NotQueued };
+
         let excludes = |other: Mode| own.mode != Mode::Shared || other != Mode::Shared;
         match queue.ahead_of(me).find(|ahead| excludes(ahead.mode)) {
             None => Decision::Granted,

@@ -69,6 +69,7 @@ impl CredentialFile {
             })
             .await
         };
+
         if self.is_regular {
             let _ = timeout(READ_TIMEOUT, read_again).await;
         }

@@ -22,6 +22,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     if !text.contains('M') {
         return sum_of_terms(text).ok_or(ParseDurationError(Reason::Malformed));
     }
+
     let minutes = text.replace('M', "m");
     let months = text.replace('M', "months");
     let is_ambiguous = sum_of_terms(&minutes).is_some() && sum_of_terms(&months).is_some();

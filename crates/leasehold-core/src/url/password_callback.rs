@@ -55,6 +55,7 @@ impl PasswordCallback {
     ) -> io::Result<Self> {
         let (sender, state) = watch::channel(State::default());
         let (demand, demanded) = watch::channel(0);
+
         std::thread::Builder::new().name("leasehold-login".to_owned()).spawn(move || {
             let runtime = loop {
                 match tokio::runtime::Builder::new_current_thread().enable_all().build() {
@@ -64,6 +65,7 @@ impl PasswordCallback {
                     Err(_) => std::thread::sleep(MIN_PAUSE),
                 }
             };
+
             runtime.block_on(async {
                 tokio::select! {
                     biased;
@@ -72,6 +74,7 @@ impl PasswordCallback {
                 }
             });
         })?;
+
         Ok(Self { state, demand })
     }
 
@@ -93,6 +96,7 @@ impl PasswordCallback {
         let Ok(Ok(state)) = timeout(WAIT_TIMEOUT, state.wait_for(is_answered)).await else {
             return Err(failure("has not answered yet; a slow source needs a longer connect_timeout"));
         };
+
         match &state.error {
             Some(error) => Err(error.duplicate()),
             None => Ok(state.password.clone().unwrap_or_default()),
@@ -114,6 +118,7 @@ async fn keep_calling(
     let new_backoff = || Backoff::new(MIN_PAUSE, MAX_PAUSE_AFTER_FAILURE);
     let mut due_in = Duration::MAX;
     let mut backoff = new_backoff();
+
     for calls in 1.. {
         let until_due = due_in.saturating_sub(MIN_PAUSE);
         let _ = timeout(until_due, demand.wait_for(|demand| *demand >= calls)).await;
@@ -123,6 +128,7 @@ async fn keep_calling(
             Ok(Err(_)) => Err(failure("has panicked")),
             Err(_) => Err(failure(format_args!("did not answer within {CALL_TIMEOUT:?}"))),
         };
+
         state.send_modify(|state| match outcome {
             Ok((password, refresh_after)) => {
                 *state = State { calls, password: Some(password), error: None };
@@ -135,6 +141,7 @@ async fn keep_calling(
                 due_in = backoff.next_delay();
             }
         });
+
         sleep(MIN_PAUSE).await;
     }
 }
@@ -155,6 +162,7 @@ async fn calls_follow_the_due_time_and_outlive_a_panic_and_a_hang() {
             _ => Ok((state.borrow().password.clone().unwrap() + " and last", Duration::MAX)),
         }
     };
+
     let _ = timeout(Duration::from_secs(9_000), keep_calling(callback, &state, demanded)).await;
     assert!(matches!(starts[..], [0, 600, 601..=602, 662..=666]), "{starts:?}");
     assert_eq!(state.borrow().password.as_deref(), Some("first and last"));

@@ -50,6 +50,7 @@ impl Secret {
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let path = path.as_ref();
         let refused = |why: &str| invalid(format!("the password file {} {why}", path.display()));
+
         let file = CredentialFile::open(path, MAX_BYTES)
             .map_err(|error| refused(&format!("cannot be read: {error}")).with_source(error))?;
         let first = Self::from(password_in(&file.last()).map_err(refused)?);
@@ -89,6 +90,7 @@ impl Secret {
             Ok(error) => *error,
             Err(error) => failure(format_args!("has failed: {error}")),
         };
+
         let started = PasswordCallback::start(async move || callback().await.map_err(convert));
         let callback = started.map_err(|error| failure(format_args!("gets no thread: {error}")))?;
         Ok(Self { source: Some(Source::Callback(callback)), ..Self::default() })
@@ -102,6 +104,7 @@ impl Secret {
     pub fn from_env(name: impl AsRef<str>) -> Result<Self, BackendError> {
         let name = name.as_ref();
         let refused = |why: &str| Err(invalid(format!("the password variable {name:?} {why}")));
+
         // Such a name is invalid, and the lookup panics on some systems.
         if name.is_empty() || name.contains(['=', '\0']) {
             return refused("has an invalid name");
@@ -134,6 +137,7 @@ impl Secret {
         F: Future<Output = Result<T, BackendError>>,
     {
         use BackendErrorKind::{PermissionDenied, Unauthenticated};
+
         let accepted = self.accepted.lock().clone();
         let newest = match &self.source {
             None => accepted.clone(),
@@ -261,6 +265,7 @@ mod tests {
     async fn each_login_reads_the_file_and_falls_back_to_the_accepted_password() {
         let path = file("h", b"old");
         let secret = Secret::from_file(&path).unwrap();
+
         // A read that a busy machine delays serves the next login.
         let change = async |content: &str| {
             std::fs::write(&path, content).unwrap();
@@ -268,12 +273,16 @@ mod tests {
             while *file.read().await != *content.as_bytes() {}
         };
         assert_eq!(sent(&secret, "new").await, ["old"]);
+
         change("ne").await;
         assert_eq!(sent(&secret, "old").await, ["ne", "old"]);
+
         change("new\n").await;
         assert_eq!(sent(&secret, "new").await, ["new"]);
+
         change("\n").await;
         assert_eq!(sent(&secret, "new").await, ["new"]);
+
         std::fs::remove_file(&path).unwrap();
         assert_eq!(sent(&secret, "new").await, ["new"]);
     }
@@ -284,10 +293,12 @@ mod tests {
     async fn a_pipe_is_read_only_once() {
         use std::io::Write;
         use std::os::fd::AsRawFd;
+
         let (reader, mut writer) = std::io::pipe().unwrap();
         let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
         writer.write_all(b"first").unwrap();
         drop(writer);
+
         let secret = Secret::from_file(&path).unwrap();
         std::fs::write(&path, "second").unwrap();
         assert_eq!(sent(&secret, "first").await, ["first"]);
@@ -303,11 +314,13 @@ mod tests {
             let path = file(name, bytes);
             let error = Secret::from_file(&path).unwrap_err();
             let shown = format!("{error} {error:?}");
+
             assert_eq!(error.kind(), BackendErrorKind::InvalidConfig);
             assert!(shown.contains(why) && shown.contains(path.to_str().unwrap()), "{shown}");
             assert!(!shown.contains("hunter2"), "{shown}");
             std::fs::remove_file(path).unwrap();
         }
+
         for path in ["/nowhere/password", "/"] {
             let error = Secret::from_file(path).unwrap_err();
             assert!(error.to_string().contains("cannot be read"), "{error}");

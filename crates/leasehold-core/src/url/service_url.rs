@@ -68,6 +68,7 @@ impl ServiceUrl {
         if scheme.is_empty() || !scheme.bytes().all(is_allowed) {
             return Err(invalid("the URL's scheme is not a word of letters and digits"));
         }
+
         let (user_info, rest) = split_user_info(rest);
         let (hosts, path, options) = split_hosts(rest);
         if may_contain_password(hosts, path, options) {
@@ -75,6 +76,7 @@ impl ServiceUrl {
                 "the URL has an @ after its hosts; write it as %40, and in a password write / as %2F and ? as %3F",
             ));
         }
+
         // Options would become a part of a name, and errors would quote a password among them.
         if [hosts, path].iter().any(|part| has_option_after(part, &['&', ';', ',', ' '])) {
             return Err(invalid(
@@ -86,6 +88,7 @@ impl ServiceUrl {
         if options.split('&').chain([before_options]).any(|part| part.ends_with(' ')) {
             return Err(invalid("a part of the URL ends with a space; remove it, or write it as %20"));
         }
+
         // Other clients end the URL here, so the rest must not become a part of a name.
         if rest.contains('#') {
             return Err(invalid("the URL has a fragment; remove it, or write # as %23"));
@@ -99,6 +102,7 @@ impl ServiceUrl {
             }
             None => (None, None),
         };
+
         let mut url = Self {
             scheme: scheme.to_ascii_lowercase(),
             user,
@@ -176,6 +180,7 @@ impl ServiceUrl {
             }
             _ => self.backend_options.push((name.to_owned(), value)),
         }
+
         Ok(())
     }
 
@@ -303,6 +308,7 @@ impl ServiceUrl {
             let scheme = &self.scheme;
             return Err(invalid(format!("the URL names no host; the form is {scheme}://host:{default}")));
         }
+
         self.hosts.iter().map(|host| with_port(host, default)).collect()
     }
 
@@ -329,6 +335,7 @@ impl ServiceUrl {
     pub fn take_segment(&mut self, part: &str) -> Result<String, BackendError> {
         let (first, rest) = self.path.split_once('/').unwrap_or((&self.path, ""));
         let first = decode(part, first)?;
+
         self.path = rest.to_owned();
         Ok(first)
     }
@@ -338,6 +345,7 @@ impl ServiceUrl {
         let path = self.path.trim_start_matches('/');
         let (first, rest) = path.split_once('/').unwrap_or((path, ""));
         let number = first.parse().ok()?;
+
         self.path = rest.to_owned();
         Some(number)
     }
@@ -369,6 +377,7 @@ impl ServiceUrl {
             ([directory], rest) => format!("{directory}/{rest}"),
             _ => return Err(invalid(format!("{scheme}:// takes a single file; in a path, write , as %2C"))),
         };
+
         self.hosts.clear();
         let namespace = self.take_option("namespace").unwrap_or_default();
         // The option is already decoded.
@@ -408,6 +417,7 @@ impl ServiceUrl {
     /// `InvalidConfig` if an option remains, or the remaining path is not a valid namespace.
     pub fn finish(&self) -> Result<(), BackendError> {
         self.namespace()?;
+
         match self.backend_options.first() {
             Some((name, _)) if name.starts_with("tls_") => Err(invalid(format!(
                 "{0}:// has no option {name:?}, which belongs to connections with TLS: {0}s://",
@@ -507,6 +517,7 @@ impl fmt::Display for ServiceUrl {
             let hidden_password = if self.password.is_some() { ":…" } else { "" };
             write!(f, "{user}{hidden_password}@")?;
         }
+
         write!(f, "{}", self.hosts.join(","))?;
         if self.path.is_empty() { Ok(()) } else { write!(f, "/{}", self.path) }
     }

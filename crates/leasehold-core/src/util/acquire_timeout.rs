@@ -48,6 +48,7 @@ impl Deadline {
     /// Returns the timeout for the next step, or `None` if the deadline has passed.
     pub(crate) fn remaining(&self) -> Option<AcquireTimeout> {
         let Some(instant) = self.instant else { return Some(self.timeout) };
+
         let remaining = instant.saturating_duration_since(Instant::now());
         if remaining.is_zero() { None } else { Some(AcquireTimeout::After(remaining)) }
     }

@@ -282,6 +282,7 @@ impl Backoff {
     pub fn next_delay(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.max_delay);
+
         // Without randomness the delays are merely not jittered.
         step / 2 + (step / 2).mul_f64(self.random_source.next_fraction())
     }
@@ -360,9 +361,11 @@ mod tests {
             let text = std::fs::read_to_string("/proc/uptime").unwrap();
             Duration::from_secs_f64(text.split(' ').next().unwrap().parse().unwrap())
         };
+
         let before = uptime();
         let Timestamp(now) = Clock::system().now();
         let after = uptime();
+
         let resolution = Duration::from_millis(10);
         assert!(before <= now + resolution && now <= after + resolution, "{before:?} {now:?} {after:?}");
     }
@@ -409,6 +412,7 @@ mod tests {
         let first = Duration::from_millis(10);
         let max_delay = Duration::from_millis(50);
         let mut backoff = Backoff::new(first, max_delay);
+
         for step in [10, 20, 40, 50, 50].map(Duration::from_millis) {
             let delay = backoff.next_delay();
             assert!(delay >= step / 2 && delay <= step, "{delay:?} of {step:?}");
@@ -427,6 +431,7 @@ mod tests {
         let seeded = RandomSource::seeded(1_234_567);
         let drawn: Vec<_> = std::iter::repeat_with(|| seeded.next_u64().unwrap()).take(3).collect();
         assert_eq!(drawn, [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423]);
+
         let system = RandomSource::system();
         assert_ne!(system.next_u64().unwrap(), system.next_u64().unwrap());
     }

@@ -102,6 +102,7 @@ pub fn remote_file_system(path: &Path) -> io::Result<Option<&'static str>> {
         let is_local = rustix::fs::statfs(path)?.f_flags as u64 & MNT_LOCAL != 0;
         return if is_local { Ok(None) } else { Ok(Some("not local")) };
     }
+
     #[allow(unreachable_code, reason = "reached on the remaining systems")]
     path.metadata().map(|_| Some("unknown"))
 }

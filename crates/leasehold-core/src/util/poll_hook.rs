@@ -61,12 +61,15 @@ mod tests {
             let mut opened = opened.clone();
             pin!(opened.wait_for(|open| *open)).poll(context).map(|_| ())
         });
+
         let start = Instant::now();
         // This hook does not keep the waker, so the test polls again itself.
         let mut slept = Box::pin(poll_hook.wrap(sleep(Duration::from_secs(2))));
         assert!(timeout(Duration::from_secs(1), &mut slept).await.is_err(), "it sleeps");
+
         open.send_replace(false);
         assert!(timeout(Duration::from_secs(9), &mut slept).await.is_err(), "the hook blocks polls");
+
         open.send_replace(true);
         slept.await;
         assert_eq!(start.elapsed(), Duration::from_secs(10));

@@ -39,6 +39,7 @@ impl Withdrawals {
     pub fn begin(&self, key: &str) -> Withdrawal {
         let key = Arc::<str>::from(key);
         let ended = CancellationToken::new();
+
         let mut table = self.0.lock();
         let last_row = table.range(rows_of(key.clone())).next_back();
         let number = match last_row {
@@ -46,6 +47,7 @@ impl Withdrawals {
             None => 0,
         };
         table.insert((key.clone(), number), ended.clone());
+
         Withdrawal { table: self.clone(), row: (key, number), _ended: ended.drop_guard() }
     }
 

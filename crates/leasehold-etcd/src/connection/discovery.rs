@@ -67,6 +67,7 @@ pub(crate) async fn choose_endpoint(
     if let [only] = &endpoints[..] {
         return Ok(only.clone());
     }
+
     let query =
         |(index, endpoint): (usize, &Endpoint)| query_status(members, index, endpoint.clone(), settings);
     let mut asked: FuturesUnordered<_> = endpoints.iter().enumerate().map(query).collect();
@@ -88,6 +89,7 @@ pub(crate) async fn choose_endpoint(
                 continue;
             }
         };
+
         match next {
             Ok(Some(Some((seen, server)))) => {
                 if seen.is_serving {
@@ -100,6 +102,7 @@ pub(crate) async fn choose_endpoint(
             Ok(None) => break true,
             Err(_elapsed) => break false,
         }
+
         if majority_cluster(&responses, endpoints.len()).is_some() {
             break true;
         }
@@ -107,6 +110,7 @@ pub(crate) async fn choose_endpoint(
             enough_since.get_or_insert_with(Instant::now);
         }
     };
+
     let ours = majority_cluster(&responses, endpoints.len()).or_else(|| undisputed_cluster(&responses));
     if ours.is_none() && !responses.is_empty() {
         return Err(mixed_clusters_error(&endpoints, &responses, all_known));
@@ -142,6 +146,7 @@ fn choose_in_cluster(members: &Members, endpoints: &[Endpoint], responses: &[End
         let first_to_reply = responses.first().map_or(0, |seen| seen.index);
         return endpoints[first_to_reply].clone();
     };
+
     members.endpoints.mark_good(chosen);
     chosen.clone()
 }
@@ -172,6 +177,7 @@ fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Cluster> {
     if is_disputed {
         return None;
     }
+
     responses.iter().map(|seen| seen.cluster).min()
 }
 
@@ -240,6 +246,7 @@ fn mixed_clusters_error(
     });
     let seen: Vec<String> = seen.collect();
     let message = format!("the endpoints of etcd belong to different clusters: {}", seen.join(", "));
+
     // A silent endpoint may still complete a majority.
     let kind = if all_known { BackendErrorKind::InvalidConfig } else { BackendErrorKind::Unavailable };
     BackendError::new(kind, message)

@@ -195,6 +195,7 @@ impl ServerConnection {
             }
             true
         };
+
         tokio::select! {
             biased;
             _ = read_nothing(self.kv.clone()) => {}

@@ -98,6 +98,7 @@ impl Connection {
         if !self.is_active(failed) || checks.failure_checked > Some(failed_at) {
             return !self.is_active(failed);
         }
+
         let should_leave = match class {
             ErrorClass::Overloaded => checks.may_leave_overloaded(),
             ErrorClass::Unanswered if self.source.known_endpoints().len() > 1 => {
@@ -112,6 +113,7 @@ impl Connection {
                 self.set_active(failed, server);
             }
         }
+
         checks.failure_checked = Some(Instant::now());
         !self.is_active(failed)
     }
@@ -164,12 +166,14 @@ impl Connection {
                         if is_serving { Some(active.clone()) } else { None }
                     }
                 };
+
                 match found {
                     Some(server) => return (server, begun.elapsed()),
                     None => sleep(backoff.next_delay()).await,
                 }
             }
         };
+
         let (server, needed) = tokio::select! {
             biased;
             () = &mut serves => return None,
@@ -233,6 +237,7 @@ async fn pauses_between_failovers_grow_during_an_overload_and_shrink_afterwards(
         sleep(Duration::from_millis(100)).await;
     }
     assert!((10..20).contains(&failovers), "{failovers} in a minute");
+
     sleep(MAX_OVERLOAD_PAUSE * 2).await;
     assert!(checks.may_leave_overloaded());
     sleep(CHECK_DELAY).await;

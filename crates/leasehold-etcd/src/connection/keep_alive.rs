@@ -48,8 +48,10 @@ pub(super) async fn over_channel(channel: Channel, id: i64) -> Result<i64, Error
     let messages = stream::iter([KeepAliveRequest { id }]).chain(end).boxed();
     let mut request = Request::new(messages);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+
     let mut client = Grpc::new(channel);
     client.ready().await.map_err(Status::from_error)?;
+
     let opened = client.streaming(request, PathAndQuery::from_static(METHOD), ProstCodec::default());
     let replies = opened.await?.into_inner();
     let reply: KeepAliveResponse = only_reply(replies).await?;
@@ -63,6 +65,7 @@ pub(super) async fn over_client(mut client: LeaseClient, id: i64) -> Result<i64,
         Err(Error::LeaseKeepAliveError(_)) => return Ok(0),
         opened => opened?,
     };
+
     requests.keep_alive().await?;
     let reply = only_reply(replies).await?;
     Ok(reply.ttl())

@@ -39,6 +39,7 @@ async fn list_with(
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
+
     let mut kvs = Vec::new();
     let mut revision = 0;
     let mut from = prefix.as_bytes().to_vec();
@@ -52,6 +53,7 @@ async fn list_with(
                 async move { kv.get(from, Some(options)).await }
             })
             .await?;
+
         if revision == 0 {
             // Read the remaining pages at this revision.
             revision = response.header().ok_or_else(|| corrupt(what))?.revision();

@@ -134,6 +134,7 @@ impl Login {
         if generation > 0 || self.user.is_none() {
             return Ok(generation);
         }
+
         // A stalled member holds up the ping instead of the login, and the caller fails over. If
         // the ping fails, the login reports the cause.
         Box::pin(server.wait_for_reaction()).await;
@@ -165,12 +166,14 @@ impl Login {
                     .map(|running| Awaited { number: state.started, is_own: running.server.is_same(server) });
                 false
             });
+
             if let Some(outcome) = outcome {
                 return outcome;
             }
             if let Some(task) = task {
                 tokio::spawn(task.run(server.clone()));
             }
+
             // Cannot fail: `self` owns the sender.
             let _ = changes.changed().await;
         }
@@ -182,6 +185,7 @@ impl Login {
             server.anonymous().refresh_token().await?;
             return Ok(None);
         };
+
         let last_failure = Mutex::new(None);
         let authenticate = async |password| {
             let response = server.anonymous().auth_client().authenticate(name.clone(), password).await;
@@ -260,6 +264,7 @@ impl LoginTask {
         if let Some(until) = paused_until {
             sleep_until(until).await;
         }
+
         let token = tokio::select! {
             token = timeout(LOGIN_TIMEOUT, self.login.request_token(&server)) => token,
             never = self.watch_member(&server) => match never {},
@@ -286,6 +291,7 @@ impl LoginTask {
                     if failed.class == ErrorClass::Unanswered {
                         failed.class = ErrorClass::NotSent;
                     }
+
                     state.paused_until = Some(Instant::now() + state.backoff.next_delay());
                     state.failure = Some((self.number, failed));
                 }
@@ -308,8 +314,10 @@ impl LoginTask {
                 }
             });
         };
+
         loop {
             sleep(PROBE_INTERVAL).await;
+
             let mut serves = pin!(server.wait_until_serving());
             let limit = self.login.state.borrow().silence_timeout;
             let is_silent = timeout(limit, &mut serves).await.is_err();

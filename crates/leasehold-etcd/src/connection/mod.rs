@@ -117,6 +117,7 @@ impl Connection {
     ) -> Result<Self, BackendError> {
         let endpoint = source.endpoint();
         let settings = Settings::new(connect_timeout, request_timeout);
+
         let chosen = match &source {
             ClientSource::Config(members) => Some(discovery::choose_endpoint(members, &settings).await?),
             ClientSource::Provided(..) => None,
@@ -124,6 +125,7 @@ impl Connection {
         let connected = source.connect(chosen, &settings).await;
         let server = connected
             .map_err(|error| backend_error("connection", &endpoint, error.into(), Idempotency::ReadOnly))?;
+
         Ok(Self {
             source,
             endpoint,
@@ -229,6 +231,7 @@ impl Connection {
             let server = Box::pin(self.hedge_server()).await?;
             server.request(&request).await.ok()
         };
+
         tokio::select! {
             response = self.exchange(limit, None, what, Idempotency::ReadOnly, &request) => response,
             Some(response) = hedge => Ok(response),
@@ -241,6 +244,7 @@ impl Connection {
         let mut others = members.endpoints.known();
         let mut servers = self.hedge_servers.lock().await;
         servers.retain(|server| server.endpoint().is_some_and(|endpoint| others.contains(endpoint)));
+
         others.retain(|endpoint| Some(endpoint) != self.active.borrow().server.endpoint());
         let chosen = discovery::pick_random(others)?;
         if let Some(server) = servers.iter().find(|server| server.endpoint() == Some(&chosen)) {
@@ -295,6 +299,7 @@ impl Connection {
         loop {
             let active = failovers.borrow_and_update().clone();
             in_flight.push(request_on(active.clone(), request));
+
             let failed = {
                 let mut failover = pin!(self.fail_over_when_silent(&active));
                 let mut due_again = pin!(sleep(resend_after.unwrap_or_default()));
@@ -329,6 +334,7 @@ impl Connection {
                     }
                 }
             };
+
             // The failover check is dropped by now. It may have held the lock `fail_over` needs.
             let Some(failed) = failed else { continue };
             tries += 1;
@@ -348,6 +354,7 @@ impl Connection {
                 }
                 _ => false,
             };
+
             if !may_be_repeated {
                 return Err(NoReply::Failed(failed));
             }
@@ -365,6 +372,7 @@ where
 {
     let sent_at = Instant::now();
     let response = active.server.request(request).await;
+
     if T::NEEDS_QUORUM && response.is_ok() {
         let now = Instant::now();
         let latency = now - sent_at;

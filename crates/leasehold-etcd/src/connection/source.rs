@@ -128,6 +128,7 @@ impl ClientSource {
         if error.kind() != BackendErrorKind::Unavailable {
             return error;
         }
+
         #[cfg(feature = "tls")]
         if let Self::Config(members) = self
             && let Some(tls) = &members.tls
@@ -177,11 +178,13 @@ impl Members {
         #[cfg(not(feature = "tls"))]
         let scheme = "http";
         let host = endpoint.host();
+
         let members = self.clone();
         let target = endpoint.clone();
         // Leave time to try another endpoint.
         let limit = settings.connect_timeout.min(settings.request_timeout) / 2;
         let dial = service_fn(move |_: Uri| members.clone().dial(target.clone(), limit));
+
         // With `https` in the first URI, tonic would start its own handshake.
         let channel = transport::Endpoint::from_shared(format!("http://{host}"))?
             .origin(format!("{scheme}://{host}").parse()?)
@@ -189,14 +192,17 @@ impl Members {
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(false)
             .connect_with_connector_lazy(dial);
+
         let options = ConnectOptions::new().with_require_leader(!settings.is_for_status);
         let anonymous = Client::from_channel(Channel::Tonic(channel.clone()), Some(options.clone())).await?;
+
         let login = if settings.is_for_status { new_login(&self.config) } else { self.login.clone() };
         let channel = match &login {
             Some(login) => login.attach_token(channel),
             None => Channel::Tonic(channel),
         };
         let client = Client::from_channel(channel.clone(), Some(options)).await?;
+
         Ok(ServerConnection::new((client, anonymous), Some((endpoint, channel)), login, settings))
     }
 
@@ -209,6 +215,7 @@ impl Members {
         let socket = timeout(limit, TcpStream::connect(endpoint.address())).await;
         let socket = socket.map_err(|_| format!("no connection within {limit:?}"))??;
         socket.set_nodelay(true)?;
+
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let stream = tls.connect("TLS", endpoint.host().name(), socket).await?;

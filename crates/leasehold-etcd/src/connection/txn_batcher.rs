@@ -95,6 +95,7 @@ impl TxnBatcher {
             }
             Dispatch::Queued(response) => response,
         };
+
         let limit = self.connection.request_timeout();
         match timeout(limit, response).await {
             Ok(Ok(response)) => response,
@@ -134,6 +135,7 @@ impl TxnBatcher {
                 next.push(first);
             }
         }
+
         if next.is_empty() {
             state.in_flight -= 1;
         }
@@ -142,6 +144,7 @@ impl TxnBatcher {
 
     async fn send(&self, batch: Vec<QueuedTxn>) {
         let alone = if batch.len() > 1 { self.send_as_one_txn(batch).await } else { batch };
+
         let sent = alone.into_iter().map(async |one| {
             let response = transact(&self.connection, one.what, Idempotency::Idempotent, &one.txn).await;
             // The caller may have cancelled.
@@ -231,6 +234,7 @@ pub(crate) async fn transact(
             async move { kv.txn(txn).await }
         })
         .await?;
+
     let revision = response.header().ok_or_else(|| corrupt(what))?.revision();
     Ok(TxnOutcome::nested(&response, revision))
 }

@@ -209,6 +209,7 @@ impl WatchTask {
         let mut backoff = new_backoff();
         // `None` for the first stream, which is no reconnection.
         let mut reconnected = None;
+
         loop {
             self.skip_unsubscribed();
             if self.to_create.is_empty() {
@@ -231,6 +232,7 @@ impl WatchTask {
             if opened_at.elapsed() >= BACKOFF_RESET_AFTER {
                 backoff = new_backoff();
             }
+
             match stream_end {
                 StreamEnd::MuxDropped => return,
                 StreamEnd::SwitchServer => {
@@ -244,6 +246,7 @@ impl WatchTask {
                 }
                 StreamEnd::Reopen => {}
             }
+
             wait_before_reopening(&connection, &active, &mut backoff).await;
             if let StreamEnd::Refused(id) = stream_end {
                 self.confirm_permission_denied(id).await;
@@ -304,6 +307,7 @@ impl WatchTask {
         for pending in std::mem::take(&mut self.pending).into_values().rev() {
             self.to_create.push_front(pending.id);
         }
+
         for id in std::mem::take(&mut self.by_server_id).into_values() {
             self.end_watch(id, WatchEvent::Interrupted);
         }
@@ -315,6 +319,7 @@ impl WatchTask {
             if self.pending.len() >= MAX_PENDING || self.pending.contains_key(&FIRST_SERVER_ID) {
                 return None;
             }
+
             let id = self.to_create.pop_front()?;
             let Some(watch) = self.watches.get_mut(&id) else { continue };
 
@@ -362,6 +367,7 @@ impl WatchTask {
             let options = options.clone();
             async move { client.watch(key, Some(options)).await }
         });
+
         match timeout(self.connection.request_timeout(), opened).await {
             Ok(Ok(stream)) => Ok(stream.split()),
             Ok(Err(failed)) if failed.class.is_auth_error() => Err(StreamEnd::Refused(id)),
@@ -427,9 +433,11 @@ impl WatchTask {
         if !is_our_cluster {
             return Err(StreamEnd::SwitchServer);
         }
+
         if response.created() {
             return self.handle_created(response, requests).await;
         }
+
         let server_id = response.watch_id();
         if response.canceled() {
             // An unknown ID means that this task cancelled the watch.
@@ -459,6 +467,7 @@ impl WatchTask {
         if response.canceled() {
             return Err(self.handle_refusal(response.cancel_reason()));
         }
+
         let server_id = response.watch_id();
         let Some(pending) = self.pending.remove(&server_id) else { return Err(StreamEnd::Reopen) };
         if self.last_refused == Some(pending.id) {
@@ -468,6 +477,7 @@ impl WatchTask {
         let Some(watch) = self.watches.get_mut(&pending.id) else {
             return self.cancel(server_id, requests).await;
         };
+
         watch.server_id = Some(server_id);
         self.by_server_id.insert(server_id, pending.id);
         // If the subscription was just dropped, `Unsubscribe` follows.
@@ -481,6 +491,7 @@ impl WatchTask {
         if class.is_auth_error() {
             return StreamEnd::Refused(id);
         }
+
         let message = format!("watch: etcd at {}: {why}", self.connection.endpoint());
         let error = BackendError::new(class.kind(Idempotency::ReadOnly), message);
         if !error.is_transient() && self.pending.len() == 1 {
@@ -513,6 +524,7 @@ mod tests {
         let connection = Connection::open(source, hour, hour).await.unwrap();
         let failed = connection.watch_active().borrow().clone();
         let mut backoff = Backoff::new(hour, hour);
+
         {
             let mut waiting = std::pin::pin!(wait_before_reopening(&connection, &failed, &mut backoff));
             assert!(timeout(short, &mut waiting).await.is_err(), "no failover yet");
@@ -520,6 +532,7 @@ mod tests {
             timeout(short, waiting).await.expect("a failover during the delay");
         }
         assert!(backoff.next_delay() < short);
+
         let mut backoff = Backoff::new(hour, hour);
         let waiting = wait_before_reopening(&connection, &failed, &mut backoff);
         timeout(short, waiting).await.expect("a failover before the delay");

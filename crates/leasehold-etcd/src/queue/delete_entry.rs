@@ -64,6 +64,7 @@ pub(crate) async fn delete_entry(
     if queue.layout().is_foreign() {
         return deletion.delete().await;
     }
+
     // A full database rejects notifications and tombstones, but accepts deletions. So after a
     // failure, only delete the entry. The caller retries for `extra_ops`.
     let has_last_failed = queue.head_waiters.take_delete_failed();
@@ -73,9 +74,11 @@ pub(crate) async fn delete_entry(
         if extra_ops.is_empty() {
             return Ok(removed);
         }
+
         let message = format!("{WHAT}: the enqueue request may still arrive");
         return Err(BackendError::new(BackendErrorKind::Indeterminate, message));
     }
+
     let removed = deletion.delete_with_handoff().await;
     if matches!(&removed, Err(error) if error.is_transient()) {
         queue.head_waiters.set_delete_failed();
@@ -120,6 +123,7 @@ impl EntryDeletion<'_> {
             }
             QueuePosition::Untracked => {}
         }
+
         self.delete_after_listing().await
     }
 
@@ -179,6 +183,7 @@ impl EntryDeletion<'_> {
                 return Ok(removal);
             }
         }
+
         self.delete().await
     }
 
@@ -220,6 +225,7 @@ impl EntryDeletion<'_> {
             .with_range(keys::prefix_end(layout.prefix()))
             .with_sort(SortTarget::Create, SortOrder::Ascend)
             .with_limit(HEAD_LISTING_LIMIT);
+
         let response = context
             .connection
             .call(WHAT, Idempotency::ReadOnly, |server| {
@@ -228,6 +234,7 @@ impl EntryDeletion<'_> {
                 async move { kv.get(layout.prefix(), Some(first)).await }
             })
             .await?;
+
         let revision = response.header().ok_or_else(|| corrupt(WHAT))?.revision();
         let entries = response.kvs().iter().filter_map(|kv| EntryRef::of(&layout.read(kv)?));
         Ok(HeadListing { entries: entries.collect(), revision, is_complete: !response.more() })
@@ -243,8 +250,10 @@ impl EntryDeletion<'_> {
         conditions.extend(self.key.exists());
         let mut then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
         then.extend(self.extra_ops.iter().cloned().chain(rest));
+
         let mut otherwise = vec![self.key.check_op(), TxnOp::get(context.key.as_str(), None)];
         otherwise.extend_from_slice(self.extra_ops);
+
         let response = self.queue.txn(WHAT, conditions, then, otherwise).await?;
         match &response.responses[..] {
             [TxnOpResponse::Delete(_), rest @ ..] => {

@@ -85,12 +85,14 @@ enum CreateOutcome {
 pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
     queue.context.liveness.check_alive(WHAT)?;
     BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
+
     let plan = queue.chooser.plan(&entry, queue.replica_task.is_running());
     let enqueued = if entry.only_if_free {
         enqueue_if_free(queue, &entry).await
     } else {
         enqueue_to_wait(queue, &entry, plan).await
     };
+
     match &enqueued {
         Ok(EnqueueOutcome::Placed { order, .. }) => {
             queue.context.key_pool.set_placed(entry.attempt, &queue.path, *order);
@@ -114,6 +116,7 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             }
         }
     }
+
     let mut backoff = Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
     let mut last_listed = u64::MAX;
     for _ in 0..MAX_ROUNDS {
@@ -129,6 +132,7 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
         if !is_retry && !contenders.admits(entry.mode) {
             return Ok(EnqueueOutcome::Busy);
         }
+
         let keys = i64::try_from(listing.kvs.len()).unwrap_or(i64::MAX);
         let revision = listing.revision;
         let conditions = entry_class::conditions(layout, entry.mode, (&contenders, revision), last_listed);
@@ -137,9 +141,11 @@ async fn enqueue_if_free(queue: &EtcdQueue, entry: &NewEntry) -> Result<EnqueueO
             CreateOutcome::Placed(placed) => return Ok(placed),
             CreateOutcome::ConditionFailed(_) => {}
         }
+
         last_listed = keys::revision(revision).unwrap_or_default();
         sleep(backoff.next_delay()).await;
     }
+
     let message = format!("{WHAT}: the queue changed {MAX_ROUNDS} times between the read and the write");
     Err(BackendError::new(BackendErrorKind::Unavailable, message))
 }
@@ -154,6 +160,7 @@ async fn enqueue_to_wait(
         let response = try_create_entry(queue, entry, QueueCondition::Nothing, None).await?;
         return require_placed(response.outcome);
     }
+
     let slot = queue.context.key_pool.allocate(entry.attempt, entry.mode);
     let expects_notification = plan == EnqueuePlan::Notification;
     let pending = if expects_notification {
@@ -184,6 +191,7 @@ async fn enqueue_to_wait(
             queue.chooser.use_replica();
         }
     }
+
     Ok(enqueued)
 }
 
@@ -205,6 +213,7 @@ async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendE
         let foreign_keys = listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count();
         chooser.set_foreign_keys(foreign_keys);
     }
+
     Ok(chooser.record_keys(keys))
 }
 
@@ -231,8 +240,10 @@ fn notification_ops(queue: &EtcdQueue, entry: AttemptId, needs_key: bool) -> imp
 async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Result<(), BackendError> {
     let slot = queue.context.key_pool.allocate(entry, Mode::Exclusive);
     let pending = queue.head_waiters.begin_enqueue(entry, slot);
+
     let exists = notification::entry_exists(queue.layout(), EntryRef { attempt: entry, slot, order });
     let then = notification_ops(queue, entry, pending.needs_key).collect();
+
     let response = queue.txn(WHAT, vec![exists], then, Vec::new()).await?;
     if response.succeeded {
         // The transaction has read no other keys, so a listing must find the predecessor.
@@ -251,13 +262,16 @@ async fn create_if_empty(
 ) -> Result<Option<CreateResponse>, BackendError> {
     let tombstone = queue.layout().tombstone_key(entry.attempt);
     let conditions = vec![is_empty(queue), Compare::create_revision(tombstone, CompareOp::Equal, 0)];
+
     let txn = queue.txn(WHAT, conditions, vec![put_entry(queue, entry)], Vec::new());
     let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
     if !response.succeeded {
         return Ok(None);
     }
+
     let order = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
     queue.replica_task.replica().require_revision(order);
+
     let contenders = Some(Contenders::single(entry.attempt, order, entry.mode));
     let outcome = CreateOutcome::Placed(EnqueueOutcome::Placed { order, contenders });
     Ok(Some(CreateResponse { outcome, keys: 1, is_new: true }))
@@ -284,6 +298,7 @@ async fn try_create_entry(
     let prefix = layout.prefix();
     let key = queue.new_key(entry.attempt, entry.mode);
     let tombstone = layout.tombstone_key(entry.attempt);
+
     let mut conditions = vec![
         Compare::create_revision(key.as_str(), CompareOp::Equal, 0),
         Compare::create_revision(tombstone.as_str(), CompareOp::Equal, 0),
@@ -307,11 +322,13 @@ async fn try_create_entry(
     if let Some(pending) = &pending {
         then.extend(notification_ops(queue, entry.attempt, pending.needs_key));
     }
+
     let otherwise = vec![
         TxnOp::get(key.as_str(), None),
         TxnOp::get(tombstone.as_str(), Some(GetOptions::new().with_keys_only())),
         TxnOp::get(prefix, Some(first_keys(SAMPLE_SIZE))),
     ];
+
     let txn = queue.txn(WHAT, conditions, then, otherwise);
     let response = queue.context.key_pool.track_request(entry.attempt, txn).await?;
     if response.succeeded {

@@ -55,6 +55,7 @@ impl EntryClass {
             return Some((Self::Shared, rest));
         }
         let Some(permits) = name.strip_prefix('p') else { return Some((Self::Exclusive, name)) };
+
         let (class, rest) = permits.split_once('-')?;
         let (limit, weight) = class.split_once('w')?;
         Some((Self::Permits { limit: limit.parse().ok()?, weight: weight.parse().ok()? }, rest))
@@ -110,12 +111,14 @@ pub(crate) fn conditions(
                     weight = weight.max(weight_of(count));
                 }
             }
+
             let start_of = |weight| format!("{prefix}{}", EntryClass::Permits { limit, weight });
             let room = u64::from(smallest_limit).saturating_sub(taken) >> weight;
             (start_of(0), start_of(weight + 1), Some(room))
         }
         _ => return vec![unchanged_since(layout, revision)],
     };
+
     let mut conditions = vec![
         range_unchanged(prefix, &from, revision),
         range_unchanged(&to, &keys::prefix_end(prefix), revision),

@@ -44,6 +44,7 @@ pub(crate) async fn watch(
         };
         let mut turn = Some(replica_context.pacer.turn(urgent).await);
         let mut subscription = replica_context.watch_mux.watch(range.clone());
+
         loop {
             match subscription.next().await {
                 Some(WatchEvent::Resync) => {
@@ -53,6 +54,7 @@ pub(crate) async fn watch(
                     if !is_waiting {
                         return Ok(());
                     }
+
                     drop(turn.take());
                 }
                 Some(WatchEvent::Changed(response)) => {
@@ -86,6 +88,7 @@ async fn read_version(connection: &Connection, key: &str, order: u64) -> Result<
             let mut kv = server.kv.clone();
             async move { kv.get(key, Some(GetOptions::new().with_keys_only())).await }
         });
+
         match read.await {
             Ok(response) => return Ok(response.kvs().first().and_then(|kv| version_of(kv, order))),
             Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,

@@ -51,6 +51,7 @@ impl FromStr for KeySlot {
         let (session, number) = rest.split_once('-').ok_or(ParseSlotError)?;
         let number_of = |digits| u64::from_str_radix(digits, 16).map_err(|_| ParseSlotError);
         let slot = Self { class, session: number_of(session)?, number: number_of(number)? };
+
         // Accept only the canonical form.
         if slot.to_string() == text { Ok(slot) } else { Err(ParseSlotError) }
     }
@@ -105,6 +106,7 @@ impl KeyPool {
     pub(crate) fn allocate(&self, attempt: AttemptId, mode: Mode) -> KeySlot {
         let mut state = self.state.lock();
         let PoolState { allocated, free, next } = &mut *state;
+
         let allocated = allocated.entry(attempt).or_insert_with(|| {
             let number = match free.pop() {
                 Some(Reverse(lowest)) => lowest,
@@ -174,6 +176,7 @@ impl KeyPool {
 
         let outcome = request.await;
         let is_answered = !matches!(&outcome, Err(error) if error.kind() == BackendErrorKind::Indeterminate);
+
         // Meanwhile, the attempt may have released its slot and allocated a new slot.
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt)
             && is_answered
@@ -226,15 +229,18 @@ mod tests {
         let b = ids.next();
         let c = ids.next();
         assert_eq!((number(a), number(b), number(a)), (0, 1, 0));
+
         key_pool.track_request(a, async { Ok(()) }).await.unwrap();
         key_pool.track_request(a, async { error(BackendErrorKind::Unavailable) }).await.unwrap_err();
         key_pool.release(a);
         assert_eq!((number(c), key_pool.get(a)), (0, None));
+
         key_pool.track_request(c, async { error(BackendErrorKind::Indeterminate) }).await.unwrap_err();
         key_pool.release_if_unused(c);
         assert_eq!(number(c), 0, "the entry may still be created");
         key_pool.release(c);
         assert_eq!(number(ids.next()), 2);
+
         // Simulate a cancelled caller.
         drop(
             tokio::time::timeout(
@@ -258,6 +264,7 @@ mod tests {
             Ok(())
         }));
         assert!(tokio::time::timeout(Duration::ZERO, &mut early).await.is_err());
+
         key_pool.release(attempt);
         assert_eq!(
             key_pool.allocate(attempt, Mode::Exclusive).number,
@@ -266,6 +273,7 @@ mod tests {
         );
         let late = key_pool.track_request(attempt, std::future::pending::<Result<(), _>>());
         assert!(tokio::time::timeout(Duration::ZERO, late).await.is_err());
+
         response.send(()).unwrap();
         early.await.unwrap();
         key_pool.release(attempt);
@@ -283,6 +291,7 @@ mod tests {
             let slot = KeySlot { class: EntryClass::of(mode), session: 7, number: 0x1f };
             assert_eq!((slot.to_string(), text.parse()), (text.to_owned(), Ok(slot)));
         }
+
         for bad in ["s-7", "s7-0", "p1-7-0", "p1w0-7-0", "p01w00-7-0", "s-s-7-0"] {
             assert_eq!(bad.parse::<KeySlot>(), Err(ParseSlotError), "{bad}");
         }

@@ -237,6 +237,7 @@ impl Layout {
             // Use only the name, because another client may overwrite the value.
             if format!("{number:x}") == lease { attempt.parse().ok() } else { None }
         };
+
         let created = revision(created)?;
         Some(own().unwrap_or_else(|| AttemptId::for_foreign_entry(key, created)))
     }
@@ -257,6 +258,7 @@ impl Layout {
             let slot = slot_of(&self.prefix, kv.key())?;
             (Some(slot), decode(kv.value())?)
         };
+
         Some(StoredEntry {
             attempt,
             slot,
@@ -288,6 +290,7 @@ mod tests {
         let queue = path("a");
         let prefix = entry_prefix(&queue);
         assert_eq!(slot_of(&prefix, entry_key(&prefix, SLOT).as_bytes()), Some(SLOT));
+
         for foreign in [
             format!("{}{SLOT}", tombstone_prefix(&queue)),
             entry_key(&entry_prefix(&path("ab")), SLOT),
@@ -307,6 +310,7 @@ mod tests {
         let prefix = entry_prefix(&queue);
         let end = prefix_end(&prefix);
         let within = |key: &str| key >= prefix.as_str() && key < end.as_str();
+
         assert!(within(&entry_key(&prefix, SLOT)));
         assert!(!within(&tombstone_prefix(&queue)) && !within(queue.as_str()));
         assert!(
@@ -340,13 +344,16 @@ mod tests {
         let attempt = AttemptIds::new().unwrap().next();
         let own = layout.foreign_entry_key(0x7f, attempt);
         assert_eq!(own, format!("/app/lock/7f-{attempt}"));
+
         let read = |key: &str, created| layout.foreign_attempt(key.as_bytes(), created);
         assert_eq!(read(&own, 5), Some(attempt));
+
         let odd = [format!("/app/lock/7F-{attempt}"), format!("/app/lock/07f-{attempt}"), format!("{own}/x")];
         let others = ["/app/lock/7f", "/app/lock/", "/app/lock/a/b", "/app/lock/7f-"].into_iter();
         let others: Vec<&str> = others.chain(odd.iter().map(String::as_str)).collect();
         let seen: HashSet<_> =
             others.iter().map(|key| read(key, 5).expect("every key is an entry")).collect();
+
         assert!(seen.len() == others.len() && !seen.contains(&attempt));
         assert_ne!(read("/app/lock/7f", 5), read("/app/lock/7f", 9), "another lock of one session");
         assert_eq!(read("/app/locks/7f", 5), None);

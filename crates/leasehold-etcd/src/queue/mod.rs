@@ -93,11 +93,13 @@ impl EtcdQueue {
         let Some(AllocatedSlot { slot, order: Some(order) }) = self.context.key_pool.get(attempt) else {
             return self.replica_task.changed(target).await;
         };
+
         tokio::select! {
             biased;
             () = self.replica_task.wait_stopped() => {}
             changed = self.replica_task.replica().changed(target) => return changed,
         }
+
         let context = self.replica_task.source().context();
         let key = self.layout().entry_key(slot);
         let is_urgent = false;
@@ -198,6 +200,7 @@ impl EtcdQueue {
                 return Ok(removal);
             }
         }
+
         self.find_and_delete(attempt).await
     }
 
@@ -340,19 +343,23 @@ impl Queue for EtcdQueue {
         const WHAT: &str = "change of an entry";
         self.context.liveness.check_alive(WHAT)?;
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
+
         let layout = self.layout();
         let Some(key) = locate_entry(&self.context, layout, WHAT, change.attempt).await? else {
             return Err(self.on_missing_entry(WHAT, change.attempt));
         };
+
         let mut conditions = key.exists();
         if let Some(version) = change.if_version {
             // A version outside etcd's range matches no entry.
             let version = i64::try_from(version).unwrap_or(-1);
             conditions.push(Compare::mod_revision(key.key.as_slice(), CompareOp::Equal, version));
         }
+
         let value = layout.encode(change.attempt, change.mode, &change.value);
         let then = vec![TxnOp::put(key.key.as_slice(), value, Some(PutOptions::new().with_ignore_lease()))];
         let otherwise = vec![key.check_op()];
+
         let response = self.txn(WHAT, conditions, then, otherwise).await?;
         if response.succeeded {
             let version = keys::revision(response.revision).ok_or_else(|| corrupt(WHAT))?;
@@ -399,6 +406,7 @@ impl Queue for EtcdQueue {
         let layout = self.layout();
         let listing = listing::list(&self.context.connection, "listing of entries", layout.prefix()).await?;
         let entries: Vec<Entry> = layout.entries(&listing).into_iter().map(Entry::from).collect();
+
         if let Some(newest) = entries.iter().map(|entry| entry.version).max() {
             self.replica_task.replica().require_revision(newest);
         }

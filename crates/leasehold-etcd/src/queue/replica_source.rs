@@ -100,8 +100,10 @@ impl QueueSource {
         if !self.is_only_observed || self.known.lock().is_empty() {
             return Ok(None);
         }
+
         let listing =
             listing::list_keys(&self.replica_context.connection, LISTING, self.layout.prefix()).await?;
+
         let known = self.known.lock();
         let expected: HashSet<_> =
             known.values().map(|known| (&known.key[..], Some(known.listed.version))).collect();
@@ -139,6 +141,7 @@ impl QueueSource {
                 return Ok(Some(EntryChange::Put(listed)));
             }
         }
+
         // The key was deleted or has an invalid value. Only the previous value names the attempt.
         let gone = match event.prev_kv() {
             Some(before) => before,
@@ -164,6 +167,7 @@ impl ReplicaSource for QueueSource {
         let prefix = self.layout.prefix();
         let range =
             KeyRange { from: prefix.to_owned(), to: Some(keys::prefix_end(prefix)), with_previous: true };
+
         self.replica_context.watch_mux.watch(range).map(move |event| match event {
             WatchEvent::Changed(response) => self.changes(response.events()),
             WatchEvent::Resync => {
@@ -179,7 +183,9 @@ impl ReplicaSource for QueueSource {
         if let Some(unchanged) = self.load_if_unchanged().await? {
             return Ok(unchanged);
         }
+
         let listing = listing::list(&self.replica_context.connection, LISTING, self.layout.prefix()).await?;
+
         self.known.lock().clear();
         let mut entries = Vec::new();
         for kv in &listing.kvs {

@@ -41,8 +41,10 @@ impl SessionKey {
             .when([Compare::create_revision(key.as_str(), CompareOp::Equal, 0)])
             .and_then([TxnOp::put(key.as_str(), "", Some(PutOptions::new().with_lease(lease)))])
             .or_else([TxnOp::get(key.as_str(), None)]);
+
         // If the reply is lost, the key expires with the lease.
         let response = send(connection, &txn, limit).await?;
+
         let revision = match response.op_responses().first() {
             Some(TxnOpResponse::Get(got)) => got.kvs().first().map(KeyValue::create_revision),
             _ => response.header().map(|header| header.revision()),

@@ -57,6 +57,7 @@ impl Lease {
         let has_fraction = ttl.subsec_nanos() > 0;
         let seconds = ttl.as_secs().saturating_add(u64::from(has_fraction)).max(1);
         let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+
         // If the reply is lost, the unused lease expires.
         let ((id, sent_at), granted) = connection
             .call_within(limit, "opening of a session", |server| {
@@ -99,6 +100,7 @@ impl Lease {
                 sleep(self.resend_interval()).await;
             }
         };
+
         let newest_answered = watch::Sender::new(Instant::now());
         let renew = || async {
             let sent = Instant::now();
@@ -109,9 +111,11 @@ impl Lease {
                     return Err(BackendError::new(BackendErrorKind::Unavailable, "a later renewal was answered"));
                 }
             };
+
             newest_answered.send_modify(|newest| *newest = sent.max(*newest));
             Ok(renewal)
         };
+
         tokio::select! {
             () = keep_renewed(&liveness, self.ttl, self.resend_interval(), &renew_now, renew) => {}
             () = renew_after_failover => {}
@@ -128,6 +132,7 @@ impl Lease {
     async fn renew(&self, connection: &Connection, key: &SessionKey) -> Result<Renewal, BackendError> {
         // Long enough for the connection to leave a silent endpoint first.
         let hedge_after = (self.ttl / 15).max(Duration::from_secs(1));
+
         // A reply that takes longer than the TTL cannot extend the session.
         let renewal = connection.call_hedged(self.ttl, hedge_after, "renewal", |server| {
             let server = server.clone();
@@ -138,6 +143,7 @@ impl Lease {
                 Ok((seconds, found))
             }
         });
+
         let (seconds, _) = renewal.await?;
         match positive_seconds(seconds) {
             Some(ttl) => Ok(Renewal::Granted(ttl)),
@@ -155,6 +161,7 @@ impl Lease {
                     async move { client.revoke(self.id).await }
                 })
                 .await;
+
             match revoked {
                 Err(error) if error.is_transient() => sleep(backoff.next_delay()).await,
                 // The lease is revoked or unknown, or permission is denied.

@@ -56,6 +56,7 @@ impl EtcdSession {
     pub(crate) fn start(context: SessionContext) -> Self {
         let SessionContext { connection, lease, liveness, key, .. } = &context;
         let tasks = SessionTasks::new(liveness);
+
         let (watch_mux, task) = WatchMux::new(connection.clone());
         tasks.spawn(task.run(liveness.clone()));
         let replica_context = ReplicaContext {
@@ -64,9 +65,11 @@ impl EtcdSession {
             pacer: WatchPacer::default(),
             closing: tasks.closing().clone(),
         };
+
         tasks.spawn(lease.keep_renewed(connection.clone(), liveness.clone(), key.clone()));
         let watched = Arc::new(replica_context.register(key.as_str()));
         tasks.spawn(watch_session_key(watched, key.revision(), liveness.clone()));
+
         Self {
             reader: EtcdReader { connection: connection.clone(), keyspace: context.keyspace.clone() },
             context: Arc::new(context),
@@ -116,6 +119,7 @@ impl Session for EtcdSession {
         let head_waiters = self
             .head_waiters
             .get_or_insert_with(path, || HeadWaiters::new(self.replica_context.clone(), layout()));
+
         Arc::new(EtcdQueue::new(self.context.clone(), path.clone(), replica_task, head_waiters))
     }
 
@@ -171,6 +175,7 @@ impl Session for EtcdSession {
     async fn close(&self) {
         self.context.liveness.end(LossReason::ShutDown);
         self.tasks.closing().cancel();
+
         let limit = self.context.connection.request_timeout();
         // After a timeout, the lease is left to expire.
         let _ = timeout(limit, self.context.lease.revoke(&self.context.connection)).await;

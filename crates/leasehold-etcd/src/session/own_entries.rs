@@ -38,6 +38,7 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
     let key_of =
         |own: &PlacedEntry| keyspace.key(keys::entry_key(&keys::entry_prefix(&own.entry.queue), own.slot));
     let mut placed: HashMap<_, _> = key_pool.placed().into_iter().map(|own| (key_of(&own), own)).collect();
+
     let attached = connection.call(WHAT, Idempotency::ReadOnly, |server| {
         let mut leases = server.lease.clone();
         async move { leases.time_to_live(lease.id, Some(LeaseTimeToLiveOptions::new().with_keys())).await }
@@ -47,6 +48,7 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
         Err(error) if error.kind() == BackendErrorKind::Corrupt => return list_namespace(context).await,
         attached => attached?,
     };
+
     let witness = placed.iter().filter(|(_, own)| own.is_verified).max_by_key(|(_, own)| own.order);
     if let Some((key, PlacedEntry { entry, .. })) = witness {
         let found = read_native_entry(context, entry.queue.clone(), key).await?;
@@ -58,6 +60,7 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
             }
         }
     }
+
     let mut entries = Vec::with_capacity(placed.len());
     let mut reads = Vec::new();
     for key in attached.keys().iter().filter_map(|key| std::str::from_utf8(key).ok()) {
@@ -75,6 +78,7 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
             entries.extend(parse_foreign_entry(context, path, name));
         }
     }
+
     let read: Vec<_> = stream::iter(reads).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await?;
     for entry in read.into_iter().flatten() {
         key_pool.set_verified(entry.attempt, true);

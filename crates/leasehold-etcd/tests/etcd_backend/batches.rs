@@ -45,6 +45,7 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
     let nodes = [coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await];
     let inside: Arc<Vec<_>> =
         Arc::new((0..NAMES).map(|_| (AtomicBool::new(false), AtomicU64::new(0))).collect());
+
     let mut tasks = JoinSet::new();
     for task in 0..NAMES * TASKS {
         let name = task / TASKS;
@@ -58,12 +59,14 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
                 let token = guard.held().fencing_token().order();
                 let before = last.swap(token, Ordering::SeqCst);
                 assert!(token > before, "{token} after {before}");
+
                 yield_now().await;
                 taken.store(false, Ordering::SeqCst);
                 guard.release().await.unwrap();
             }
         });
     }
+
     timeout(TIMEOUT, tasks.join_all()).await.expect("no waiter hangs");
 }
 
@@ -95,6 +98,7 @@ async fn cancellation_at_any_moment_leaves_nothing() {
     let node = patient_builder(backend(&server.endpoint())).ttl(TIMEOUT * 3).connect().await.unwrap();
     let other = coordinator(&server.endpoint()).await;
     let name = |lock: usize| format!("{lock}");
+
     let impatient = (0..LOCKS).map(|lock| {
         let mutex = node.mutex(name(lock));
         async move {
@@ -104,6 +108,7 @@ async fn cancellation_at_any_moment_leaves_nothing() {
         }
     });
     join_all(impatient).await;
+
     let next = (0..LOCKS).map(|lock| {
         let mutex = other.mutex(name(lock));
         async move { mutex.lock().await.unwrap().release().await.unwrap() }

@@ -38,6 +38,7 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let coordinator = coordinator(&server.endpoint()).await;
     let before = server.metrics().await;
+
     let mut long_holds = 0;
     let mut delays = 0;
     for _ in 0..ROUNDS {
@@ -47,12 +48,14 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
         long_holds += usize::from(periods > 0);
         delays += periods;
     }
+
     let after = server.metrics().await;
     let counted = |method| received(&after, method) - received(&before, method);
     assert_eq!(counted("Txn"), ROUNDS * 2);
     for none in ["DeleteRange", "Put", "LeaseGrant", "LeaseRevoke"] {
         assert_eq!(counted(none), 0, "{none}");
     }
+
     // Allow for the watch on the session's key, and for long holds on a busy machine.
     assert!(received(&after, "Watch") <= 1 + 2 * long_holds);
     // The session also reads the format version, and a slow request causes probes.
@@ -94,10 +97,12 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     const WAITERS: usize = 1_000;
     let (server, proxy) = server_behind_proxy().await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), TTL).await;
+
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {
         attempts.push(enqueue(&*queue, &ids).await);
     }
+
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
         let ahead = pair[0];
@@ -109,15 +114,18 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
             granted.send(own).unwrap();
         });
     }
+
     assert_eq!(contenders(&*queue).await, attempts);
     assert_eq!(server.metrics().await.sum("etcd_debugging_mvcc_watch_stream_total"), 1.0);
     assert_eq!(watchers(&server).await, WATCHES);
     assert_eq!(proxy.connections(), 1);
+
     for pair in attempts.windows(2) {
         withdraw(&*queue, pair[0]).await;
         let next = timeout(Duration::from_secs(60), grants.recv()).await.expect("the next waiter is woken");
         assert_eq!(next, Some(pair[1]));
     }
+
     // A renewal in flight may be counted without its read, or the reverse.
     let listed = listings(&server.metrics().await);
     assert!(listed.abs_diff(WATCHES) <= 1, "expected one listing per watch: {listed}");
@@ -132,6 +140,7 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     const SESSIONS: usize = 4;
     const ROUNDS: usize = 50;
     let server = EtcdServer::start(ServerOptions::default()).await;
+
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..SESSIONS {
         let coordinator = coordinator(&server.endpoint()).await;
@@ -143,11 +152,13 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
         });
     }
     let coordinators = timeout(Duration::from_secs(240), tasks.join_all()).await.expect("no waiter hangs");
+
     let metrics = server.metrics().await;
     // One transaction stores the format version, and one per session creates the session's key.
     let failed_fast_paths = received(&metrics, "Txn") - (1 + SESSIONS * (1 + ROUNDS * 2));
     // A session tries the fast path until it has waited once.
     assert!(failed_fast_paths < ROUNDS, "{failed_fast_paths}");
+
     // Each session watches the queue and its own key. Long holds on a busy machine add watches.
     let watches = received(&metrics, "Watch");
     let listings = listings(&metrics);
@@ -163,6 +174,7 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
     const TASKS: usize = 2;
     const ROUNDS: usize = 30;
     let server = EtcdServer::start(ServerOptions::default()).await;
+
     let mut tasks = tokio::task::JoinSet::new();
     for _ in 0..SESSIONS {
         let coordinator = coordinator(&server.endpoint()).await;
@@ -176,6 +188,7 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
         }
     }
     timeout(Duration::from_secs(240), tasks.join_all()).await.expect("no waiter hangs");
+
     let all = WatchOptions::new().with_prefix().with_start_revision(1);
     let mut history = admin(&server).await.watch(format!("{}/", lock("a")), Some(all)).await.unwrap();
     let mut keys = HashSet::new();
@@ -187,6 +200,7 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
             changes += 1;
         }
     }
+
     assert_eq!(keys.len(), SESSIONS * TASKS);
 }
 
@@ -198,6 +212,7 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     let holder = coordinator(&server.endpoint()).await;
     let other = coordinator(&server.endpoint()).await;
     let _permit = holder.semaphore("a", 1).acquire().await.unwrap();
+
     // Each session watches its own key, and the holder soon watches its entry. Each watch lists
     // once, and each session reads the format version.
     let watched = 3;
@@ -211,10 +226,12 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
         }
     };
     let before = timeout(Duration::from_secs(30), settled).await.expect("three watches");
+
     for _ in 0..TRIES {
         assert!(is_busy(other.semaphore("a", 1).try_acquire().await));
     }
     assert!(is_busy(other.semaphore("a", 2).try_acquire().await));
+
     let after = server.metrics().await;
     for method in ["Watch", "Txn"] {
         assert_eq!(received(&after, method), received(&before, method), "{method}");
@@ -253,6 +270,7 @@ async fn a_long_queue_is_listed_whole() {
     let ids = AttemptIds::new().unwrap();
     let name = lock("a");
     let queue = session.queue(&name);
+
     let mut orders = Vec::new();
     for _ in 0..ENTRIES / 50 {
         let attempts: Vec<_> = (0..50).map(|_| ids.next()).collect();
@@ -265,6 +283,7 @@ async fn a_long_queue_is_listed_whole() {
         });
         orders.extend(futures::future::join_all(placed).await);
     }
+
     orders.sort();
     let expected: Vec<_> = orders.iter().map(|(_, attempt)| *attempt).collect();
     assert_eq!(contenders(&*observer.queue(&name)).await, expected);

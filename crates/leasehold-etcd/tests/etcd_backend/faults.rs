@@ -54,16 +54,20 @@ async fn users_and_passwords() {
     for (name, password) in [("root", "r"), ("app", "right"), ("other", "o"), ("visitor", "v")] {
         admin.user_add(name, password, None).await.unwrap();
     }
+
     admin.role_add("locks").await.unwrap();
     let permission = Permission::read_write("leasehold/").with_prefix();
     admin.role_grant_permission("locks", permission).await.unwrap();
     admin.user_grant_role("app", "locks").await.unwrap();
+
     admin.role_add("sessions").await.unwrap();
     let permission = Permission::read_write("leasehold/!").with_prefix();
     admin.role_grant_permission("sessions", permission).await.unwrap();
     admin.user_grant_role("visitor", "sessions").await.unwrap();
+
     admin.user_grant_role("root", "root").await.unwrap();
     admin.auth_enable().await.unwrap();
+
     let open = async |user: Option<(&str, &str)>| {
         let mut config = EtcdConfig::new([server.endpoint()]);
         if let Some((name, password)) = user {
@@ -71,17 +75,21 @@ async fn users_and_passwords() {
         }
         EtcdBackend::new(config).unwrap().open_session(options(TTL)).await
     };
+
     let error = open(Some(("app", "wrong"))).await.err().unwrap();
     assert_eq!(error.kind(), BackendErrorKind::Unauthenticated, "{error:?}");
     assert!(!format!("{error:?}").contains("wrong"));
+
     let session = open(Some(("app", "right"))).await.unwrap();
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
     let attempt = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [attempt]);
+
     // Opening a session writes a key, and so requires write permission.
     assert_eq!(kind(open(None).await), BackendErrorKind::Unauthenticated);
     assert_eq!(kind(open(Some(("other", "o"))).await), BackendErrorKind::PermissionDenied);
+
     // A user with access to session keys only is refused later.
     let outsider = open(Some(("visitor", "v"))).await.unwrap();
     let queue = outsider.queue(&lock("a"));
@@ -89,6 +97,7 @@ async fn users_and_passwords() {
     let waited =
         timeout(SOON, queue.wait(QueueScope::Whole, entry_target(attempt))).await.expect("the wait ends");
     assert_eq!(kind(waited), BackendErrorKind::PermissionDenied);
+
     outsider.close().await;
     session.close().await;
 }
@@ -102,9 +111,11 @@ async fn waiting_survives_compaction_and_restarts() {
     let name = lock("a");
     let held = holder.queue(&name);
     let waiting = waiter.queue(&name);
+
     let ahead = enqueue(&*held, &ids).await;
     let own = enqueue(&*waiting, &ids).await;
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
+
     let changed = spawn_watch(waiter.queue(&name), ahead);
     let register = path(KeyKind::Register, "r");
     let register_changed = tokio::spawn({
@@ -112,6 +123,7 @@ async fn waiting_survives_compaction_and_restarts() {
         let register = register.clone();
         async move { waiter.register_changed(&register, 0).await }
     });
+
     compact(&server).await;
     server.kill().await;
     until_suspect(&*waiter).await;
@@ -120,9 +132,11 @@ async fn waiting_survives_compaction_and_restarts() {
     until_live(&*holder).await;
     assert!(!changed.is_finished() && !register_changed.is_finished());
     assert_eq!(contenders(&*waiting).await, [ahead, own]);
+
     withdraw(&*held, ahead).await;
     timeout(SOON, changed).await.expect("the removal was missed").unwrap().unwrap();
     assert_eq!(contenders(&*waiting).await, [own]);
+
     let write =
         RegisterWrite { if_version: Some(0), ..guarded_write(&held_entry(&*waiter, &name, own).await) };
     written(holder.write(&register, write).await);
@@ -139,14 +153,17 @@ async fn changes_during_a_broken_watch_are_not_missed() {
     let name = lock("a");
     let held = holder.queue(&name);
     let waiting = waiter.queue(&name);
+
     for _ in 0..5 {
         let ahead = enqueue(&*held, &ids).await;
         let own = enqueue(&*waiting, &ids).await;
         assert_eq!(contenders(&*waiting).await, [ahead, own]);
+
         proxy.cut();
         withdraw(&*held, ahead).await;
         compact(&server).await;
         proxy.heal();
+
         timeout(SOON, waiting.wait(QueueScope::Whole, entry_target(ahead)))
             .await
             .expect("the removal was missed")
@@ -162,6 +179,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     let (server, proxy) = server_behind_proxy().await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
     enqueue(&*queue, &ids).await;
+
     let attempt = ids.next();
     proxy.hold_requests();
     // Larger than all remaining traffic.
@@ -172,8 +190,10 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
         proxy.close_clients();
     });
     assert_eq!(kind(enqueued), BackendErrorKind::Indeterminate);
+
     assert!(matches!(queue.enqueue(entry(attempt)).await, Ok(EnqueueOutcome::Placed { .. })), "the retry");
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::Removed);
+
     let before = handled_requests(&server, "Txn").await;
     proxy.release();
     until_within(SOON, async || handled_requests(&server, "Txn").await > before).await;
@@ -181,6 +201,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
     assert_eq!(kind(queue.enqueue(entry(attempt)).await), BackendErrorKind::Withdrawn);
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
     assert_eq!(session.queues(KeyKind::Mutex, "").await.unwrap(), [lock("a")]);
+
     session.close().await;
     assert_eq!(keys(&server).await, 0, "entry and tombstone are deleted with the session");
 }
@@ -205,13 +226,16 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let rival = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
     let name = lock("a");
+
     let ahead = enqueue(&*rival.queue(&name), &ids).await;
     let queue = session.queue(&name);
     let own = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [ahead, own]);
+
     proxy.drop_replies();
     let lost = timeout(ttl * 2, session.liveness().lost()).await;
     assert!(lost.is_err(), "a new connection renews: {lost:?}");
+
     // The watch moved too.
     withdraw(&*rival.queue(&name), ahead).await;
     timeout(SOON, queue.wait(QueueScope::Whole, entry_target(ahead)))
@@ -334,10 +358,12 @@ async fn without_a_quorum_nothing_is_renewed() {
         open(&cluster.node(leader).endpoint(), ttl).await,
         open(&cluster.node((leader + 1) % 3).endpoint(), ttl).await,
     ];
+
     let stopped = Instant::now();
     for session in &sessions {
         assert!(matches!(session.liveness().current(), Liveness::Live { .. }));
     }
+
     // Leave the leader without a quorum.
     cluster.node((leader + 2) % 3).kill().await;
     cluster.node((leader + 1) % 3).pause();
@@ -346,6 +372,7 @@ async fn without_a_quorum_nothing_is_renewed() {
     assert!(stopped.elapsed() < ttl + Duration::from_secs(2), "{:?}", stopped.elapsed());
     let reason = timeout(ttl, sessions[1].liveness().lost()).await.expect("renewed by a paused member");
     assert_eq!(reason, LossReason::DeadlinePassed);
+
     cluster.node((leader + 1) % 3).resume();
 }
 
@@ -360,11 +387,13 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let ttl = Duration::from_secs(3);
     let session = open(&proxy.endpoint(), ttl).await;
     let observer = open(&far, TTL).await;
+
     let name = lock("a");
     let ids = AttemptIds::new().unwrap();
     let attempt = enqueue(&*session.queue(&name), &ids).await;
     let seen = observer.queue(&name);
     assert_eq!(contenders(&*seen).await, [attempt]);
+
     cluster.node(leader).kill().await;
     proxy.cut();
     let ordered =
@@ -399,15 +428,18 @@ async fn an_expired_token_is_replaced() {
     admin.user_add("root", "r", None).await.unwrap();
     admin.user_grant_role("root", "root").await.unwrap();
     admin.auth_enable().await.unwrap();
+
     let config = EtcdConfig::new([server.endpoint()]).user("root", "r");
     let session = EtcdBackend::new(config).unwrap().open_session(options(TTL)).await.unwrap();
     let ids = AttemptIds::new().unwrap();
+
     for name in ["a", "b", "c"] {
         let queue = session.queue(&lock(name));
         // The watch stream was opened with an old auth token.
         let listed = queue.entries().await.unwrap().len();
         let attempt = enqueue(&*queue, &ids).await;
         assert_eq!((listed, contenders(&*queue).await), (0, vec![attempt]));
+
         tokio::time::sleep(Duration::from_secs(3)).await;
         let looked = session.queue(&path(KeyKind::Election, name));
         assert_eq!(contenders(&*looked).await, [], "a new watch works after the token has expired");

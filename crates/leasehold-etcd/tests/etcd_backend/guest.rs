@@ -50,6 +50,7 @@ async fn a_root_precedes_every_key_verbatim() {
             );
         }
     }
+
     let first = at("/a?root=/prod/").connect().await.unwrap();
     let second = at("/prod/a?root=/").connect().await.unwrap();
     let foreign = |node: &leasehold::Coordinator, path| node.at(ClientLayout::EtcdV3, path).mutex().unwrap();
@@ -64,6 +65,7 @@ async fn a_root_precedes_every_key_verbatim() {
         guard.release().await.unwrap();
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();
     }
+
     let mut client = Client::connect([server.endpoint()], Some(ConnectOptions::new().with_user("app", "pw")))
         .await
         .unwrap();
@@ -101,6 +103,7 @@ async fn a_healthy_client_causes_no_failed_request() {
         if !user.is_empty() {
             cluster.node(0).require_users("/prod/", "pw").await;
         }
+
         // etcd counts the end of a watch stream as a failure, with any client. So none is closed.
         let mut nodes = Vec::new();
         // A slow reply causes probes, so a busy machine needs further rounds.
@@ -111,6 +114,7 @@ async fn a_healthy_client_causes_no_failed_request() {
             let guard = node.mutex("a").lock().await;
             let waiting = spawn_lock(node.mutex("a"));
             until(async || failures_and_renewals(&cluster).await.1 >= renewals + 2).await;
+
             drop(guard);
             drop(waiting.await);
             nodes.push(node);

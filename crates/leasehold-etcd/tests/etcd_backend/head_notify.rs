@@ -101,6 +101,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     const WAITERS: usize = 24;
     let _cited = record_behaviours("etcd", &[71]);
     let server = EtcdServer::start(ServerOptions::default()).await;
+
     let mut waiters = Vec::new();
     for _ in 0..WAITERS {
         waiters.push(Waiter::enter(&server.endpoint()).await);
@@ -109,6 +110,7 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
     assert_eq!(waiters[0].predecessor().await, None);
     // Each session watches its own key and its notification key.
     until(async || watchers(&server).await == 2 * WAITERS).await;
+
     let events = |metrics: &Metrics| metrics.sum("etcd_debugging_mvcc_events_total") as usize;
     // Events from the setup are counted only when sent, so wait until the count settles.
     let mut before = server.metrics().await;
@@ -119,21 +121,25 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
             break;
         }
     }
+
     // The first holder must read the queue. Each notification then passes on a limited list of
     // successors.
     for pair in waiters.windows(2) {
         pair[0].leave().await;
         pair[1].wait_until_first().await;
     }
+
     let after = server.metrics().await;
     let counted = |method| received(&after, method) - received(&before, method);
     let looks = 1 + WAITERS / 16;
     assert!((WAITERS - 1..WAITERS + looks).contains(&counted("Txn")), "{} transactions", counted("Txn"));
+
     // On a busy machine, a waiter may wait long enough to also watch its predecessor.
     let watches = counted("Watch");
     let notified = events(&after) - events(&before);
     assert!(notified <= WAITERS - 1 + watches, "{notified} events, {watches} watches");
     assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
+
     waiters[WAITERS - 1].leave().await;
     // The marker key was deleted with the last waiter. Only per-session keys remain.
     let left = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
@@ -166,20 +172,24 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     let mut admin = admin(&server).await;
     let a_key = key_of(&server, a.attempt).await;
     let c_key = key_of(&server, c.attempt).await;
+
     // The holder is notified of the deletion, and the next waiter becomes the head.
     let mut own = Box::pin(a.queue.wait(QueueScope::Own(a.attempt), entry_target(a.attempt)));
     assert!(timeout(Duration::from_millis(100), &mut own).await.is_err());
     admin.delete(a_key, None).await.unwrap();
     soon(own).await.unwrap();
+
     let mut seen = 1;
     a.queue.view(QueueScope::Own(a.attempt), &mut |contenders| seen = contenders.len()).await.unwrap();
     assert_eq!(seen, 0);
     b.wait_until_first().await;
+
     // A waiter is also notified when its entry is deleted.
     assert!(c.predecessor().await.is_some());
     let waits = c.queue.wait(QueueScope::Own(c.attempt), entry_target(c.attempt));
     admin.delete(c_key, None).await.unwrap();
     soon(waits).await.unwrap();
+
     // `b` has no successor now.
     b.leave().await;
     assert_eq!(a.queue.entries().await.unwrap(), []);
@@ -193,21 +203,25 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
         let mark = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
         !mark.kvs().is_empty()
     };
+
     let holder = open(&server.endpoint(), TTL).await;
     let held = holder.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let mut last = enqueue(&*held, &ids).await;
     let waiter = Waiter::enter(&server.endpoint()).await;
     assert!(marked().await && waiter.predecessor().await == Some(last));
+
     // Like the holder, this session uses a replica. The queue is never empty.
     let other = open(&server.endpoint(), TTL).await;
     let copied = other.queue(&lock("a"));
     let other_ids = AttemptIds::new().unwrap();
     let mut next = enqueue(&*copied, &other_ids).await;
+
     withdraw(&*held, last).await;
     waiter.wait_until_first().await;
     waiter.leave().await;
     waiter.session.close().await;
+
     soon(async {
         while marked().await {
             last = enqueue(&*held, &ids).await;
@@ -217,6 +231,7 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
         }
     })
     .await;
+
     // A withdrawal takes a single transaction again.
     let before = received(&server.metrics().await, "Txn");
     withdraw(&*copied, next).await;
@@ -231,14 +246,17 @@ async fn foreign_keys_are_not_contenders() {
     for stranger in 0..6 {
         admin.put(format!("{}/!{stranger}", lock("a")), "", None).await.unwrap();
     }
+
     let beside = GetOptions::new().with_prefix().with_count_only();
     let mut helpers =
         async || admin.get(format!("{}!", lock("a")), Some(beside.clone())).await.unwrap().count();
+
     let copies = open(&server.endpoint(), TTL).await;
     for _ in 0..3 {
         Waiter::of(copies.clone(), &AttemptIds::new().unwrap()).await.leave().await;
         assert_eq!(helpers().await, 0, "foreign keys triggered head notification");
     }
+
     let waits = head_notify_session(&server.endpoint()).await;
     for _ in 0..3 {
         let waiter = Waiter::of(waits.clone(), &AttemptIds::new().unwrap()).await;
@@ -260,6 +278,7 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
     for _ in 0..5 {
         enqueue(&*queue, &ids).await;
     }
+
     let ids = AttemptIds::new().unwrap();
     let first = Waiter::of(session.clone(), &ids).await;
     assert_eq!(contenders(&*first.queue).await.len(), 6);
@@ -267,6 +286,7 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
     drop(first);
     // Each session watches its key. `session` also watches the queue and its notification key.
     until(async || watchers(&server).await == 4).await;
+
     let begun = Instant::now();
     let _second = Waiter::of(session, &ids).await;
     until(async || watchers(&server).await == 3).await;
@@ -304,16 +324,19 @@ async fn notification_of_a_replicating_session_has_no_effect() {
     let session = head_notify_session(&server.endpoint()).await;
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
+
     // Only a handle's first entry uses head notification. The notification key outlives this entry.
     let first = enqueue(&*queue, &ids).await;
     let second = enqueue(&*queue, &ids).await;
     withdraw(&*queue, first).await;
     assert_eq!(holder.predecessor().await, None);
+
     let key = format!("{}!notify-{:016x}", lock("a"), second.session_nonce());
     let notified = async || {
         let key = admin(&server).await.get(key.as_str(), None).await.unwrap();
         key.kvs().first().unwrap().version()
     };
+
     let before = notified().await;
     holder.leave().await;
     assert_eq!(contenders(&*queue).await, [second]);
@@ -332,18 +355,22 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let next = Waiter::enter(&server.endpoint()).await;
     // This entry keeps the session's watch on its notification key open.
     let _last = Waiter::of(session, &ids).await;
+
     let turn = |waiter: &Waiter| format!("{}!notify-{:016x}", lock("a"), waiter.attempt.session_nonce());
     let key = key_of(&server, withdrawn.attempt).await;
     let stray = format!("{} {} 1\n", withdrawn.attempt, key.rsplit_once('/').unwrap().1);
+
     // Neither a waiter's withdrawal nor an administrator's deletion sends a notification.
     withdrawn.leave().await;
     let admin = admin(&server).await;
     admin.clone().delete(key_of(&server, head.attempt).await, None).await.unwrap();
+
     let is_notified = async || {
         let found = admin.clone().get(turn(&next), None).await.unwrap();
         found.kvs()[0].value().starts_with(next.attempt.to_string().as_bytes())
     };
     assert!(!is_notified().await);
+
     // Repeat the notification, because the watch may not be open yet.
     until(async || {
         let keep_lease = Some(etcd_client::PutOptions::new().with_ignore_lease());
@@ -376,21 +403,25 @@ async fn entry_change_is_reported_to_its_owner() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let [a, b] = waiters(&server).await;
     assert_eq!(a.predecessor().await, None);
+
     let order = a.queue.entry(a.attempt).await.unwrap().unwrap().version;
     let seen =
         |version| WatchTarget::Entry { attempt: a.attempt, mode: Mode::Exclusive, version: Some(version) };
     let waits = a.queue.wait(QueueScope::Own(a.attempt), seen(order));
     let change =
         UpdateEntry { attempt: a.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+
     // Another session updates the entry.
     let (notified, published) = tokio::join!(soon(waits), b.queue.update_entry(change.clone()));
     notified.unwrap();
     let Ok(UpdateEntryOutcome::Done { version }) = published else { panic!("{published:?}") };
+
     // `a` still holds the lock.
     assert_eq!(a.predecessor().await, None);
     soon(a.queue.wait(QueueScope::Own(a.attempt), seen(order))).await.unwrap();
     let mut waits = Box::pin(a.queue.wait(QueueScope::Own(a.attempt), seen(version)));
     assert!(timeout(Duration::from_millis(700), &mut waits).await.is_err());
+
     let own = a.queue.update_entry(change).await;
     assert!(matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version), "{own:?}");
     soon(waits).await.unwrap();
@@ -405,6 +436,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let inside = Arc::new(AtomicU64::new(0));
     let newest = Arc::new(AtomicU64::new(0));
+
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
         let backend = match client % 3 {
@@ -415,6 +447,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
         let coordinator = patient_builder(backend).ttl(TTL).connect().await.unwrap();
         let inside = inside.clone();
         let newest = newest.clone();
+
         clients.spawn(async move {
             let mutex = coordinator.mutex("a");
             let mut held = 0;
@@ -435,12 +468,14 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
                     _ => Some(soon(mutex.lock()).await.unwrap()),
                 };
                 let Some(guard) = guard else { continue };
+
                 assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
                 let token = guard.fencing_token().order();
                 assert!(newest.swap(token, Ordering::SeqCst) < token, "tokens rise");
                 if seed % 4 == 0 {
                     sleep(Duration::from_millis(seed % 5)).await;
                 }
+
                 inside.fetch_sub(1, Ordering::SeqCst);
                 held += 1;
                 match seed % 3 {
@@ -451,8 +486,10 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
             (coordinator, held)
         });
     }
+
     let ended = timeout(Duration::from_secs(120), clients.join_all()).await.expect("no waiter starves");
     assert!(ended.iter().map(|(_, held)| held).sum::<u64>() > CLIENTS * ROUNDS / 2);
+
     drop(head_notify_coordinator(&server.endpoint()).await);
     for (coordinator, _) in ended {
         coordinator.shutdown(Duration::from_secs(10)).await.unwrap();

@@ -51,6 +51,7 @@ async fn a_leader_with_a_slow_disk_ends_no_session() {
     // With the default of 1 s, the followers often elect another leader.
     let cluster = EtcdCluster::start(ServerOptions::default().arg("--election-timeout=3000")).await;
     let backend = || backend_for_all_members(cluster.endpoints());
+
     let mut guards = Vec::new();
     let mut writers = Vec::new();
     for number in 0..32 {
@@ -64,6 +65,7 @@ async fn a_leader_with_a_slow_disk_ends_no_session() {
             }
         });
     }
+
     let leader = cluster.node(cluster.leader().await);
     let slow_disk = SyncFault::slow(leader.pid().unwrap(), Duration::from_secs(1)).await;
     let _ = timeout(TTL * 3, join_all(writers)).await;
@@ -110,6 +112,7 @@ async fn a_learner_is_passed_over() {
     let voter = format!("{}={}", members.members()[0].name(), members.members()[0].peer_urls()[0]);
     let peer = format!("http://127.0.0.1:{}", free_port());
     admin.member_add([peer.as_str()], Some(MemberAddOptions::new().with_is_learner())).await.unwrap();
+
     let learner = ServerOptions::default()
         .arg("--name=learner")
         .arg(format!("--listen-peer-urls={peer}"))
@@ -117,6 +120,7 @@ async fn a_learner_is_passed_over() {
         .arg(format!("--initial-cluster={voter},learner={peer}"))
         .arg("--initial-cluster-state=existing");
     let learner = EtcdServer::start(learner).await;
+
     let backend = backend_for_all_members(vec![server.endpoint(), learner.endpoint()]);
     let mut refused = Vec::new();
     for _ in 0..20 {
@@ -210,6 +214,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
     let server = EtcdServer::start(ServerOptions::default().arg("--quota-backend-bytes=8388608")).await;
     let holder = coordinator(&server.endpoint()).await;
     let guard = holder.mutex("a").lock().await.unwrap();
+
     // Enough waiters to use head notification, which needs a write.
     let mut waiting = Vec::new();
     for _ in 0..8 {
@@ -217,6 +222,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
         waiting.push(tokio::spawn(async move { waiter.mutex("a").lock().await.unwrap().release().await }));
     }
     until_queued(&holder, "a", 9).await;
+
     let mut admin = admin(&server).await;
     while admin.put("elsewhere", vec![b'x'; 1_000_000], None).await.is_ok() {}
     guard.release().await.unwrap();
@@ -224,13 +230,16 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
         let passed = timeout(Duration::from_secs(120), waiting).await;
         assert!(matches!(passed, Ok(Ok(Ok(())))), "{passed:?}");
     }
+
     let mutex = holder.mutex("b");
     let error = mutex.try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("space exceeded"), "{error}");
+
     let waiting = tokio::spawn(async move { mutex.lock().await });
     sleep(Duration::from_secs(1)).await;
     assert!(!waiting.is_finished());
+
     let now = admin.delete("elsewhere", None).await.unwrap().header().unwrap().revision();
     admin.compact(now, Some(CompactionOptions::new().with_physical())).await.unwrap();
     admin.defragment().await.unwrap();
@@ -238,6 +247,7 @@ async fn full_server_allows_handoffs_and_delays_new_acquisitions() {
     let mut of_member = AlarmOptions::new();
     of_member.with_member(member);
     admin.alarm(AlarmAction::Deactivate, AlarmType::Nospace, Some(of_member)).await.unwrap();
+
     let locked = timeout(Duration::from_secs(60), waiting).await;
     assert!(matches!(locked, Ok(Ok(Ok(_)))), "{locked:?}");
 }
@@ -252,15 +262,18 @@ async fn a_member_of_another_cluster_is_left_alone() {
     let backend = backend_for_all_members(vec![ours.endpoint(), other.endpoint()]);
     let error = backend.open_session(options(TTL)).await.err().expect("two clusters");
     assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{error}");
+
     other.kill().await;
     let session = backend.open_session(options(TTL)).await.unwrap();
     other.restart().await;
+
     // Now only the foreign member replies.
     ours.pause();
     until_suspect(&*session).await;
     let lost = timeout(Duration::from_secs(2), session.liveness().lost()).await;
     ours.resume();
     assert!(lost.is_err(), "{lost:?}");
+
     // A ping that got no reply during the pause may close the connection just now.
     let queue = session.queue(&lock("a"));
     let attempt = AttemptIds::new().unwrap().next();

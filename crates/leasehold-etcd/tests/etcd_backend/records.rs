@@ -19,6 +19,7 @@ async fn twice_the_occurrences_write_twice_the_bytes() {
     let server = EtcdServer::start(ServerOptions::default().arg("--quota-backend-bytes=16777216")).await;
     let coordinator = coordinator(&server.endpoint()).await;
     let empty = database_bytes(&server).await;
+
     let mut written = Vec::new();
     for minutes in [0..HALF, HALF..2 * HALF] {
         for minute in minutes {
@@ -28,6 +29,7 @@ async fn twice_the_occurrences_write_twice_the_bytes() {
         }
         written.push(database_bytes(&server).await - empty);
     }
+
     let ratio = written[1] / written[0];
     let each = written[1] / (2 * HALF) as f64;
     println!("{written:?} bytes: {ratio:.3} times as many, {each:.0} per occurrence");

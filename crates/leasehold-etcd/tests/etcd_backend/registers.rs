@@ -61,6 +61,7 @@ async fn records_are_listed_across_the_ranges_of_hashes() {
         (0..1000).map(|number| path(KeyKind::Once, &format!("job/{number}"))).collect();
     all.sort();
     put_all(&server, all.iter().map(|path| path.as_str().into()), b"").await;
+
     for after in ["", "!", "7", "7F", "efffffff", "ff", "g", all[500].last_segment()] {
         for count in [1, 20, 200, 2000] {
             let later = all.iter().filter(|path| path.last_segment() > after);
@@ -71,6 +72,7 @@ async fn records_are_listed_across_the_ranges_of_hashes() {
                 expected,
                 "{after}"
             );
+
             let requests = handled_requests(&server, "Range").await - before;
             // The session's watch also reads its key once.
             assert!(count > 1000 || requests <= 4, "{requests} requests for {count} after {after}");

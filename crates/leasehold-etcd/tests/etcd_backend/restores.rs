@@ -104,11 +104,13 @@ async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
 async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
     let (server, _proxy, behind, _) = start().await;
     let locks: Vec<_> = (0..100).map(|number| behind.rw_lock(number.to_string())).collect();
+
     let mut readers = Vec::new();
     let mut writers = Vec::new();
     for lock in &locks {
         readers.push(lock.read().await.unwrap());
     }
+
     server.back_up().await;
     for (reader, lock) in readers.into_iter().zip(&locks) {
         reader.release().await.unwrap();
@@ -116,6 +118,7 @@ async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
     }
     // Let a listing verify the writers' keys.
     sleep(TTL / 2).await;
+
     restore(&server).await;
     wait_until_served(&behind).await;
     let losses = timeout(TTL, join_all(writers.iter().map(|writer| writer.lost()))).await.unwrap();

@@ -41,22 +41,27 @@ async fn concurrent_tries_cost_a_few_commits_each() {
             builder.request_timeout(Duration::from_secs(60)).connect().await.unwrap()
         };
         let nodes = join_all((0..sessions).map(connect)).await;
+
         let node = |index: usize| &nodes[index % sessions];
         let permits = async |index, name: &str, count: usize, limit: usize| {
             node(index).semaphore(name, limit as u32).try_acquire_many(count as u32).await.optional().unwrap()
         };
+
         check(&server, "spare permits", TRIES, async |i| permits(i, "a", 1, 1_000).await).await;
         check(&server, "no spare permit", TRIES, async |i| permits(i, "b", 1, TRIES).await).await;
         check(&server, "too few permits", 50, async |i| permits(i, "c", 1, 50).await).await;
         check(&server, "weights", TRIES, async |i| permits(i, "d", 1 + i % 5, 3 * TRIES).await).await;
         check(&server, "two limits", TRIES, async |i| permits(i, "e", 1, 1_000 + i % 2).await).await;
+
         let _large = permits(0, "f", 10_000, 10_000 + TRIES).await;
         check(&server, "a large holder", TRIES, async |i| permits(i, "f", 1, 10_000 + TRIES).await).await;
+
         let try_or_wait = async |i| match i % 2 {
             0 => permits(i, "g", 1, 1_000).await,
             _ => node(i).semaphore("g", 1_000).acquire().await.ok(),
         };
         check(&server, "tries among waiters", TRIES, try_or_wait).await;
+
         check(&server, "readers", TRIES, async |i| node(i).rw_lock("h").try_read().await.optional().unwrap())
             .await;
         check(&server, "a mutex", 1, async |i| node(i).mutex("i").try_lock().await.optional().unwrap()).await;
@@ -76,6 +81,7 @@ async fn a_try_writes_only_an_entry_that_the_queue_admits() {
         vec![permits(1, 20), permits(1, 2), permits(1, 200)],
         vec![Mode::Shared, Mode::Shared, Mode::Exclusive, permits(1, 20)],
     ];
+
     for (index, modes) in mixes.iter().enumerate() {
         let path = lock(&index.to_string());
         let tries = modes.iter().cycle().take(40).map(async |&mode| {
@@ -83,6 +89,7 @@ async fn a_try_writes_only_an_entry_that_the_queue_admits() {
             session.queue(&path).enqueue(new).await.unwrap()
         });
         let outcomes = join_all(tries).await;
+
         let placed = outcomes.iter().filter(|outcome| matches!(outcome, EnqueueOutcome::Placed { .. }));
         let entries = session.queue(&path).entries().await.unwrap();
         let mut ahead = Contenders::default();
@@ -94,6 +101,7 @@ async fn a_try_writes_only_an_entry_that_the_queue_admits() {
             let mode = entry.mode;
             ahead.insert(Contender { attempt, position, mode });
         }
+
         let mut admin = admin(&server).await;
         admin.put(format!("{path}/end"), "", None).await.unwrap();
         let all = WatchOptions::new().with_prefix().with_start_revision(1);

@@ -108,6 +108,7 @@ impl Cache {
         if waited.is_ok() {
             return Ok(());
         }
+
         tokio::select! {
             () = shown() => Ok(()),
             restarted = self.restart(call) => restarted,
@@ -128,6 +129,7 @@ impl Cache {
                 state.sessions.contains_key(&old.name) || state.owned.get(&old.name).is_some_and(is_old);
             state.revision > old.revision && !is_left
         };
+
         self.catch_up(call, is_shown).await
     }
 
@@ -152,12 +154,14 @@ impl Cache {
             progress.wanted
         };
         self.listing_wanted.notify_one();
+
         let is_applied = || self.progress.lock().applied >= number;
         let is_settled = || is_applied() || self.check_access().is_err();
         let _ = timeout_at(call.deadline(), self.wait_until(is_settled)).await;
         if is_applied() {
             return Ok(());
         }
+
         let failure = self.progress.lock().failure.as_ref().map(BackendError::duplicate);
         Err(failure.unwrap_or_else(|| call.error(BackendErrorKind::Unavailable, "no listing in time")))
     }
@@ -165,9 +169,11 @@ impl Cache {
     /// Lists, and opens a watch from there.
     pub(crate) async fn open(&self, call: &Call<'_>, layout: &Layout) -> Result<Watch> {
         self.list(call, layout).await?;
+
         self.progress.lock().wants_new_watch = false;
         self.progress.lock().may_have_gap = true;
         self.state.lock().register_signals.send_all();
+
         call.watch(&layout.select_all(), self.revision()).await
     }
 
@@ -203,6 +209,7 @@ impl Cache {
         let new_backoff = || Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         let mut watch = first;
         let mut backoff = new_backoff();
+
         loop {
             let begun = Instant::now();
             let mut is_broken = true;
@@ -213,12 +220,14 @@ impl Cache {
                     renew_now.notify_one();
                 }
             }
+
             if begun.elapsed() > MAX_RETRY_DELAY {
                 backoff = new_backoff();
             }
             if is_broken {
                 sleep(backoff.next_delay()).await;
             }
+
             watch = self.open(&api.upkeep("watch of the Leases"), layout).await.ok();
             if is_broken && watch.is_some() {
                 self.reconnected.notify_one();
@@ -233,6 +242,7 @@ impl Cache {
             if wants_new_watch {
                 return WatchEnd::Replaced;
             }
+
             if wanted > sent {
                 let before = self.revision();
                 let listed = self.list(&api.upkeep("listing of the Leases"), layout).await;
@@ -240,6 +250,7 @@ impl Cache {
                     return WatchEnd::Broken;
                 }
             }
+
             tokio::select! {
                 biased;
                 events = watch.next() => {
@@ -261,6 +272,7 @@ impl Cache {
             let heard_at = progress.heard_at.replace(Instant::now());
             progress.may_have_gap |= heard_at.is_none_or(|at| at.elapsed() > MAX_SILENCE);
         }
+
         for event in events {
             let lease = match event {
                 Event::Modified(object) => layout.decode(object)?,
@@ -268,6 +280,7 @@ impl Cache {
             };
             self.state.lock().apply(lease);
         }
+
         self.changed.notify_waiters();
         Ok(())
     }

@@ -135,6 +135,7 @@ impl State {
         self.revision = revision;
         self.owned = HashMap::new();
         self.queues = HashMap::new();
+
         for lease in leases {
             if let Some(seen) = old_sessions.get(&lease.name)
                 && seen.has_same_renewal(&lease)
@@ -147,6 +148,7 @@ impl State {
                 self.insert(lease, age);
             }
         }
+
         self.queue_signals.send_all();
     }
 
@@ -157,9 +159,11 @@ impl State {
         if lease.is_deleted || !has_staged_write {
             self.register_signals.send(&lease.name);
         }
+
         if lease.revision <= self.revision {
             return;
         }
+
         self.note_return(&lease);
         self.revision = lease.revision;
 

@@ -83,6 +83,7 @@ impl Connector {
             let echo_client = Client::new(tower::service_fn(echo), "");
             return Ok(Pool { client, route: Route::Application(echo_client) });
         }
+
         let cluster = &self.reload().await?;
         if cluster.config.proxy_url.is_some() {
             return Pool::new(cluster, None).await;
@@ -108,6 +109,7 @@ impl Connector {
     async fn reload(&self) -> Result<Arc<Cluster>> {
         let known = self.cluster.lock().clone();
         let loaded = self.load(known.as_deref()).await;
+
         let mut current = self.cluster.lock();
         match (loaded, current.clone()) {
             (Ok(new), Some(old)) if new.config.cluster_url != old.config.cluster_url => Ok(old),
@@ -223,6 +225,7 @@ impl Pool {
         let mut config = cluster.config.clone();
         config.default_retry = false;
         config.read_timeout = None;
+
         if cluster.token.is_some() {
             let user = &mut config.auth_info;
             user.token = None;
@@ -230,11 +233,13 @@ impl Pool {
             user.exec = None;
             user.auth_provider = None;
         }
+
         if let Some(plugin) = &cluster.plugin {
             config.auth_info.exec = None;
             let credential = plugin.log_in(|json| async move { Ok(Credential::parse(&json)) }).await?;
             credential.set_certificate(&mut config.auth_info);
         }
+
         if let Some(endpoint) = &endpoint {
             let host = host_of(&config.cluster_url)?;
             config.tls_server_name.get_or_insert(host.name().into());
@@ -249,6 +254,7 @@ impl Pool {
             }
             config.cluster_url = Uri::from_parts(url).map_err(invalid_config)?;
         }
+
         // With several addresses, the client chooses by itself.
         if let Some(url) = &mut config.proxy_url
             && let Some(proxy) = &cluster.proxy
@@ -258,6 +264,7 @@ impl Pool {
                 *url = with_address(url, only)?;
             }
         }
+
         leasehold_tls::install_provider()?;
         // Reading the files blocks, and so does an `auth-provider`.
         let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(error::from_setup));
@@ -293,6 +300,7 @@ impl Pool {
         if let Route::Application(echo) = &self.route {
             body = echo.send(Request::new(body)).await.map_err(failed)?.into_body();
         }
+
         if let Some(token) = token {
             let mut value = HeaderValue::try_from(format!("Bearer {}", token.trim()))
                 .map_err(|_| error::unauthenticated("the token has an invalid character"))?;
@@ -304,6 +312,7 @@ impl Pool {
         if request.uri() != READINESS_PATH {
             response = error_page::reject(response, request.method()).await?;
         }
+
         match response.status() {
             StatusCode::UNAUTHORIZED => Err(error::unauthenticated("the credentials were refused")),
             _ => Ok(response),
@@ -327,6 +336,7 @@ mod tests {
             let url = named.parse().unwrap();
             let endpoints = Endpoints::new([host_of(&url).unwrap()], resolver.clone());
             let endpoint = &endpoints.resolve().await.unwrap()[0];
+
             assert_eq!(with_address(&url, endpoint).unwrap().to_string(), expected);
         }
     }

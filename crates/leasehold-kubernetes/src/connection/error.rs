@@ -49,6 +49,7 @@ pub(super) fn from_setup(error: kube::Error) -> BackendError {
 
 pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendError {
     let causes = || std::iter::successors(Some(error as &(dyn Error + 'static)), |error| (*error).source());
+
     // Such an error quotes the plugin's environment and output.
     match causes().find_map(|cause| cause.downcast_ref()) {
         Some(kube::client::AuthError::AuthExecStart(cause)) => {
@@ -57,6 +58,7 @@ pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendErr
         Some(_) => return unauthenticated("the credential plugin has failed"),
         None => {}
     }
+
     if let Some(flaw) = CertificateFlaw::of(error) {
         return with_remedy(Untrusted, format!("the server's certificate {flaw}"), flaw.remedy());
     }

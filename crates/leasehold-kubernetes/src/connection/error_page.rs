@@ -66,6 +66,7 @@ pub(super) async fn reject(response: Response<Body>, method: &Method) -> Result<
     if !is_refusal_of_server(code, &body) {
         return Err(ErrorPage(code).to_error(method));
     }
+
     Ok(Response::from_parts(head, body.into()))
 }
 

@@ -161,6 +161,7 @@ impl Api {
         if let Some(pool) = self.pool.lock().clone() {
             return Ok(pool);
         }
+
         let pool = Arc::new(Box::pin(self.connector.connect()).await?);
         Ok(self.pool.lock().get_or_insert(pool).clone())
     }
@@ -224,8 +225,10 @@ impl Call<'_> {
     pub(crate) async fn list(&self, selector: &str, limit: usize, page: &str) -> Result<Listing> {
         let query = format!("labelSelector={}&limit={limit}&continue={}", escape(selector), escape(page));
         let response = self.fetch(&format!("{}?{query}", self.api.leases)).await?;
+
         let date = response.headers().get(DATE).and_then(|date| date.to_str().ok());
         let server_time = date.and_then(|date| httpdate::parse_http_date(date).ok());
+
         let is_list = |object: &Object| object.kind == "LeaseList";
         let Object { metadata, items, .. } = self.parse(&Method::GET, response, is_list).await?;
         let revision = metadata.revision()?;
@@ -250,6 +253,7 @@ impl Call<'_> {
         const NAME: &str = "leasehold-probe";
         let lease = json!({"metadata": {"name": NAME}});
         let dry_run = format!("/{NAME}?dryRun=All");
+
         match verb {
             "get" => self.get(NAME).await.map(drop),
             "list" => self.list("", 1, "").await.map(drop),
@@ -270,6 +274,7 @@ impl Call<'_> {
         let request = request(method, &format!("{}{suffix}", self.api.leases), body)?;
         let is_lease =
             |object: &Object| object.kind == "Lease" || (method == "DELETE" && object.kind == "Status");
+
         match Box::pin(self.send(&request)).await? {
             Ok(response) => self.parse(request.method(), response, is_lease).await.map(Some),
             Err(refusal) if refusal.is_mismatch(request.method()) => Ok(None),
@@ -307,6 +312,7 @@ impl Call<'_> {
     async fn send(&self, request: &Request<Bytes>) -> Result<Reply> {
         let mut may_be_outdated = self.api.pool.lock().is_some();
         let mut is_ready = false;
+
         loop {
             let response = match self.send_once(request).await {
                 Ok(response) => response,
@@ -330,6 +336,7 @@ impl Call<'_> {
             let body = self.read_body(request.method(), response).await?;
             let refusal = Refusal::new(code, &body);
             let error = refusal.to_error(request.method());
+
             if refusal.code == StatusCode::TOO_MANY_REQUESTS && Instant::now() + pause * 2 < self.deadline() {
                 sleep(pause).await;
             } else if error.kind() == PermissionDenied && !is_ready {
@@ -362,6 +369,7 @@ impl Call<'_> {
                 return Err(self.error(Unavailable, cause));
             }
         };
+
         let had_session = self.api.connector.had_session();
         let failed = |error, method: &Method| self.describe(error_page::settle(error, method, had_session));
         // The choice of an address only reads.

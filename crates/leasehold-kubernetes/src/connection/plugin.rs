@@ -97,11 +97,13 @@ async fn run(plugin: &ExecConfig) -> Result<String> {
 fn command_of(plugin: &ExecConfig) -> Command {
     let is_silent = plugin.interactive_mode == Some(ExecInteractiveMode::Never);
     let is_interactive = !is_silent && io::stdin().is_terminal();
+
     let mut spec = json!({"interactive": is_interactive});
     if plugin.provide_cluster_info {
         spec["cluster"] = json!(plugin.cluster);
     }
     let request = json!({"apiVersion": plugin.api_version, "kind": "ExecCredential", "spec": spec});
+
     let mut command = Command::new(plugin.command.as_deref().unwrap_or_default());
     command
         .args(plugin.args.iter().flatten())

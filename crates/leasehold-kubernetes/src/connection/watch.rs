@@ -38,6 +38,7 @@ impl Watch {
                 self.received.extend_from_slice(&data);
                 continue;
             };
+
             self.received.extend_from_slice(&data[..end]);
             let lines = std::mem::replace(&mut self.received, data[end..].to_vec());
             return serde_json::Deserializer::from_slice(&lines).into_iter().map(Result::ok).collect();

@@ -59,6 +59,7 @@ impl LeaseSession {
                 return Ok(EnqueueReply::Busy);
             }
         }
+
         let record = Record::Entry(EntryRecord {
             path: queue.to_string(),
             session: self.layout.session.clone(),
@@ -108,9 +109,11 @@ impl LeaseSession {
             // The entry has been removed, or the cache dates from before a restore.
             _ => self.cache.restart(call).await?,
         }
+
         if !new.only_if_free {
             self.stamp_ahead(call, queue, entry.order).await?;
         }
+
         let (mut all, is_admitted) = {
             let state = self.cache.state.lock();
             self.check_alive(&state, call.what)?;
@@ -120,6 +123,7 @@ impl LeaseSession {
             self.withdraw(call, queue, new.attempt, EnqueueStatus::Confirmed).await?;
             return Ok(EnqueueReply::Busy);
         }
+
         all.set_revision(lease.revision);
         // A late creation may have replaced the entry.
         let is_listed = all.get(new.attempt).is_some_and(|listed| listed.position == entry.order);
@@ -137,6 +141,7 @@ impl LeaseSession {
             state.entries(queue.as_str()).find(|lease| !lease.is_stamped() && lease.revision < order).cloned()
         };
         let _ = timeout(STAMP_PATIENCE, self.cache.wait_until(|| unstamped().is_none())).await;
+
         while let Some(lease) = unstamped() {
             match self.stamp(call, &lease.name, Some(lease.clone())).await? {
                 Some(stamped) => self.cache.reach(call, stamped.revision).await?,
@@ -157,6 +162,7 @@ impl LeaseSession {
             if lease.is_stamped() {
                 return Ok(Some(lease));
             }
+
             // So `kubectl` never shows a waiter as a holder.
             self.cache.reach(call, lease.revision).await?;
             let is_admitted = self.cache.state.lock().admits(&lease);
@@ -186,6 +192,7 @@ impl LeaseSession {
                 None => self.read_entry(call, &name).await?,
                 cached => cached,
             };
+
             let is_done = match (&old, status) {
                 (Some(old), _) if old.is_tombstone() || old.is_deleted => true,
                 (None, EnqueueStatus::Confirmed) => true,
@@ -199,6 +206,7 @@ impl LeaseSession {
                     written.is_some()
                 }
             };
+
             if is_done {
                 break old;
             }
@@ -217,6 +225,7 @@ impl LeaseSession {
         if is_own {
             self.check_alive(&state, call.what)?;
         }
+
         state.queue_signals.send(queue.as_str());
         Ok(Some(EntryRevision { revision: state.revision, is_own }))
     }
@@ -230,6 +239,7 @@ impl LeaseSession {
         let name = entry_name(queue, change.attempt);
         let has_version = |lease: &Lease| change.if_version.is_none_or(|version| version == lease.version());
         let mut cached = self.cache.entry(&name).filter(has_version);
+
         loop {
             let old = match cached.take() {
                 None => self.read_entry(call, &name).await?,
@@ -240,6 +250,7 @@ impl LeaseSession {
             if !has_version(&old) {
                 return Ok(UpdateReply::VersionDiffers);
             }
+
             let value = Base64(change.value.clone());
             let record = Record::Entry(EntryRecord { mode: change.mode, value, version: None, ..record });
             let body = self.layout.encode(&name, &record)?;
@@ -273,6 +284,7 @@ impl LeaseSession {
         if self.has_dead_entry(queue) {
             self.sweep_during(call).await;
         }
+
         let leases = self.list(call, &self.layout.select_queue(queue)).await?;
         let newest = leases.iter().map(|lease| lease.revision).max().unwrap_or(0);
         self.cache.reach(call, newest).await?;

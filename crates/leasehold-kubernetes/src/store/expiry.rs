@@ -108,6 +108,7 @@ impl LeaseSession {
             }
             _ => {}
         }
+
         remove_all(leases, |lease| self.remove(lease)).await
     }
 
@@ -130,10 +131,12 @@ impl LeaseSession {
     pub(super) fn next_expiry(&self) -> Option<Duration> {
         let state = self.cache.state.lock();
         let now = Instant::now();
+
         let watched = state.queues.keys().filter(|queue| state.queue_signals.is_watched(queue));
         let awaited =
             watched.flat_map(|queue| state.entries(queue)).filter_map(|lease| state.owner_of(lease));
         let aged = state.sessions.values().filter(|seen| seen.overdue_at < seen.expires_at);
+
         let others = awaited.chain(aged).filter(|seen| seen.lease.name != self.layout.session);
         others.map(|seen| seen.expires_at - now).min()
     }
@@ -141,6 +144,7 @@ impl LeaseSession {
     pub(super) fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
         let state = self.cache.state.lock();
         let now = Instant::now();
+
         // Behind a broken watch, all sessions look dead. Then a try must fail in time.
         let own = state.sessions.get(&self.layout.session)?;
         if own.expires_at <= now + self.ttl / 3 {

@@ -51,6 +51,7 @@ impl LeaseSession {
     pub(super) fn has_leftovers(&self) -> bool {
         let state = self.cache.state.lock();
         let now = Instant::now();
+
         let owners = owners(state.owned.values());
         let mut idle = state.sessions.values().filter(|seen| !owners.contains(&seen.lease.name));
         idle.any(|seen| seen.overdue_at <= now || is_marked(&seen.lease))
@@ -64,6 +65,7 @@ impl LeaseSession {
 
         expired.truncate(MAX_CALLS);
         delete_all(call, expired).await?;
+
         idle.truncate(MAX_REMOVALS);
         for batch in idle.chunks(MAX_CALLS) {
             let mut marks = Vec::new();

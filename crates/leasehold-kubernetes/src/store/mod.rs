@@ -143,6 +143,7 @@ impl Store for KubernetesStore {
             None => Duration::ZERO,
         };
         let next_expiry = state.entries(queue.as_str()).map(time_left).min();
+
         Ok(LoadedQueue {
             snapshot: QueueSnapshot { revision: state.revision, entries },
             next_expiry,

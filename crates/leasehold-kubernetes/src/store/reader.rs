@@ -39,6 +39,7 @@ impl KubernetesReader {
             let replies = try_join_all(owners.iter().map(|owner| call.get(owner))).await?;
             replies.into_iter().flatten().collect()
         };
+
         let mut alive = HashSet::new();
         for object in sessions {
             let lease = self.layout.decode(object)?;
@@ -47,6 +48,7 @@ impl KubernetesReader {
                 alive.insert(lease.name);
             }
         }
+
         leases.retain(|lease| lease.owner.as_ref().is_some_and(|owner| alive.contains(owner)));
         Ok(leases)
     }
@@ -56,6 +58,7 @@ impl KubernetesReader {
 impl Reader for KubernetesReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let leases = self.living("listing of queues", &self.layout.select_kind("entry")).await?;
+
         let paths = leases
             .iter()
             .filter_map(|lease| KeyPath::parse_queue(&self.layout.namespace, &lease.entry_record()?.path));
@@ -74,6 +77,7 @@ impl Reader for KubernetesReader {
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let call = self.api.call("read of a register");
         let Some(object) = call.get(&register_name(register)).await? else { return Ok(None) };
+
         let lease = self.layout.decode(object)?;
         let value = record_of(&call, &lease)?.value.clone();
         Ok(value.map(|Base64(value)| VersionedValue { value, version: lease.version() }))

@@ -81,6 +81,7 @@ impl LeaseSession {
             version: None,
             staged: None,
         });
+
         // Most writes need no read.
         let mut written = if write.if_version == Some(0) {
             let body = self.layout.encode(&name, &record)?;
@@ -90,12 +91,14 @@ impl LeaseSession {
             let reply = call.patch(&name, &patch).await?;
             self.decode(reply)?
         };
+
         loop {
             if let Some(lease) = written
                 && lease.record.is_some()
             {
                 return Ok(Written { version: lease.revision });
             }
+
             let old = self.read_register(call, &name).await?;
             if write.if_version.is_some_and(|version| version != version_of(old.as_ref())) {
                 return Ok(VersionDiffers);
@@ -117,8 +120,10 @@ impl LeaseSession {
         let entry = entry_name(&held.queue, held.attempt);
         let staged =
             StagedWrite { value: Base64(write.value.clone()), entry, order: held.order, mode: held.mode };
+
         loop {
             let old = self.read_register(call, &name).await?;
+
             // Keeps a former holder from disturbing the register.
             let is_held = self.is_held(call, &staged).await?;
             if !is_held {
@@ -127,6 +132,7 @@ impl LeaseSession {
             if write.if_version.is_some_and(|version| version != version_of(old.as_ref())) {
                 return Ok(VersionDiffers);
             }
+
             let record = RegisterRecord {
                 path: register.to_string(),
                 value: old.as_ref().and_then(|old| old.register_record()?.value.clone()),
@@ -224,6 +230,7 @@ pub(super) async fn list_keys(
     let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
     let selector = layout.select_registers(kind, min_rank);
     let prefix = KeyPath::prefix(&layout.namespace, kind);
+
     let mut keys = Vec::<Vec<u8>>::new();
     let mut page = String::new();
     loop {
@@ -245,6 +252,7 @@ pub(super) async fn list_keys(
                 keys.push(key.into());
             }
         }
+
         page = listing.next_page;
         if page.is_empty() || (is_ranked && has_passed_last_rank(&keys, limit)) {
             keys.sort();

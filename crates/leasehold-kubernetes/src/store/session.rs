@@ -108,12 +108,14 @@ impl LeaseSession {
             None => call.create(&new).await?,
         };
         let Some(lease) = self.decode(written)? else { return Ok(None) };
+
         if lease.record.is_none() {
             let _ = call.delete(&lease).await;
             let kind = BackendErrorKind::InvalidConfig;
             let error = call.error(kind, "the server has changed the labels or annotations of a Lease");
             return Err(error.with_remedy(kind, "exempt this namespace from mutating webhooks"));
         }
+
         Ok(Some(lease))
     }
 
@@ -147,13 +149,16 @@ impl LeaseSession {
             // The next try may find room.
             let _ = Box::pin(self.remove_leftovers(&call)).await;
         }
+
         let lease = created?.ok_or_else(|| call.error(BackendErrorKind::Unavailable, "the name is taken"))?;
         let _ = self.uid.set(lease.uid);
+
         let watch = self.cache.open(&call, &self.layout).await;
         if watch.is_err() {
             let _ = call.delete_named(&lease.name).await;
         }
         *self.first_watch.lock() = Some(watch?);
+
         if self.has_leftovers() {
             // No renewal is sent meanwhile.
             let time_left = self.open_by - Instant::now();
@@ -169,6 +174,7 @@ impl LeaseSession {
         let record = self.next_record();
         let before = self.cache.revision();
         self.check_alive(&self.cache.state.lock(), call.what)?;
+
         let mut patch = self.layout.encode(&self.layout.session, &record)?;
         patch["metadata"]["uid"] = self.uid.get().cloned().into();
         let reply = call.patch(&self.layout.session, &patch).await?;
@@ -186,6 +192,7 @@ impl LeaseSession {
         let call = &self.api.upkeep("end of the session");
         let mut owned = self.list(call, &self.layout.select_owned()).await?;
         owned.retain(|lease| lease.owner.is_some());
+
         remove_all(owned, |lease| async move { call.delete_named(&lease.name).await }).await?;
         call.delete_named(&self.layout.session).await
     }
@@ -199,6 +206,7 @@ impl LeaseSession {
             self.renew_now.notify_one();
         };
         let follow = self.cache.follow(&self.api, &self.layout, first_watch, &self.renew_now);
+
         tokio::join!(follow, self.check_watch(), self.show_holders(), report_end);
     }
 
@@ -208,6 +216,7 @@ impl LeaseSession {
         while renewals.changed().await.is_ok() {
             let (before, revision) = *renewals.borrow_and_update();
             let call = self.api.upkeep("check of the watch");
+
             // After an error, the cache keeps trying.
             let _ = if revision > before {
                 self.cache.reach(&call, revision).await

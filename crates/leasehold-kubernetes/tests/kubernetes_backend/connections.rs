@@ -151,15 +151,18 @@ async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
     place.servers.retire();
     let holder = place.connect(place.direct(), TTL * 4).await;
     let waiter = place.connect(place.direct(), TTL * 4).await;
+
     place.servers.1.back_up().await;
     for _ in 0..20 {
         holder.mutex("a").lock().await.unwrap().release().await.unwrap();
     }
     let forgotten = holder.mutex("a").lock().await.unwrap();
+
     place.servers.1.restore().await;
     place.servers.1.restart().await;
     soon(forgotten.lost()).await;
     until(async || waiter.register("r").read().await.is_ok()).await;
+
     // The revisions pass the cache's revision during these rounds.
     for _ in 0..12 {
         let guard = soon(holder.mutex("a").lock()).await.unwrap();
@@ -184,18 +187,22 @@ async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
             let lease = place.send("POST", "", json!({"metadata": {"generateName": "filler-"}})).await;
             lease["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap()
         };
+
         place.servers.1.back_up().await;
         let mut forgotten = 0;
         for _ in 0..20 {
             forgotten = holder.register("r").write("").await.unwrap();
         }
+
         place.servers.1.restore().await;
         place.servers.1.restart().await;
         until(async || place.api().try_send("GET", "/api/v1/namespaces", Value::Null).await.is_ok()).await;
         until(async || waiter.register("r").read().await.is_ok()).await;
+
         while write().await < forgotten - skipped_writes {}
         waiter.admin().names(Recipe::Mutex, "").await.unwrap();
         sleep(Duration::from_millis(50)).await;
+
         let guard = soon(holder.mutex("a").lock()).await.unwrap();
         assert!(timeout(TTL / 2, waiter.mutex("a").lock()).await.is_err(), "two holders: {skipped_writes}");
         assert!(guard.is_held());

@@ -28,6 +28,7 @@ async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
     let place = Place::new().await;
     let holder = place.connect(place.direct(), TTL).await;
     let waiter = place.connect(place.via_gateway(), HOUR).await;
+
     let began = Instant::now();
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     waiter.register("r").read().await.unwrap();
@@ -37,9 +38,11 @@ async fn a_waiter_sends_only_upkeep_and_no_read_can_be_stale() {
         requests.iter().all(|line| line.contains("resourceVersion") == line.contains("watch=true")),
         "{requests:#?}"
     );
+
     sleep(TTL * 3 / 2).await;
     guard.release().await.unwrap();
     let _guard = granted(waiting).await;
+
     // Only the reports of a long wait list the queue: after 10 s, 20 s, 40 s and so on.
     let requests = place.gateway.take_requests();
     let reports = 1 + (began.elapsed().as_secs() / 10).ilog2() as usize;

@@ -19,16 +19,19 @@ const POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubernete
 async fn the_deployed_controller_reconciles_only_while_it_leads() {
     let example = std::env::current_exe().unwrap().with_file_name("../examples/controller");
     assert!(example.exists(), "run: cargo build --workspace --all-features --example controller");
+
     let place = Place::new().await;
     place.servers.retire();
     let api = place.api();
     api.kubectl(&["apply", "--filename", concat!(env!("CARGO_MANIFEST_DIR"), "/deploy")]).await;
+
     let deployment =
         api.send("GET", "/apis/apps/v1/namespaces/default/deployments/controller", Value::Null).await;
     let pod = &deployment["spec"]["template"]["spec"];
     let token = api.kubectl(&["create", "token", pod["serviceAccountName"].as_str().unwrap()]).await;
     fs::write(api.dir().join("token"), token.trim()).unwrap();
     fs::write(api.dir().join("namespace"), "default").unwrap();
+
     let start = |name| {
         let mut command = Command::new("unshare");
         let endpoint = api.endpoint();
@@ -42,6 +45,7 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
         }
         Worker::spawn(command)
     };
+
     let shows = async |holder: &str| {
         let table = api.kubectl(&["get", "leases", "--namespace", "locks"]).await;
         let mut rows = table
@@ -55,6 +59,7 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
     until(async || shows("pod-a").await).await;
     let mut second = start("pod-b");
     until(async || shows("waiting: pod-b").await).await;
+
     api.send("POST", config_maps, json!({"metadata": {"name": "early"}})).await;
     let token = first.expect("reconciled early with token ").await;
     api.send("DELETE", &format!("{config_maps}/early"), Value::Null).await;
@@ -65,6 +70,7 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
     api.send("POST", config_maps, json!({"metadata": {"name": "late"}})).await;
     let line = second.line().await.unwrap();
     assert!(line.strip_prefix("reconciled late with token ").is_some_and(|next| *next > *token), "{line}");
+
     let metrics = api.read_metrics().await.unwrap();
     assert!(
         metrics.with("apiserver_flowcontrol_dispatched_requests_total", &[("priority_level", "leasehold")])

@@ -16,6 +16,7 @@ async fn foreign_labels_and_finalizers_keep_the_order_and_do_not_stop_a_release(
     let waiter = place.node().await;
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
     let entry = place.leases("locks").await.remove(0);
+
     for lease in place.leases("").await.iter().rev() {
         let metadata = json!({"labels": {"team": "a"}, "finalizers": ["example.com/keep"]});
         let spec = json!({"holderIdentity": "another", "leaseDurationSeconds": 1});
@@ -23,6 +24,7 @@ async fn foreign_labels_and_finalizers_keep_the_order_and_do_not_stop_a_release(
     }
     assert_kept(&guard, TTL).await;
     assert!(!waiting.is_finished());
+
     let deletion = place.gateway.catch(&["DELETE"]);
     let (released, ()) = tokio::join!(guard.release(), async {
         let _deletion = soon(deletion).await;
@@ -38,6 +40,7 @@ async fn an_edit_before_the_stamp_moves_an_entry_back_only_until_its_successor_w
     let place = Place::new().await;
     let first = place.connect(place.via_gateway(), HOUR).await;
     let second = place.connect(place.via_gateway(), HOUR).await;
+
     for is_edit_first in [true, false] {
         let stamp = place.gateway.catch(&["PATCH", r#"\"stamp\":{"#]);
         let slow = spawn_lock(first.mutex("a"));
@@ -46,15 +49,18 @@ async fn an_edit_before_the_stamp_moves_an_entry_back_only_until_its_successor_w
         let help = place.gateway.catch(&["PATCH", &path(&entry)]);
         let successor = spawn_lock(second.mutex("a"));
         let help = soon(help).await;
+
         if !is_edit_first {
             help.deliver().await;
         }
         place.edit(&entry, json!({"labels": {"team": "a"}})).await;
         drop((help, stamp));
+
         let (ahead, behind) = if is_edit_first { (successor, slow) } else { (slow, successor) };
         let guard = granted(ahead).await;
         assert_kept(&guard, TTL / 4).await;
         assert!(!behind.is_finished());
+
         let token = guard.fencing_token();
         drop(guard);
         let next = granted(behind).await;
@@ -76,12 +82,14 @@ async fn a_damaged_or_deleted_lease_ends_only_the_holds_that_depend_on_it() {
         json!({"labels": null}),
         Value::Null,
     ];
+
     for (round, edit) in edits.into_iter().enumerate() {
         for is_session in [false, true] {
             let holder = place.node().await;
             let name = format!("{round}-{is_session}");
             let second = holder.mutex(format!("second-{name}")).lock().await.unwrap();
             let (guard, waiting) = busy_lock(&name, &holder, &waiter).await;
+
             let lease = match is_session {
                 true => place.session_of(&holder).await,
                 false => place.leases(&format!("locks-{name}")).await.remove(0),
@@ -91,6 +99,7 @@ async fn a_damaged_or_deleted_lease_ends_only_the_holds_that_depend_on_it() {
             } else {
                 place.edit(&lease, edit.clone()).await
             }
+
             soon(guard.lost()).await;
             assert!(granted(waiting).await.fencing_token() > guard.fencing_token());
             assert_eq!((second.is_held(), bystander.is_held()), (!is_session, true), "{name}");
@@ -106,18 +115,21 @@ async fn neither_a_late_renewal_nor_a_copy_brings_a_deleted_lease_back() {
     let holder = place.connect(place.via_gateway(), TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let leases = [place.leases("locks").await.remove(0), place.session_of(&holder).await];
+
     let renewal = soon(place.gateway.catch(&["PATCH", "leases/leasehold-session"])).await;
     place.gateway.drop_events(true);
     for lease in &leases {
         place.delete(lease).await;
     }
     assert!(renewal.deliver().await.contains("404"));
+
     for mut lease in leases {
         lease["metadata"]["uid"] = Value::Null;
         lease["metadata"]["resourceVersion"] = Value::Null;
         place.send("POST", "", lease).await;
     }
     assert!(!renewal.deliver().await.contains("200"));
+
     drop(renewal);
     soon(guard.lost()).await;
     assert!(!is_busy(place.node().await.mutex("a").try_lock().await));

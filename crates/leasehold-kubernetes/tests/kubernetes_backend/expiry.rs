@@ -59,9 +59,11 @@ async fn the_first_try_of_a_new_session_outwaits_a_dead_holder() {
     );
     place.proxy.cut();
     sleep(OVERDUE).await;
+
     let node = place.node().await;
     assert!(!is_busy(node.mutex("free").try_lock().await));
     assert_eq!(place.leases("session").await.len(), 2, "a free lock waits for no expiry");
+
     let granted = tokio::join!(
         async { !is_busy(node.mutex("a").try_lock().await) },
         async { !is_busy(node.mutex("b").try_lock_for(TTL / 2).await) },
@@ -108,10 +110,12 @@ async fn sessions_that_were_never_closed_do_not_pile_up() {
         clock,
         include_children: false,
     };
+
     for _ in 0..101 {
         drop(backend.open_session(options.clone()).await.unwrap());
     }
     sleep(OVERDUE).await;
+
     let _nodes = (place.node().await, place.node().await);
     assert_eq!(place.leases("session").await.len(), 2);
 }
@@ -129,6 +133,7 @@ async fn an_idle_session_that_locks_during_its_removal_gives_no_second_holder() 
         place
             .edit(&session, json!({"managedFields": fields, "labels": {"edit": random_id().unwrap()}}))
             .await;
+
         let caught = place.gateway.catch(&[method, &path(&session)]);
         let (remover, guard) = tokio::join!(place.connect(place.via_gateway(), HOUR), async {
             let _paused = soon(caught).await;

@@ -20,6 +20,7 @@ async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_rea
     let theirs = new.register("r");
     theirs.write("before").await.unwrap();
     let before = theirs.read().await.unwrap();
+
     for is_commit in [false, true] {
         let (guard, waiting) = busy_lock("a", &old, &new).await;
         let take_over = async {
@@ -31,6 +32,7 @@ async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_rea
             assert_eq!(theirs.read().await.unwrap(), before);
             next.release().await.unwrap();
         };
+
         let ((), written) = tokio::join!(take_over, ours.write_held(&guard, "late"));
         assert!(written.is_err());
         assert_eq!(theirs.read().await.unwrap(), before);

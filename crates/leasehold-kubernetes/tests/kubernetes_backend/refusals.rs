@@ -77,6 +77,7 @@ async fn rotated_tokens_cost_no_lock() {
     let place = Place::new().await;
     let api = place.api();
     let accounts = format!("/api/v1/namespaces/{}/serviceaccounts", place.namespace);
+
     let mut tokens = Vec::new();
     for name in ["old", "new"] {
         api.send("POST", &accounts, json!({"metadata": {"name": name}})).await;
@@ -85,15 +86,18 @@ async fn rotated_tokens_cost_no_lock() {
         let issued = api.send("POST", &format!("{accounts}/{name}/token"), json!({})).await;
         tokens.push(issued["status"]["token"].as_str().unwrap().to_owned());
     }
+
     let file = api.dir().join(&place.namespace);
     let inline = api.kubeconfig(&tokens[0]);
     fs::write(&file, &tokens[0]).unwrap();
     let from_file = api.kubeconfig_with(&format!("https://{}", api.endpoint()), json!({"tokenFile": file}));
     let first = place.connect(from_file, TTL).await.mutex("a").lock().await.unwrap();
     let second = place.connect(inline.clone(), TTL).await.mutex("b").lock().await.unwrap();
+
     fs::write(&file, &tokens[1]).unwrap();
     fs::rename(api.kubeconfig(&tokens[1]), inline).unwrap();
     api.send("DELETE", &format!("{accounts}/old"), Value::Null).await;
+
     // The server remembers a valid token for ten seconds.
     tokio::join!(assert_kept(&first, TTL * 3), assert_kept(&second, TTL * 3));
     assert_refused(
@@ -123,6 +127,7 @@ async fn a_bad_configuration_is_reported_without_its_secrets() {
     let url = format!("https://{}", place.api().endpoint());
     let file = api.kubeconfig("hunter2");
     let sound = fs::read_to_string(&file).unwrap();
+
     for (text, kind, part) in [
         (sound.clone(), ErrorKind::Unauthenticated, "refused"),
         (
@@ -137,6 +142,7 @@ async fn a_bad_configuration_is_reported_without_its_secrets() {
         fs::write(&file, text).unwrap();
         assert_refused(place.try_connect(file.clone(), TTL).await, kind, part);
     }
+
     let plugin = |script: &str| {
         let exec =
             json!({"apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", script]});

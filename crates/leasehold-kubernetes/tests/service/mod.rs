@@ -153,12 +153,14 @@ impl TestService for KubernetesTestService {
                 renewed + ttl > SystemTime::now()
             })
         };
+
         let key = |lease: &Value| {
             let metadata = &lease["metadata"];
             let record = record(lease);
             if let Some(path) = metadata["annotations"]["foreign"].as_str() {
                 return Some(format!("{path}/foreign-{}", text(&metadata["resourceVersion"])));
             }
+
             let (kind, fields) = record.as_object()?.iter().next()?;
             let path = fields["path"].as_str()?;
             let mark = if kind == "tombstone" { "!" } else { "" };
@@ -167,6 +169,7 @@ impl TestService for KubernetesTestService {
                 None => Some(path.to_owned()),
             }
         };
+
         let keys: Vec<_> = leases.iter().filter_map(key).filter(|key| key.starts_with(prefix)).collect();
         // Cases poll, and each listing costs a TLS handshake.
         tokio::time::sleep(Duration::from_millis(40)).await;

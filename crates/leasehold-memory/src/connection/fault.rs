@@ -152,6 +152,7 @@ impl FaultHook {
             *count += 1;
             (Arc::clone(hook), *count)
         };
+
         hook(&call(nth))
     }
 }

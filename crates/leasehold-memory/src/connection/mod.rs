@@ -95,6 +95,7 @@ impl Connection {
     {
         // Calls that never wait would starve the other tasks of the thread.
         tokio::task::coop::consume_budget().await;
+
         let operation = call_context.operation;
         let fault = self.next_fault(call_context);
         match fault {
@@ -139,10 +140,12 @@ impl Connection {
         apply: impl FnOnce(&mut ServiceState, Timestamp, Staleness) -> Result<T, BackendError> + Send,
     ) -> Result<T, BackendError> {
         tokio::task::coop::consume_budget().await;
+
         let operation = call_context.operation;
         let fault = self.next_fault(call_context);
         let staleness = if fault == Fault::Stale { Staleness::Oldest } else { Staleness::Newest };
         let apply = |state: &mut ServiceState, now| apply(state, now, staleness);
+
         let delay = match fault {
             Fault::None | Fault::Wake(_) | Fault::LoseEvent(_) | Fault::Stale => Duration::ZERO,
             _ if self.network.state().is_cut() => return Err(unavailable(operation)),
@@ -157,13 +160,16 @@ impl Connection {
                 return Err(indeterminate(operation));
             }
         };
+
         if delay.is_zero() && self.is_reachable() {
             return self.service.transact(apply);
         }
+
         let network_state = self.network.state();
         if network_state.is_cut() {
             return Err(unavailable(operation));
         }
+
         let answered = async {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
@@ -191,6 +197,7 @@ impl Connection {
             delay < self.timeout && self.network.state().carries_replies()
         };
         let survives_breaks = matches!(fault, Fault::StrayReply(_));
+
         tokio::select! {
             biased;
             true = arrives => response,
@@ -217,6 +224,7 @@ impl Connection {
         if self.is_reachable() {
             return self.service.transact(apply);
         }
+
         self.exchange(operation, Duration::ZERO, apply).await
     }
 
@@ -230,6 +238,7 @@ impl Connection {
         if network_state.is_cut() {
             return Err(unavailable(operation));
         }
+
         let delivery = self.spawn_delivery(delay, apply);
         let answered = async {
             match delivery.await {
@@ -237,6 +246,7 @@ impl Connection {
                 _ => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             response = answered => response,
@@ -253,11 +263,13 @@ impl Connection {
         let (sender, receiver) = oneshot::channel();
         let service = Arc::clone(&self.service);
         let network = Arc::clone(&self.network);
+
         tokio::spawn(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
             service.wait_until_running().await;
+
             // Decide now, so a lost reply stays lost even if the caller is polled after `heal`.
             let carries_reply = network.state().carries_replies();
             let response = service.transact(apply);
@@ -265,6 +277,7 @@ impl Connection {
                 let _ = sender.send(response);
             }
         });
+
         receiver
     }
 
@@ -278,12 +291,14 @@ impl Connection {
         differs: impl Fn(&ServiceState) -> bool + Send,
     ) -> Result<(), BackendError> {
         tokio::task::coop::consume_budget().await;
+
         let fault = self.next_fault(call_context);
         match fault {
             Fault::Refuse => return Ok(()),
             Fault::Deny => return Err(denied(call_context.operation)),
             _ => {}
         }
+
         let reported = async {
             self.wait_until_different(topic, differs).await;
             match fault {
@@ -302,6 +317,7 @@ impl Connection {
                 _ => std::future::pending().await,
             }
         };
+
         tokio::select! {
             biased;
             () = closing.cancelled() => Err(session_lost()),
@@ -320,6 +336,7 @@ impl Connection {
                 let (registration, notified) = state.waiters.register(topic.clone());
                 Some((WaiterGuard { service: &self.service, registration }, notified))
             });
+
             match registered {
                 Some((_watching, notified)) => notified.await,
                 None if self.is_notifiable() => return,

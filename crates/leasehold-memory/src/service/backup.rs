@@ -109,6 +109,7 @@ impl ServiceState {
             }
         }
         self.extend_sessions(now, Duration::ZERO);
+
         self.counter = backup.counter;
         self.emptied_at = backup.emptied_at;
         self.queues = backup.queues;
@@ -127,6 +128,7 @@ fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEv
     let mut record = |path: &KeyPath, attempt, kind| {
         changes.push(EntryEvent { path: path.clone(), attempt, kind });
     };
+
     for (path, queue) in before {
         for entry in queue.entries() {
             if mode_in(after, path, entry.attempt, entry.order).is_none() {
@@ -134,6 +136,7 @@ fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEv
             }
         }
     }
+
     for (path, queue) in after {
         for Entry { attempt, order, mode, .. } in queue.entries() {
             match mode_in(before, path, attempt, order) {

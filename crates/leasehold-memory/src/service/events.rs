@@ -67,6 +67,7 @@ impl EventHook {
         if changes.is_empty() {
             return;
         }
+
         let hook = self.0.lock().clone();
         if let Some(hook) = hook {
             changes.iter().for_each(|change| hook(change));

@@ -288,6 +288,7 @@ impl MemoryService {
             let registers = state.registers.keys().map(|path| path.to_string());
             entries.chain(tombstones).chain(registers).filter(|key| key.starts_with(prefix)).collect()
         });
+
         keys.sort_unstable();
         keys
     }

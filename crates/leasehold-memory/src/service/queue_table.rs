@@ -47,6 +47,7 @@ impl QueueRecord {
     pub(crate) fn entry(&self, attempt: AttemptId) -> Option<Entry> {
         let contender = self.contenders.get(attempt)?;
         let record = self.entries.get(&attempt)?;
+
         Some(Entry {
             attempt,
             order: contender.position,
@@ -66,10 +67,12 @@ impl ServiceState {
     ) -> Result<EnqueueOutcome, BackendError> {
         self.session(session)?;
         BackendError::check_size("enqueue", &new.value, MAX_VALUE_BYTES)?;
+
         let key = (Arc::clone(path), new.attempt);
         if self.tombstones.contains_key(&key) {
             return Err(BackendError::new(BackendErrorKind::Withdrawn, "the attempt was withdrawn"));
         }
+
         if let Some(queue) = self.queues.get(path) {
             if let Some(record) = queue.entries.get(&new.attempt) {
                 // Success would imply that the entry lives as long as the caller's session.
@@ -77,20 +80,25 @@ impl ServiceState {
                     let message = "the attempt has an entry in another session";
                     return Err(BackendError::new(BackendErrorKind::Corrupt, message));
                 }
+
                 let order = queue.contenders.get(new.attempt).map_or(0, |contender| contender.position);
                 return Ok(EnqueueOutcome::Placed { order, contenders: None });
             }
+
             if new.only_if_free && !queue.contenders.admits(new.mode) {
                 return Ok(EnqueueOutcome::Busy);
             }
         }
+
         let order = self.next_revision();
         let before = self.contenders(path, Contenders::revision);
         self.session(session)?.entries.insert(key);
+
         let queue = self.queues.entry(Arc::clone(path)).or_default();
         queue.contenders.insert(Contender { attempt: new.attempt, position: order, mode: new.mode });
         queue.contenders.set_revision(order);
         queue.entries.insert(new.attempt, EntryRecord { session, value: new.value, version: order });
+
         // Save a single contender a read, but avoid copying a long queue.
         let is_alone = queue.contenders.len() == 1;
         let contenders = if is_alone { Some(queue.contenders.clone()) } else { None };
@@ -110,10 +118,12 @@ impl ServiceState {
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         self.session(session)?;
+
         let is_own = self.session(session)?.entries.contains(&(Arc::clone(path), attempt));
         let why = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
         let owner = self.remove_entry(path, attempt, why);
         self.mark_seen(session, path);
+
         if enqueue_status == EnqueueStatus::Unknown {
             // Only the owning session can have a pending enqueue, so the tombstone ends with this
             // session.
@@ -155,6 +165,7 @@ impl ServiceState {
         let revision = self.next_revision();
         let queue = self.queues.get_mut(path)?;
         let record = queue.entries.remove(&attempt)?;
+
         let before = queue.contenders.revision();
         let previous = queue.contenders.get(attempt);
         queue.contenders.remove(attempt);
@@ -177,6 +188,7 @@ impl ServiceState {
         for attempt in attempts {
             self.remove_entry(path, attempt, RemovalReason::Forced);
         }
+
         let sessions = &mut self.sessions;
         self.tombstones.retain(|key, keeper| {
             let (queue, _) = key;
@@ -196,6 +208,7 @@ impl ServiceState {
     ) -> Result<UpdateEntryOutcome, BackendError> {
         self.session(session)?;
         BackendError::check_size("publish", &change.value, MAX_VALUE_BYTES)?;
+
         let no_entry = || BackendError::new(BackendErrorKind::NoEntry, "the attempt has no entry");
         let version = self.next_revision();
         let queue = self.queues.get_mut(path).ok_or_else(no_entry)?;
@@ -204,6 +217,7 @@ impl ServiceState {
         if change.if_version.is_some_and(|expected| expected != record.version) {
             return Ok(UpdateEntryOutcome::VersionDiffers);
         }
+
         record.value = change.value;
         record.version = version;
         let mode_changed = contender.mode != change.mode;
@@ -212,12 +226,14 @@ impl ServiceState {
             queue.contenders.insert(Contender { mode: change.mode, ..contender });
             queue.contenders.set_revision(version);
         }
+
         self.notify_waiters(&Topic::Entry(Arc::clone(path), change.attempt));
         if mode_changed {
             let kind = EntryEventKind::ModeChanged(change.mode);
             self.record_change(path, before, change.attempt, kind, Some(contender));
             self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         }
+
         self.mark_seen(session, path);
         Ok(UpdateEntryOutcome::Done { version })
     }

@@ -22,6 +22,7 @@ impl ServiceState {
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.session(session)?;
         BackendError::check_size("write", &write.value, MAX_VALUE_BYTES)?;
+
         if let Some(held) = &write.if_held
             && !self.queues.get(&held.queue).is_some_and(|queue| queue.has(held))
         {
@@ -30,6 +31,7 @@ impl ServiceState {
         if write.if_version.is_some_and(|expected| expected != self.register_version(register)) {
             return Ok(RegisterWriteOutcome::VersionDiffers);
         }
+
         let version = self.next_revision();
         self.registers.insert(Arc::clone(register), VersionedValue { value: write.value, version });
         self.notify_waiters(&Topic::Register(Arc::clone(register)));
@@ -40,6 +42,7 @@ impl ServiceState {
         if version == 0 || version != self.register_version(register) {
             return DeleteOutcome::VersionDiffers;
         }
+
         self.next_revision();
         self.registers.remove(register);
         self.notify_waiters(&Topic::Register(Arc::clone(register)));

@@ -57,6 +57,7 @@ impl SharedService {
             let wakeups = std::mem::take(&mut state.wakeups);
             (response, changes, wakeups)
         };
+
         self.event_hook.emit(&changes);
         wakeups.wake();
         response
@@ -73,6 +74,7 @@ impl SharedService {
 
     pub(crate) fn new_network(&self) -> Arc<Network> {
         let network = Arc::new(Network::new());
+
         let mut networks = self.networks.lock();
         networks.retain(|network| network.strong_count() > 0);
         networks.push(Arc::downgrade(&network));

@@ -97,10 +97,12 @@ impl ServiceState {
     pub(crate) fn open_session(&mut self, now: Timestamp, ttl: Duration) -> (u64, CancellationToken) {
         self.last_session += 1;
         let id = self.last_session;
+
         let deadline = now + ttl;
         let ended = CancellationToken::new();
         let entries = BTreeSet::new();
         let tombstones = BTreeSet::new();
+
         self.sessions.insert(id, SessionRecord { ttl, deadline, ended: ended.clone(), entries, tombstones });
         self.expiries.insert((deadline, id));
         (id, ended)
@@ -117,10 +119,12 @@ impl ServiceState {
         if ignores_renewals {
             return Ok(());
         }
+
         let before = record.deadline;
         // Keep any extra time from a leader change.
         let after = record.deadline.max(now + record.ttl);
         record.deadline = after;
+
         self.expiries.remove(&(before, session));
         self.expiries.insert((after, session));
         Ok(())
@@ -157,12 +161,14 @@ impl ServiceState {
     pub(crate) fn end_session(&mut self, id: u64, why: RemovalReason) -> bool {
         let Some(record) = self.sessions.remove(&id) else { return false };
         self.expiries.remove(&(record.deadline, id));
+
         for (path, attempt) in &record.entries {
             self.remove_from_queue(path, *attempt, why);
         }
         for tombstone in &record.tombstones {
             self.tombstones.remove(tombstone);
         }
+
         self.notify_owner(record);
         true
     }

@@ -57,9 +57,11 @@ impl ServiceState {
         if let Some(changes) = &mut self.changes {
             changes.push(EntryEvent { path: KeyPath::clone(path), attempt, kind });
         }
+
         if self.undo_log.is_none() {
             return;
         }
+
         let after = self.contenders(path, Contenders::revision);
         if let Some(undo_log) = &mut self.undo_log {
             let record = UndoRecord { path: Arc::clone(path), before, after, attempt, previous };
@@ -88,6 +90,7 @@ impl ServiceState {
     /// Returns the oldest logged state of a queue that the session may see.
     pub(crate) fn oldest_visible_contenders(&mut self, session: u64, path: &Arc<KeyPath>) -> Contenders {
         let mut queue = self.contenders(path, Contenders::clone);
+
         let mut is_old = false;
         if let Some(undo_log) = &self.undo_log {
             let min_revision = undo_log.min_revisions.get(&(session, Arc::clone(path))).copied().unwrap_or(0);
@@ -107,6 +110,7 @@ impl ServiceState {
         if is_old && let Some(undo_log) = &mut self.undo_log {
             undo_log.stale_reads += 1;
         }
+
         self.mark_seen_at(session, path, queue.revision());
         queue
     }

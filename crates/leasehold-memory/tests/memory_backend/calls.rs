@@ -26,16 +26,19 @@ async fn each_fault_has_its_documented_effect() {
         (Fault::LoseReply, Some(Indeterminate), 0, true, true),
         (Fault::DeliverLate(SECOND), Some(Indeterminate), 0, false, true),
     ];
+
     for (fault, error, seconds, at_once, in_the_end) in cases {
         let service = MemoryService::with_tokio_time();
         let session = open(&service).await;
         let [attempt] = attempts();
         service.on_call(fault_on_each(Operation::Enqueue, fault));
+
         let start = Instant::now();
         let answer = enqueue(&session.queue(&path("q")), attempt).await;
         assert_eq!(answer.err().map(|error| error.kind()), error, "{fault:?}");
         assert_eq!(start.elapsed().as_secs(), seconds, "{fault:?}");
         assert_eq!(service.entries(&path("q")).len(), usize::from(at_once), "{fault:?}");
+
         tokio::time::sleep(SECOND * 4).await;
         assert_eq!(service.entries(&path("q")).len(), usize::from(in_the_end), "{fault:?}");
     }
@@ -113,11 +116,13 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
         log.lock().unwrap().push(call.clone());
         Fault::None
     });
+
     enqueue(&queue, attempt).await.unwrap();
     snapshot(&queue).await;
     withdraw(&queue, attempt).await;
     queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
     session.close().await;
+
     let calls = calls.lock().unwrap();
     let seen: Vec<_> = calls.iter().map(|call| (call.nth, call.operation)).collect();
     let expected = [
@@ -136,6 +141,7 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
 async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
     let (service, session, queue) = service_with_queue().await;
     let [first, second] = attempts();
+
     service.pause();
     let start = Instant::now();
     assert_eq!(enqueue(&queue, first).await.unwrap_err().kind(), BackendErrorKind::Indeterminate);
@@ -144,6 +150,7 @@ async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
         BackendErrorKind::Indeterminate
     );
     assert_eq!(start.elapsed(), REQUEST_TIMEOUT * 2);
+
     let resumed = async {
         tokio::time::sleep(SECOND).await;
         service.resume();
@@ -264,6 +271,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
     for attempt in &all {
         enqueue(&queue, *attempt).await.unwrap();
     }
+
     let woken = Arc::new(Mutex::new(Vec::new()));
     let mut waiters = tokio::task::JoinSet::new();
     for (place, attempt) in all.iter().copied().take(10_000).enumerate() {
@@ -275,11 +283,13 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
         });
     }
     tokio::time::sleep(SECOND).await;
+
     for place in [0, 5_000, 9_999] {
         withdraw(&queue, all[place]).await;
         tokio::time::sleep(SECOND).await;
         assert_eq!(std::mem::take(&mut *woken.lock().unwrap()), [place]);
     }
+
     waiters.shutdown().await;
     session.close().await;
     assert!(service.is_empty(), "dropped waits are unregistered");
@@ -290,11 +300,13 @@ async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
     let (service, session, queue) = service_with_queue().await;
     let mut order = 0;
     let mut revision = snapshot(&queue).await.revision();
+
     for (round, attempt) in attempts::<6>().into_iter().enumerate() {
         let next = enqueue(&queue, attempt).await.unwrap();
         let before = std::mem::replace(&mut order, next);
         let now = snapshot(&queue).await.revision();
         assert!(next > before && now > revision);
+
         match round % 3 {
             0 => assert_eq!(withdraw(&queue, attempt).await, WithdrawOutcome::Removed),
             1 => assert!(service.remove_entry(&path("q"), attempt)),
@@ -304,6 +316,7 @@ async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
         assert!(revision > now);
         assert_eq!(withdraw(&queue, attempt).await, WithdrawOutcome::NotFound);
     }
+
     assert!(session.liveness().is_alive());
 }
 

@@ -37,14 +37,17 @@ async fn a_cut_loses_delayed_replies_and_holds_delayed_events_back() {
         let session = backend.open_session(options(&backend)).await.unwrap();
         let queue = session.queue(&path("q"));
         let [attempt, absent] = attempts();
+
         service.on_call(|call| match call.operation {
             Operation::Changed => Fault::Delay(SECOND),
             _ => Fault::DelayReply(SECOND),
         });
         service.after(SECOND / 2, move |_| cut(&backend));
+
         let read = async { queue.view(QueueScope::Whole, &mut |_| {}).await };
         let event = timeout(SECOND * 3, queue.wait(QueueScope::Whole, until_deleted(absent)));
         let (written, read, event) = tokio::join!(enqueue(&queue, attempt), read, event);
+
         assert_eq!([written.unwrap_err().kind(), read.unwrap_err().kind()], [Indeterminate; 2]);
         assert!(event.is_err(), "{event:?}");
         assert_eq!(service.entries(&path("q")).len(), 1, "the request arrived before the cut");

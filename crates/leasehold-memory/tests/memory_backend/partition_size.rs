@@ -21,6 +21,7 @@ async fn cost_of_a_move(items: usize) -> f64 {
     // The numbers of owned items and of acquisitions.
     let counts = watch::Sender::new((0, 0));
     let mut members = JoinSet::new();
+
     let mut join = async || {
         let node = service.backend().connect().await.unwrap();
         let partition = node.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
@@ -39,13 +40,16 @@ async fn cost_of_a_move(items: usize) -> f64 {
         });
         sleep(Duration::from_secs(1)).await;
     };
+
     join().await;
     let before = cpu_time();
     assert_eq!(*counts.borrow(), (items, items));
+
     join().await;
     let used = cpu_time() - before;
     let (owned, starts) = *counts.borrow();
     assert!(owned == items && starts > items * 4 / 3, "{owned} owned, {starts} acquisitions");
+
     members.shutdown().await;
     sleep(Duration::from_secs(60)).await;
     used / (starts - items) as f64

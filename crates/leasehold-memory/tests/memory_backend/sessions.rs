@@ -46,10 +46,12 @@ async fn the_local_deadline_passes_before_the_session_expires() {
     let b = open(&service).await;
     let [attempt] = attempts();
     enqueue(&a.queue(&path("q")), attempt).await.unwrap();
+
     tokio::time::sleep(TTL * 2 + TTL / 7).await;
     backend.cut();
     run_ready_tasks().await;
     assert!(matches!(a.liveness().current(), Liveness::Suspect { .. }));
+
     let b_queue = b.queue(&path("q"));
     let seen = until_deleted(attempt);
     let handed_on = async {
@@ -61,6 +63,7 @@ async fn the_local_deadline_passes_before_the_session_expires() {
         assert_eq!(a.liveness().lost().await, LossReason::DeadlinePassed);
         Instant::now()
     };
+
     let (handed_on, lost) = tokio::join!(handed_on, lost);
     let margin = handed_on - lost;
     assert!(margin >= TTL / 100 && margin <= TTL / 100 + Duration::from_millis(15), "{margin:?}");
@@ -70,6 +73,7 @@ async fn the_local_deadline_passes_before_the_session_expires() {
 async fn expiry_wakes_a_waiter_after_the_holder_runtime_is_dropped() {
     let service = MemoryService::new();
     let [attempt] = attempts();
+
     let holder = service.clone();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -85,6 +89,7 @@ async fn expiry_wakes_a_waiter_after_the_holder_runtime_is_dropped() {
     })
     .join()
     .unwrap();
+
     let session = open(&service).await;
     let queue = session.queue(&path("q"));
     let waited =
@@ -102,6 +107,7 @@ async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
     let queue = a.queue(&path("q"));
     enqueue(&b.queue(&path("q")), theirs).await.unwrap();
     enqueue(&queue, mine).await.unwrap();
+
     let waiting = queue.wait(QueueScope::Whole, until_deleted(theirs));
     let ended = async {
         run_ready_tasks().await;
@@ -112,6 +118,7 @@ async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
     };
     let (waited, ()) = tokio::join!(waiting, ended);
     assert_eq!(waited.unwrap_err().kind(), BackendErrorKind::SessionLost);
+
     let late = enqueue(&queue, mine).await.unwrap_err();
     assert_eq!(late.kind(), BackendErrorKind::SessionLost);
     assert!(!service.expire_session("17") && !service.expire_session("nonsense"));

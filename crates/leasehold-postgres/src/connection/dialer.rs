@@ -140,6 +140,7 @@ impl Dialer {
                 if turn > 0 {
                     sleep(ATTEMPT_DELAY * turn).await;
                 }
+
                 match route {
                     Route::Tcp(endpoints) => {
                         let (_, dialed) =
@@ -150,6 +151,7 @@ impl Dialer {
                 }
             });
         }
+
         loop {
             let outcome = routes.next().await.expect("there is a route, and the last failure returns");
             match outcome {
@@ -184,6 +186,7 @@ impl Dialer {
         let Some(rival) = primaries.find(|primary| primary.id != chosen.id) else {
             return Ok(());
         };
+
         // Transient: a failover may be under way.
         let kind = BackendErrorKind::Unavailable;
         let first = &chosen.address;
@@ -228,6 +231,7 @@ impl Dialer {
                 "name the primary in the URL; promote the standby only if the primary is gone",
             ),
         };
+
         let kind = BackendErrorKind::Unavailable;
         let message = format!("{what}: PostgreSQL at {server} {problem}, and no host accepts writes");
         let error = BackendError::new(kind, message).with_remedy(kind, remedy);
@@ -245,6 +249,7 @@ impl Dialer {
         let logged_in =
             self.config.password.log_in(|password| self.log_in(what, server, password, on_message));
         let (client, task) = logged_in.await?;
+
         let row = first_row(&client, GREETING).await.map_err(|error| dial_error(what, server, error))?;
         let row = row.ok_or_else(|| corrupt(what))?;
         let [pid, in_recovery, read_only, start_time, version_number, version] =
@@ -262,6 +267,7 @@ impl Dialer {
             (Some("f"), _) => Role::ReadOnly,
             _ => Role::Standby,
         };
+
         // A pooler invents the ID of the handshake, because the pooler routes cancel requests.
         let server_pid = pid.and_then(|pid| pid.parse().ok());
         let is_pooled = server_pid != handshake_pid(&client);
@@ -279,6 +285,7 @@ impl Dialer {
         on_message: &impl OnMessage,
     ) -> Result<Started, BackendError> {
         let login = self.login(password);
+
         #[cfg(feature = "tls")]
         if let Some(encryption) = &self.encryption
             && let Server::Tcp(endpoint) = server
@@ -303,6 +310,7 @@ impl Dialer {
         if !password.is_empty() {
             login.password(password);
         }
+
         login.application_name(&self.config.application_name);
         login.channel_binding(self.config.channel_binding).ssl_mode(SslMode::Disable);
         login
@@ -336,6 +344,7 @@ pub(super) async fn start<T: TlsStream + Unpin + Send + 'static>(
     on_message: &impl OnMessage,
 ) -> Result<Started, Error> {
     let (client, mut connection) = login.connect_raw(socket, tls).await?;
+
     let on_message = on_message.clone();
     let task = tokio::spawn(async move {
         while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {

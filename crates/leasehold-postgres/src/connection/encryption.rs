@@ -60,6 +60,7 @@ impl Encryption {
     ) -> Result<Started, BackendError> {
         let demand = self.settings.demand;
         let unencrypted = || log_in_unencrypted(what, server, login, on_message);
+
         let refusal = match demand {
             Demand::Allowed => match unencrypted().await {
                 Err(refusal) if refusal.kind() == BackendErrorKind::Unauthenticated => Some(refusal),
@@ -77,6 +78,7 @@ impl Encryption {
             }
             return Err(refusal.unwrap_or_else(|| no_tls_error(what, server)));
         }
+
         let started = self.start(socket, host, login.clone(), on_message).await;
         match started.map_err(|error| self.error(what, server, error)) {
             Err(first) if demand == Demand::Preferred && is_refusal(&first) => {
@@ -97,6 +99,7 @@ impl Encryption {
         let name = self.settings.tls.expected_server_name().unwrap_or(host);
         let mut connector = MakeRustlsConnect::new(self.client.certificates().await.client_config());
         let Ok(tls) = MakeTlsConnect::<Socket>::make_tls_connect(&mut connector, name);
+
         login.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
         start(&login, socket, tls, on_message).await
     }
@@ -115,6 +118,7 @@ impl Encryption {
         if CertificateFlaw::of(cause).is_some_and(|flaw| flaw != CertificateFlaw::Authority) {
             return explained;
         }
+
         explained
             .with_remedy(Unauthenticated, "set sslcert and sslkey to a certificate that the server trusts")
             .with_remedy(
@@ -146,6 +150,7 @@ struct TlsAnswer {
 async fn ask_for_tls(server: &Server) -> io::Result<TlsAnswer> {
     let mut socket = server.open().await?;
     socket.write_all(&SSL_REQUEST).await?;
+
     // Read a single byte, so no unencrypted data can pass as part of the encrypted stream.
     match socket.read_u8().await? {
         b'S' => Ok(TlsAnswer { socket, has_tls: true }),

@@ -79,6 +79,7 @@ impl Inbox {
     /// Ends all subscriptions, and returns the queue for the connection of this generation.
     pub(crate) fn reset(&self, generation: u64) -> mpsc::UnboundedReceiver<Message> {
         let (sender, receiver) = mpsc::unbounded_channel();
+
         let mut state = self.0.lock();
         state.subscriber = Some((generation, sender));
         state.channels.clear();
@@ -105,10 +106,12 @@ impl Inbox {
     /// Delivers or holds a notification from the connection of this generation.
     pub(crate) fn deliver(&self, generation: u64, payload: &str) {
         let Some((channel, line)) = payload.split_once(' ') else { return };
+
         let mut state = self.0.lock();
         if state.subscriber.as_ref().is_none_or(|(listening, _)| *listening != generation) {
             return;
         }
+
         match &mut state.batch {
             Some(batch) if batch.channels.iter().any(|held| held == channel) => {
                 batch.held.push((channel.to_owned(), line.to_owned()));
@@ -131,9 +134,11 @@ impl Inbox {
     pub(crate) fn release(&self, lines_at: impl Fn(usize) -> String) {
         let mut state = self.0.lock();
         let Some(Batch { channels, held, is_outdated }) = state.batch.take() else { return };
+
         for (at, channel) in channels.into_iter().enumerate() {
             state.send(channel, || if is_outdated { RELOAD.to_owned() } else { lines_at(at) });
         }
+
         for (channel, line) in held {
             state.send(channel, || line);
         }
@@ -155,11 +160,13 @@ mod tests {
         let inbox = Inbox::default();
         let mut messages = inbox.reset(1);
         inbox.subscribe(&["oa".into(), "ob".into()]);
+
         inbox.hold(vec!["oa".into(), "oc".into()]);
         for payload in ["oa first", "ob unrelated", "oc not subscribed"] {
             inbox.deliver(1, payload);
         }
         inbox.release(|at| format!("reply {at}"));
+
         assert_eq!(received(&mut messages), ["ob unrelated", "oa reply 0", "oa first"]);
     }
 
@@ -169,10 +176,12 @@ mod tests {
         drop(inbox.reset(1));
         inbox.hold(vec!["oa".into()]);
         inbox.deliver(1, "oa held");
+
         let mut messages = inbox.reset(2);
         inbox.subscribe(&["oa".into()]);
         inbox.release(|_| "reply".into());
         inbox.deliver(1, "oa late");
+
         assert_eq!(received(&mut messages), ["oa !"]);
     }
 }

@@ -291,6 +291,7 @@ impl Connection {
 
     async fn connect(&self, what: &str, generation: u64) -> Result<ServerConnection, BackendError> {
         let Destination { dialer, inbox, instance_id, .. } = &*self.destination;
+
         let inbox = inbox.clone();
         let cancelled_standby_waits = Arc::new(AtomicU64::new(0));
         let cancelled = cancelled_standby_waits.clone();
@@ -302,9 +303,11 @@ impl Connection {
             }
             _ => {}
         };
+
         let settings = self.destination.settings();
         let Dialed { client, is_pooled, instance, task } = dialer.dial(what, settings, on_message).await?;
         instance_id.send_replace(instance.id.clone());
+
         let own_id = instance.id.clone();
         let mut newest_id = instance_id.subscribe();
         let discarded_up_to = self.discarded_up_to.clone();
@@ -315,6 +318,7 @@ impl Connection {
             }
             raise_to(&discarded_up_to, generation);
         }));
+
         let prefix = settings.request_prefix(is_pooled);
         let is_slow = AtomicBool::new(false);
         Ok(ServerConnection {
@@ -332,6 +336,7 @@ impl Connection {
     async fn exchange(&self, server: &ServerConnection, call: &Call) -> Result<Rows, BackendError> {
         let Call { what, idempotency, statements } = call;
         let endpoint = self.destination.dialer.endpoint();
+
         let cancelled_before = server.cancelled_standby_waits.load(Ordering::SeqCst);
         let reply = server.client.simple_query(&[&server.prefix[..], statements].concat()).await;
         let messages = match reply {
@@ -349,6 +354,7 @@ impl Connection {
                 format!("{what}: PostgreSQL at {endpoint} stopped waiting for its synchronous standby");
             return Err(BackendError::new(idempotency.no_response_kind(), message));
         }
+
         server.is_slow.store(false, Ordering::Relaxed);
         Ok(rows(messages))
     }
@@ -376,6 +382,7 @@ impl Connection {
     /// Stops new requests from using connections up to this generation.
     fn discard(&self, generation: u64) {
         raise_to(&self.discarded_up_to, generation);
+
         let gone = {
             let mut current = self.current.lock();
             current.take_if(|current| current.generation <= generation)

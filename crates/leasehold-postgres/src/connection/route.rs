@@ -24,6 +24,7 @@ impl Route {
         if config.hosts.is_empty() {
             return Err(invalid_config("there is no host of PostgreSQL to connect to"));
         }
+
         let route = |hosts: &[String]| {
             if is_socket(&hosts[0]) {
                 return Ok(Self::Unix(socket_path(&hosts[0])));
@@ -31,6 +32,7 @@ impl Route {
             let hosts: Result<Vec<_>, _> = hosts.iter().map(|host| tcp_host(host)).collect();
             Ok(Self::Tcp(Endpoints::new(hosts?, config.resolver.clone())))
         };
+
         config.hosts.chunk_by(|host, next| !is_socket(host) && !is_socket(next)).map(route).collect()
     }
 

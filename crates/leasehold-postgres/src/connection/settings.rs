@@ -73,6 +73,7 @@ fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
         // The probes end the server processes of a machine that has vanished.
         ("SET default_transaction_isolation = 'read committed'; SET tcp_keepalives_idle = 60;", "SET")
     };
+
     let settings = FIXED.into_iter().chain(timeouts.iter().map(String::as_str));
     settings.fold(first.to_owned(), |all, setting| format!("{all} {set} {setting};"))
 }
@@ -84,6 +85,7 @@ fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
 fn stalled_commit_sql(limit: Duration) -> String {
     // On a busy machine, a process can rest this long within an ordinary flush.
     let millis = limit.max(Duration::from_secs(2)).as_millis() as u64;
+
     // A role from `ALTER ROLE … SET role` cannot see the statements of the login role.
     // The view reads `wait_event` later than the other columns. So an idle process can show its old
     // statement with the wait of its next statement.
@@ -103,6 +105,7 @@ pub(super) fn stalled_commit_error(what: &str, endpoint: &str, wait_event: &str)
         "SyncRep" => ("a synchronous standby", "start the standby, or change synchronous_standby_names"),
         _ => ("the disk", "check the disk of the server's write-ahead log"),
     };
+
     let message = format!("{what}: PostgreSQL at {endpoint} cannot commit: earlier commits wait for {cause}");
     BackendError::new(BackendErrorKind::Unavailable, message)
         .with_remedy(BackendErrorKind::Unavailable, remedy)

@@ -66,6 +66,7 @@ impl Subscriber for PostgresSubscriber {
     async fn connect(&mut self) -> Result<(), BackendError> {
         let server = self.connection.server(self.connection.deadline(), WHAT).await?;
         let messages = self.connection.destination.inbox.reset(server.generation);
+
         self.server = Some((server, messages));
         self.is_listening = false;
         Ok(())
@@ -85,7 +86,9 @@ impl Subscriber for PostgresSubscriber {
         if let Some(paths) = watched_paths(channels) {
             statements += &sql!("SELECT leasehold.watch({}, {})", self.session_id, paths);
         }
+
         self.run(statements).await?;
+
         self.is_listening = true;
         self.connection.destination.inbox.subscribe(channels);
         Ok(())
@@ -100,17 +103,20 @@ impl Subscriber for PostgresSubscriber {
                 paths
             );
         }
+
         // Every NOTIFY in the database wakes every listener.
         let has_subscriptions = self.connection.destination.inbox.unsubscribe(channels);
         if !has_subscriptions {
             self.is_listening = false;
             statements += "UNLISTEN *";
         }
+
         self.run(statements).await
     }
 
     async fn next(&mut self) -> SubscriberEvent<String> {
         let Some((server, messages)) = &mut self.server else { return SubscriberEvent::Disconnected };
+
         tokio::select! {
             () = self.connection.wait_broken(server.generation) => SubscriberEvent::Disconnected,
             Some((channel, message)) = messages.recv() => SubscriberEvent::Message { channel, message },

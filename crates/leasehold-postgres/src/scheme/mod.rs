@@ -45,6 +45,7 @@ fn config(url: &mut ServiceUrl, environment: Environment<'_>) -> Result<Postgres
     let hosts = parameters.take_or("host", non_empty(hosts), "PGHOST")?.unwrap_or_default();
     let ports = parameters.take_or("port", non_empty(ports), "PGPORT")?.unwrap_or_default();
     let mut config = PostgresConfig::new(pair(&hosts, &ports)?);
+
     config.user = parameters.take_or("user", user, "PGUSER")?.and_then(non_empty);
     config.database = parameters.take_or("dbname", non_empty(database), "PGDATABASE")?.and_then(non_empty);
     config.password = password(&mut parameters)?;
@@ -80,6 +81,7 @@ fn without_search_path(arguments: &str) -> String {
         is_escaped = c == '\\' && !is_escaped;
         ends_word
     });
+
     for word in words.filter(|word| !word.is_empty()) {
         match word.split('=').next() {
             Some("search_path") => _ = kept.pop_if(|flag| *flag == "-c"),
@@ -122,6 +124,7 @@ fn hosts_and_ports(url: &ServiceUrl) -> Result<HostsAndPorts, BackendError> {
     if names.iter().any(|name| name.contains(':') && !name.starts_with('[')) {
         return Err(invalid_config("a host in the URL has several colons; put an IPv6 address in brackets"));
     }
+
     let names = names.join(",");
     let names = percent_decode_str(&names).decode_utf8();
     let names = names.map_err(|_| invalid_config("the URL's host is not UTF-8 after percent-decoding"))?;

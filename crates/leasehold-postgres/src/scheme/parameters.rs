@@ -52,6 +52,7 @@ impl<'a> Parameters<'a> {
     /// Removes the ignored options, and refuses the parameters that the backend cannot follow.
     pub(super) fn new(url: &'a mut ServiceUrl, environment: Environment<'a>) -> Result<Self, BackendError> {
         let mut parameters = Self { url, environment };
+
         for (option, variable, harmless) in UNSUPPORTED {
             let value = parameters.take(option, variable)?.unwrap_or_default();
             if !value.is_empty() && !harmless.contains(&value.as_str()) {
@@ -60,15 +61,18 @@ impl<'a> Parameters<'a> {
                 )));
             }
         }
+
         for option in IGNORED.split(' ') {
             parameters.option(option);
         }
+
         for (foreign, own) in FOREIGN_OPTIONS {
             let value = parameters.option(foreign);
             if value.is_some() {
                 return Err(invalid_config(format!("postgres:// has no option {foreign:?}; use {own}")));
             }
         }
+
         Ok(parameters)
     }
 

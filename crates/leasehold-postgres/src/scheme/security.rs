@@ -57,6 +57,7 @@ pub(super) fn configure(
         certificate: parameters.take("sslcert", "PGSSLCERT")?.and_then(non_empty),
         key: parameters.take("sslkey", "PGSSLKEY")?.and_then(non_empty),
     };
+
     let trusts_system = files.root.as_deref() == Some(SYSTEM);
     let needs_tls = parameters.url.take_flag("ssl")?;
     let mode = match parameters.take_choice("sslmode", "PGSSLMODE", &SSL_MODES)? {
@@ -72,6 +73,7 @@ pub(super) fn configure(
     if trusts_system && mode != SslMode::VerifyFull {
         return Err(invalid_config("sslrootcert=system is safe only with sslmode=verify-full"));
     }
+
     if mode == SslMode::Disable { Ok(config) } else { encrypt(config, mode, files, parameters) }
 }
 
@@ -129,6 +131,7 @@ fn encrypt(
     if config.hosts.iter().all(|host| is_socket(host)) {
         return Ok(config);
     }
+
     let (variable, directory) =
         if cfg!(windows) { ("APPDATA", "postgresql") } else { ("HOME", ".postgresql") };
     let home = match parameters.variable(variable)? {
@@ -164,12 +167,14 @@ fn encrypt(
             format!("leasehold cannot check the revocation list {}; remove the file", revoked.display());
         return Err(invalid_config(message));
     }
+
     let mut tls = Tls::new();
     if let Some(root) = root
         && root.as_os_str() != SYSTEM
     {
         tls = tls.authorities_file(root)?;
     }
+
     let is_key_given = files.key.is_some();
     let certificate = file(files.certificate, "postgresql.crt");
     let key = file(files.key, "postgresql.key");
@@ -178,6 +183,7 @@ fn encrypt(
         (None, _) if !is_key_given => {}
         _ => return Err(invalid_config("a client certificate needs both sslcert and sslkey")),
     }
+
     let demand = match mode {
         SslMode::Allow => Demand::Allowed,
         SslMode::Prefer => Demand::Preferred,

@@ -131,6 +131,7 @@ impl Batcher {
         if let Ok(answer) = in_time {
             return answer.unwrap_or_else(|_| Err(BackendError::session_ended(operation.what())));
         }
+
         answer.close();
         // Both sides use `swap`, so the later side sees all previous steps of the earlier side.
         let was_sent = is_sent.swap(true, Ordering::AcqRel);
@@ -153,6 +154,7 @@ impl BatchTask {
             Ok(server) => server,
             Err(error) => return fail(batch, &error),
         };
+
         batch.retain(|request| {
             request.is_sent.swap(true, Ordering::AcqRel);
             !request.reply.is_closed()
@@ -160,11 +162,13 @@ impl BatchTask {
         if batch.is_empty() {
             return batch;
         }
+
         batch.sort_by(|a, b| a.queue.as_str().cmp(b.queue.as_str()));
         let call = Call::write(what, batch_statement(operation, &batch));
 
         let inbox = &self.connection.destination.inbox;
         inbox.hold(batch.iter().map(|request| owner_channel(&request.queue)).collect());
+
         let deadline = self.connection.deadline();
         let rows = match self.connection.run_on(&server, deadline, &call).await {
             Ok(rows) => rows,
@@ -179,6 +183,7 @@ impl BatchTask {
         let replies: Vec<_> =
             (1..=batch.len()).map(|column| Reply::new(what, rows.first(), column)).collect();
         inbox.release(|at| replies[at].iter().flat_map(Reply::changes).collect::<Vec<_>>().join("\n"));
+
         for (request, reply) in batch.into_iter().zip(replies) {
             if let Ok(reply) = &reply
                 && let Some(hint) = reply.hint()

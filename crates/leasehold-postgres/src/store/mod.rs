@@ -89,6 +89,7 @@ impl PostgresStore {
         let destination = Arc::new(Destination { ttl: session.ttl, ..Destination::new(dialer, options) });
         let requests = Arc::new(Connection::new(destination.clone()));
         let deadline = Instant::now() + options.connect_timeout;
+
         let server = requests.server(deadline, WHAT).await?;
         let renewals =
             if server.is_pooled { requests.clone() } else { Arc::new(Connection::new(destination.clone())) };
@@ -101,6 +102,7 @@ impl PostgresStore {
         let settings = destination.settings();
         destination.dialer.check_single_primary(WHAT, &server.instance, settings, limit).await?;
         let _ = destination.opened.set(());
+
         let (batcher, batches) = Batcher::new(requests.clone());
         let subscriber = PostgresSubscriber::new(renewals.clone(), session.id.clone());
         let (subscriptions, subscribed) = Subscriptions::new(subscriber, session.renew_now);
@@ -108,6 +110,7 @@ impl PostgresStore {
         let task = async {
             tokio::join!(batches, subscribed);
         };
+
         let store = Self {
             id: session.id,
             reader,
@@ -193,6 +196,7 @@ impl Store for PostgresStore {
         let Destination { ttl, connect_timeout, .. } = *self.requests.destination;
         let statement = sql!("SELECT leasehold.open_session({}, {})", self.id, ttl.as_millis() as u64);
         let call = Call::read("opening of a session", statement);
+
         let rows = self.requests.run_until(Instant::now() + connect_timeout, &call).await?;
         Reply::of_call(call.what, &rows).map(drop)
     }
@@ -230,6 +234,7 @@ impl Store for PostgresStore {
             self.id
         );
         let call = Call::read("removal of expired sessions", statement);
+
         loop {
             let reply = self.requests.call(&call).await?;
             let has_more = reply.is_true();
@@ -256,6 +261,7 @@ impl Store for PostgresStore {
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
         let NewEntry { attempt, mode, value, only_if_free } = entry;
         let mut deadline = self.requests.deadline();
+
         loop {
             let expression = sql!(
                 "leasehold.enqueue({}, {}, {}, {}, {}, {}, {})",
@@ -297,12 +303,14 @@ impl Store for PostgresStore {
         enqueue_status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>, BackendError> {
         self.placed_first.lock().remove(&attempt);
+
         let needs_tombstone = enqueue_status == EnqueueStatus::Unknown;
         let hint = self.batcher.hint(queue);
         let expression =
             sql!("leasehold.withdraw({}, {}, {}, {}, {})", self.id, queue, attempt, needs_tombstone, hint);
         let reply =
             self.batcher.run(Operation::Withdraw, queue, expression, self.requests.deadline()).await?;
+
         match reply.outcome() {
             "removed" => entry_revision(&reply).map(Some),
             "gone" => Ok(None),
@@ -321,9 +329,11 @@ impl Store for PostgresStore {
             value,
             if_version
         );
+
         let reply = self.requests.call(&Call::write("change of an entry", statement)).await;
         // The server does not notify a session of its own changes.
         self.requests.destination.inbox.send(owner_channel(queue), RELOAD);
+
         let reply = reply?;
         match reply.outcome() {
             "done" => entry_revision(&reply).map(UpdateReply::Done),
@@ -352,8 +362,10 @@ impl Store for PostgresStore {
         let hint = self.batcher.hint(queue);
         let statement = sql!("SELECT leasehold.load_queue({}, {}, {}, {})", self.id, queue, only_own, hint);
         let call = Call::read("listing of a queue", statement);
+
         loop {
             let reply = self.requests.call(&call).await?;
+
             let mut next_expiry = reply.number(3).ok().map(Duration::from_millis);
             if next_expiry == Some(Duration::ZERO) {
                 match self.sweep_queue_unless_failing(queue).await {
@@ -363,6 +375,7 @@ impl Store for PostgresStore {
                     Sweep::Failing => next_expiry = Some(SWEEP_PAUSE),
                 }
             }
+
             let snapshot = QueueSnapshot { revision: reply.number(1)?, entries: reply.listing()? };
             return Ok(LoadedQueue { snapshot, next_expiry, entries_ahead: reply.number(2)? });
         }
@@ -411,6 +424,7 @@ impl Store for PostgresStore {
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let statement = sql!("SELECT queue, attempt FROM leasehold.entries WHERE session = {}", self.id);
         let rows = self.requests.run(&Call::read("listing of the session's entries", statement)).await?;
+
         let entries = rows.iter().filter_map(|row| {
             let queue = KeyPath::parse_queue(&self.reader.namespace, row.get(0)?)?;
             Some(OwnEntry { queue, attempt: row.get(1)?.parse().ok()? })
@@ -452,6 +466,7 @@ impl Store for PostgresStore {
             }
             reply => reply?,
         };
+
         match reply.outcome() {
             "written" => Ok(RegisterWriteOutcome::Written { version: reply.number(1)? }),
             "differs" => Ok(RegisterWriteOutcome::VersionDiffers),

@@ -35,10 +35,12 @@ impl PostgresReader {
     pub(crate) async fn connect(dialer: Arc<Dialer>, options: &SessionOptions) -> Result<Self, BackendError> {
         let destination = Destination { is_read_only: true, ..Destination::new(dialer, options) };
         let requests = Arc::new(Connection::new(Arc::new(destination)));
+
         let deadline = Instant::now() + options.connect_timeout;
         requests.server(deadline, "opening of a session").await?;
         ensure_layout(&requests, deadline).await?;
         let _ = requests.destination.opened.set(());
+
         Ok(Self { requests, namespace: options.namespace.clone() })
     }
 
@@ -81,6 +83,7 @@ impl PostgresReader {
                     QUEUES_PAGE_SIZE as u64
                 )
             };
+
             let page = self.select_keys("listing of queues", kind, query).await?;
             let is_last = page.len() < QUEUES_PAGE_SIZE;
             found.extend(page);

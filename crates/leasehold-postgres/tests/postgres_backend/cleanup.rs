@@ -99,6 +99,7 @@ async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
     let session = session_of(&node);
     let kept = node.mutex("kept").lock().await.unwrap();
     let blocked = node.mutex("stuck0");
+
     let unrelated = async {
         soon(cycle(&node.mutex("later0"), 1)).await;
         // No contender asks for the second lock.
@@ -109,6 +110,7 @@ async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
     };
     // The obstacle may also fail the acquisitions of its own lock.
     tokio::join!(unrelated, soon(async { while blocked.lock().await.is_err() {} }));
+
     admin.until_count("leasehold.sessions", 1).await;
     kept.release().await.unwrap();
     // Behind a pooler, such a wait would occupy a connection that the application needs.

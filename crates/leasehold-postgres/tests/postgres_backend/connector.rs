@@ -57,6 +57,7 @@ async fn the_urls_of_hosted_services_name_the_same_lock() {
         );
         leasehold::connect(&url).await
     };
+
     let _guard = connect("").await.unwrap().mutex("a").lock().await.unwrap();
     for options in [
         "schema=public&pgbouncer=true&connection_limit=1",
@@ -67,6 +68,7 @@ async fn the_urls_of_hosted_services_name_the_same_lock() {
     ] {
         assert!(is_busy(connect(options).await.unwrap().mutex("a").try_lock().await), "{options}");
     }
+
     for (options, words) in [("options=-c%20role%3Dpg_monitor", "permission denied"), ("ssl=true", "TLS")] {
         let refused = connect(options).await.unwrap_err();
         assert!(refused.to_string().contains(words), "{refused}");

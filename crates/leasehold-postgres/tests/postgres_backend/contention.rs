@@ -42,9 +42,11 @@ impl Contended {
                     assert!(!self.has_holder.replace(true), "{} has a second holder", self.name);
                     let last = self.last_token.replace(Some(token));
                     assert!(last < Some(token), "{} has the token {token} after {last:?}", self.name);
+
                     sleep(Duration::from_millis(5)).await;
                     drop(self.exit.read().await);
                     assert!(guard.is_held(), "{}: {:?}", self.name, guard.lost().await);
+
                     self.has_holder.set(false);
                     self.holds.set(self.holds.get() + 1);
                     // The coordinator repeats a failed release.
@@ -53,6 +55,7 @@ impl Contended {
                 Ok(None) => {}
                 Err(error) => assert!(error.is_retryable(), "{error}"),
             }
+
             // The mutex is sometimes free, so that tries succeed.
             sleep(Duration::from_millis(self.holds.get() as u64 % 7 * 10)).await;
         }

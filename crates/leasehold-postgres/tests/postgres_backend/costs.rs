@@ -92,17 +92,21 @@ async fn a_burst_of_locks_that_time_out_needs_few_commits() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let node = coordinator(proxy.endpoint(), LONG_TTL).await;
     proxy.delay(Duration::from_millis(50));
+
     let before = admin.number(NEXT_TRANSACTION).await;
     let give_up = async |index: usize| {
         let mutex = node.mutex(index.to_string());
         assert!(tokio::time::timeout(Duration::from_millis(500), mutex.lock()).await.is_err());
     };
+
     proxy.hold_requests();
     join_all((0..BURST).map(give_up)).await;
     proxy.heal();
+
     soon(cycle(&node.mutex("last"), 1)).await;
     admin.until_count("leasehold.entries", 0).await;
     admin.disconnect([node]).await;
+
     let commits = admin.number(NEXT_TRANSACTION).await - before;
     assert!(commits < BURST as u64 / 5, "{commits} commits");
 }

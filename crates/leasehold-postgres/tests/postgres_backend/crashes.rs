@@ -97,6 +97,7 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
     let node = coordinator(endpoint, LONG_TTL).await;
     let session = session_of(&owner);
     let mutex = node.mutex("job");
+
     let mut successor = None;
     // Any durable commit before the crash also saves the release.
     until(async || {
@@ -107,16 +108,19 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
         until_queued(&node, "job", 2).await;
         guard.release().await.unwrap();
         successor = Some(waiter.await.unwrap().unwrap());
+
         // Behind a pooler, the owner's connection survives the crash.
         if mode.is_some() {
             proxy.hold_requests()
         } else {
             proxy.cut()
         }
+
         server.restart().await;
         Admin::of(&server).await.count("leasehold.entries").await == 2
     })
     .await;
+
     let successor = successor.unwrap();
     let waiter = spawn_lock(mutex.clone());
     let token = successor.fencing_token();
@@ -129,6 +133,7 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
     })
     .await;
     assert!(successor.is_held() && !waiter.is_finished());
+
     successor.release().await.unwrap();
     assert!(soon(waiter).await.unwrap().unwrap().fencing_token() > token);
     assert_eq!(session_of(&owner), session, "the owner has repeated the release");

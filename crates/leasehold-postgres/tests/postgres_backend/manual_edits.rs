@@ -50,6 +50,7 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     let mutex = node.mutex("a");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     let admin = client(&server.endpoint()).await.unwrap();
+
     // The largest finite timestamp.
     let set = "UPDATE leasehold.sessions SET expires_at = '294276-12-31 23:59:59.999999+00'";
     assert_eq!(admin.execute(set, &[]).await.unwrap(), 2);
@@ -61,11 +62,13 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     })
     .await;
     assert!(guard.held().is_held());
+
     // An expiry in the past ends the session.
     let began = Instant::now();
     let id = holder.status().borrow().session.clone().unwrap();
     let end = "UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1";
     admin.execute(end, &[&id]).await.unwrap();
+
     let lost = soon(guard.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     assert!(began.elapsed() < TTL, "the server reports the loss within the TTL");
@@ -83,6 +86,7 @@ async fn sessions_continue_after_edits_of_numbers() {
     let node = start().await;
     let admin = client(&server.endpoint()).await.unwrap();
     let witness = node.mutex("witness").lock().await.unwrap();
+
     for number in [i64::MAX, i64::MIN, -1, 0] {
         for column in ["entry_order", "version"] {
             let name = format!("{column}{number}");
@@ -91,6 +95,7 @@ async fn sessions_continue_after_edits_of_numbers() {
             let waiting = tokio::spawn(async move { mutex.lock().await });
             soon(async { while node.admin().contenders(Recipe::Mutex, &name).await.unwrap().len() < 2 {} })
                 .await;
+
             let edit = format!(
                 "UPDATE leasehold.entries SET {column} = $1 WHERE entry_order =
                     (SELECT min(entry_order) FROM leasehold.entries WHERE queue LIKE '%/{name}')"
@@ -99,15 +104,18 @@ async fn sessions_continue_after_edits_of_numbers() {
             if let Err(error) = node.admin().contenders(Recipe::Mutex, &name).await {
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
             }
+
             drop(guard);
             // A slow waiter reads the damaged entry.
             if let Err(error) = soon(waiting).await.unwrap() {
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
             }
+
             let left = format!("SELECT FROM leasehold.entries WHERE queue LIKE '%/{name}'");
             soon(async { while admin.execute(&left, &[]).await.unwrap() > 0 {} }).await;
             soon(node.mutex(&name).lock()).await.unwrap().release().await.unwrap();
         }
+
         let counter = node.counter(number.to_string());
         counter.add(1).await.unwrap();
         let edit = "UPDATE leasehold.registers SET version = $1 WHERE path LIKE '%registers/%'";
@@ -117,5 +125,6 @@ async fn sessions_continue_after_edits_of_numbers() {
             Err(error) => assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}"),
         }
     }
+
     witness.release().await.unwrap();
 }

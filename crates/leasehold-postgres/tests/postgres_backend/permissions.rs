@@ -38,6 +38,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let admin = client(&endpoint).await.unwrap();
+
     // The layout does not exist yet, and this role may not create it.
     admin
         .batch_execute("CREATE ROLE stranger LOGIN; REVOKE CREATE ON DATABASE postgres FROM PUBLIC")
@@ -55,6 +56,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
         GRANT ALL ON leasehold.layout, leasehold.sessions, leasehold.tombstones, leasehold.watchers TO visitor";
     admin.batch_execute("CREATE ROLE locker LOGIN; CREATE ROLE visitor LOGIN").await.unwrap();
     admin.batch_execute(grants).await.unwrap();
+
     let refused = open(&endpoint, "stranger").await.err().unwrap();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
 
@@ -64,19 +66,23 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
     let ids = AttemptIds::new().unwrap();
     let entry =
         || NewEntry { attempt: ids.next(), mode: Mode::Exclusive, value: "".into(), only_if_free: false };
+
     let refused = visitor.queue(&path).enqueue(entry()).await.unwrap_err();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
     assert!(locker.queue(&path).entries().await.unwrap().is_empty(), "nothing is left");
     let placed = locker.queue(&path).enqueue(entry()).await.unwrap();
     assert!(matches!(placed, EnqueueOutcome::Placed { .. }), "{placed:?}");
+
     let register = KeyPath::new(&Namespace::default(), KeyKind::Register, "permitted").unwrap();
     let write = RegisterWrite { value: "".into(), if_version: None, if_held: None };
     locker.write(&register, write).await.unwrap();
     let version = visitor.read(&register).await.unwrap().unwrap().version;
+
     let refused = visitor.delete(&register, version).await.unwrap_err();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
     assert_eq!(visitor.registers(KeyKind::Register, "", "", 10).await.unwrap().len(), 1);
     assert_eq!(locker.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
+
     visitor.close().await;
     locker.close().await;
     let left: i64 = admin.query_one("SELECT count(*) FROM leasehold.sessions", &[]).await.unwrap().get(0);
@@ -98,12 +104,14 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
             ALTER DATABASE postgres SET search_path = public, pg_catalog; RESET SESSION AUTHORIZATION"
         ))
         .await;
+
     let as_role = |role| builder(config(&[server.endpoint()]).user(role, ""));
     let as_app = |statements: &str| {
         format!("SET SESSION AUTHORIZATION app; {statements}; RESET SESSION AUTHORIZATION")
     };
     let view = "ALTER TABLE leasehold.registers RENAME TO hidden;
         CREATE VIEW leasehold.registers AS SELECT public.split_part('', '', 1)::bigint AS version";
+
     for (setup, advice) in [
         (as_app(&format!("{creation}{view}")), "app"),
         (as_app("CREATE SCHEMA leasehold; CREATE TABLE leasehold.layout ()"), "app"),
@@ -121,10 +129,12 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
             let has_advice = refused.to_string().contains(&format!("connect as {advice}"));
             assert!(refused.kind() == ErrorKind::PermissionDenied && has_advice, "{refused}");
         }
+
         assert!(as_role("leasehold").server_reports().await.unwrap()[0].version.is_some());
         assert_eq!(admin.try_text(&creation).await.unwrap_err().code().unwrap().code(), "LH005");
         admin.run("DROP SCHEMA leasehold CASCADE").await;
     }
+
     // The owner hides its schema from the check.
     let view = view.replace("registers", "layout");
     admin.run(&as_app(&format!("{creation}{view}"))).await;
@@ -134,6 +144,7 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
         let (_, looked) = tokio::join!(admin.run(renaming), as_role("leasehold").read_only(true).connect());
         assert!(looked.is_err());
     }
+
     admin.run("DROP SCHEMA leasehold CASCADE").await;
     admin.run(&(creation + &grant_sql("app").unwrap())).await;
     cycle(&as_role("leasehold").connect().await.unwrap().mutex("a"), 1).await;

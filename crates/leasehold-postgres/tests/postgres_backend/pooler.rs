@@ -24,11 +24,13 @@ async fn holds_never_overlap(mode: PoolMode) {
     let server = server_with(&[]).await;
     let pooler = PgBouncerServer::in_front_of(&server.endpoint(), mode, 20).await;
     let admin = Admin::of(&server).await;
+
     for level in ["repeatable read", "serializable", "read committed"] {
         admin.run(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'")).await;
         command_pooler(&pooler, "RECONNECT").await;
         let nodes = join_all((0..6).map(|_| coordinator(pooler.endpoint(), LONG_TTL))).await;
         let mutex = Contended::new(&level.replace(' ', "-"));
+
         let test = async {
             mutex.until_held(50).await;
             // The pooler replaces its connections, as after `server_lifetime`.
@@ -36,10 +38,12 @@ async fn holds_never_overlap(mode: PoolMode) {
             mutex.until_held(150).await;
         };
         tokio::select! { () = mutex.load(&nodes) => {} () = test => {} }
+
         for node in nodes {
             node.shutdown(TEST_TIMEOUT).await.unwrap();
         }
     }
+
     assert!(!server.log().contains("could not serialize"), "{}", server.log());
 }
 

@@ -20,6 +20,7 @@ async fn concurrent_creations_succeed_at_every_isolation_level() {
     let first = client(&endpoint).await.unwrap();
     let admin = client(&endpoint).await.unwrap();
     first.batch_execute(&format!("BEGIN; {}", schema::fence_creation_sql())).await.unwrap();
+
     let waiters =
         ["read committed", "repeatable read", "serializable"].repeat(3).into_iter().map(async |level| {
             let waiter = client(&endpoint).await.unwrap();
@@ -29,11 +30,13 @@ async fn concurrent_creations_succeed_at_every_isolation_level() {
             waiter.batch_execute(&prepare).await.unwrap();
             waiter.batch_execute(&schema::creation_sql()).await.unwrap();
         });
+
     let commit = async {
         until(async || value(&admin, "SELECT count(*) FROM pg_locks WHERE NOT granted").await == "9").await;
         first.batch_execute("COMMIT").await.unwrap();
     };
     tokio::join!(join_all(waiters), commit);
+
     assert_eq!(value(&admin, "SELECT count(*) FROM leasehold.layout").await, "1");
 }
 

@@ -84,11 +84,13 @@ async fn a_fenced_batch_job_is_no_stalled_commit() {
     let admin = Admin::of(&primary).await;
     let application = Admin::of(&primary).await;
     admin.run(&(leasehold_postgres::schema::creation_sql() + "CREATE TABLE batch ()")).await;
+
     let job = application.run(
         "DO $$ BEGIN LOOP
             PERFORM leasehold.fence('job', repeat('1', 32)); INSERT INTO batch DEFAULT VALUES; COMMIT;
         END LOOP; END $$",
     );
+
     let sessions = async {
         admin
             .until_count(

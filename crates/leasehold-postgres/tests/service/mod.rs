@@ -155,12 +155,14 @@ impl TestService for PostgresTestService {
             &[],
         )
         .await;
+
         let below = format!("{}/below", path.as_str());
         self.admin_query(
             "INSERT INTO leasehold.entries VALUES ($1, 1, repeat('e', 32), 1, 'stranger', 'x', '') ON CONFLICT DO NOTHING",
             &[&below],
         )
         .await;
+
         for payload in
             ["", "hello", "- 1 2", "+ x", "- 99999999999999999999 00000000000000000000000000000001", "\u{7f}"]
         {
@@ -246,6 +248,7 @@ impl TestService for PostgresTestService {
     async fn require_password(&self, _namespace: &Namespace, password: &str) {
         self.server.retire();
         self.has_users.store(true, Ordering::Relaxed);
+
         let user = Access::USER;
         let reader = Access::READER;
         let guest = Access::GUEST;
@@ -258,11 +261,14 @@ impl TestService for PostgresTestService {
             &format!("GRANT SELECT ON ALL TABLES IN SCHEMA leasehold TO {reader}"),
         ])
         .await;
+
         let grants = leasehold_postgres::schema::grant_sql(user).expect("a valid role");
         self.admin_execute(&grants.lines().collect::<Vec<_>>()).await;
+
         if let Some(pooler) = &self.pooler {
             return pooler.require_passwords().await;
         }
+
         let file = self.server.dir().join("data/pg_hba.conf");
         std::fs::write(file, CLIENT_AUTHENTICATION).expect("the file is written");
         // A reload would not tell when the file applies.

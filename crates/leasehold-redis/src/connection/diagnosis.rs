@@ -35,9 +35,11 @@ impl Connection {
                 Err(_) => return error,
             }
         }
+
         if foreign.is_empty() {
             return error;
         }
+
         foreign.retain(|key| !error.message().contains(key));
         let found = [&[error.message().to_owned()], &*foreign].concat().join(", ");
         let remedy = "another program has written there: remove its keys, or use another namespace";
@@ -49,12 +51,14 @@ impl Connection {
     async fn name_missing_commands(&self, error: BackendError) -> BackendError {
         let commands: Vec<&str> = SCRIPT_COMMANDS.split(' ').collect();
         let known = self.read::<Vec<Value>>(WHAT, redis::cmd("COMMAND").arg("INFO").arg(&commands)).await;
+
         let known = commands.into_iter().zip(known.unwrap_or_default());
         let missing: Vec<&str> =
             known.filter(|(_, info)| *info == Value::Nil).map(|(name, _)| name).collect();
         if missing.is_empty() {
             return error;
         }
+
         let remedy = format!("enable {}: see rename-command in the server's settings", missing.join(", "));
         error.with_remedy(BackendErrorKind::Unsupported, &remedy)
     }
@@ -89,6 +93,7 @@ mod tests {
                 called.extend(calls.map(|call| call.split('\'').next().unwrap().to_owned()));
             }
         }
+
         assert_eq!(Vec::from_iter(called).join(" "), SCRIPT_COMMANDS);
     }
 }

@@ -103,6 +103,7 @@ impl Dialer {
     /// `InvalidConfig` if the configuration cannot work.
     pub(crate) fn new(config: RedisConfig) -> Result<Self, BackendError> {
         config.validate()?;
+
         let address_map: Arc<[_]> = config.address_map()?.into();
         let hosts = config.hosts()?.into_iter().map(|host| mapped(&address_map, host));
         Ok(Self {
@@ -130,6 +131,7 @@ impl Dialer {
         if known.len() > MAX_ADVERTISED_HOSTS {
             known.clear();
         }
+
         let resolver = self.config.host_resolver().clone();
         known.entry(host.clone()).or_insert_with(|| Endpoints::new([host], resolver)).clone()
     }
@@ -199,6 +201,7 @@ impl Dialer {
         endpoint: &Endpoint,
     ) -> Result<Box<dyn Socket>, BackendError> {
         let Some(User { name, password }) = user else { return self.open_socket(what, endpoint).await };
+
         let log_in = async |password: String| {
             let mut stream = self.open_socket(what, endpoint).await?;
             let answer =
@@ -217,10 +220,12 @@ impl Dialer {
         let failed = |error| socket_error(what, endpoint, error);
         let socket = TcpStream::connect(endpoint.address()).await.map_err(failed)?;
         socket.set_nodelay(true).map_err(failed)?;
+
         #[cfg(feature = "tls")]
         if let Some(tls_client) = &self.tls {
             let server = format!("{what}: Redis at {endpoint}");
             let mut stream = Box::new(tls_client.connect(&server, endpoint.host().name(), socket).await?);
+
             // Only the first reply shows whether the client certificate was accepted.
             let ping = request_line(&mut *stream, &redis::cmd("PING")).await;
 
@@ -237,6 +242,7 @@ impl Dialer {
             })?;
             return Ok(stream);
         }
+
         Ok(Box::new(socket))
     }
 }
@@ -258,6 +264,7 @@ fn socket_error(what: &str, endpoint: &Endpoint, error: io::Error) -> BackendErr
 async fn request_line(stream: &mut dyn Socket, command: &Cmd) -> io::Result<String> {
     stream.write_all(&command.get_packed_command()).await?;
     stream.flush().await?;
+
     let mut line = String::new();
     // Buffering loses nothing: no data follows the reply until the next request.
     BufReader::new(stream.take(MAX_LINE_BYTES)).read_line(&mut line).await?;
@@ -274,8 +281,10 @@ mod tests {
         let (ours, mut theirs) = tokio::io::duplex(1 << 20);
         theirs.write_all(bytes).await.unwrap();
         theirs.shutdown().await.unwrap();
+
         let opened = OpenClient::new(Box::new(ours)).await.unwrap();
         tokio::task::yield_now().await;
+
         let error = opened.request(&redis::cmd("PING")).await.unwrap_err();
         while !opened.is_closed() {
             tokio::task::yield_now().await;

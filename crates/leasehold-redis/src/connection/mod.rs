@@ -145,6 +145,7 @@ impl Connection {
         let current = SyncMutex::default();
         let connecting = Mutex::default();
         let newest = watch::Sender::default();
+
         Self {
             dialer,
             topology,
@@ -266,10 +267,12 @@ impl Connection {
         let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
         let connect_limit = self.connect_timeout.min(ttl / 2).max(renewal_limit);
         let server = self.get_or_connect_within(call.what, connect_limit, renewal_limit).await?;
+
         let mut answer = pin!(self.run_within(ttl, call));
         if let Ok(answer) = timeout(renewal_limit, &mut answer).await {
             return answer;
         }
+
         self.discard(server.generation);
         answer.await
     }
@@ -277,6 +280,7 @@ impl Connection {
     /// Rejects a server that cannot give the session's guarantees. The caller sets the timeout.
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
         const WHAT: &str = "opening of a session";
+
         let server = self.get_or_connect(WHAT).await?;
         let settings = match ServerSettings::read(WHAT, &server.endpoint, &server.opened).await {
             // No lock depends on a reader.
@@ -292,12 +296,14 @@ impl Connection {
         if self.is_read_only {
             return Ok(());
         }
+
         if !settings.cluster {
             let ServerConnection { candidates, endpoint, .. } = &*server;
             let limit = RIVAL_TIMEOUT.min(self.connect_timeout / 3);
             topology::check_single_primary(&self.dialer, WHAT, candidates, endpoint, &settings, limit)
                 .await?;
         }
+
         if self.needs_replicas() {
             server.wait_connection(&self.dialer, WHAT, self.request_timeout).await?;
         }
@@ -313,6 +319,7 @@ impl Connection {
     ) -> Result<Vec<Option<Vec<u8>>>, BackendError> {
         let mut command = redis::cmd("HMGET");
         command.arg(key).arg(fields);
+
         match self.read(what, &command).await {
             Err(error) => Err(self.diagnose(error, &[key]).await),
             read => read,
@@ -323,6 +330,7 @@ impl Connection {
     pub(crate) async fn open_subscriber(&self) -> Result<(PubSub, Endpoint), BackendError> {
         const WHAT: &str = "subscription";
         let endpoint = self.get_or_connect(WHAT).await?.endpoint.clone();
+
         let opening = self.dialer.open_subscriber(WHAT, &endpoint);
         match self.while_current(&endpoint, self.connect_timeout, opening).await {
             Some(opened) => Ok((opened?, endpoint)),
@@ -346,6 +354,7 @@ impl Connection {
         let &Request { what, idempotency, command, script, is_confirmed } = request;
         let progress = SyncMutex::new(RequestProgress::default());
         let begun = Instant::now();
+
         let exchange = async {
             let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
             loop {
@@ -370,6 +379,7 @@ impl Connection {
                     }
                     Err(error) => error,
                 };
+
                 let class = ErrorClass::of(&error);
                 if class.breaks_connection() {
                     self.discard(server.generation);
@@ -378,6 +388,7 @@ impl Connection {
                     let reported_by = self.dialer.advertised_name(&server.endpoint);
                     self.topology.on_moved(reported_by, error.detail().unwrap_or_default());
                 }
+
                 let error = backend_error(what, &server.endpoint, error, idempotency);
                 if !matches!(class, ErrorClass::WrongServer | ErrorClass::SlotMigrating) {
                     return Err(error);
@@ -434,12 +445,14 @@ impl Connection {
         if let Some(current) = self.usable_server() {
             return Ok(current);
         }
+
         let asked_at = Instant::now();
         // Boxed, because this rarely used future would enlarge every request.
         let mut connect = Box::pin(async {
             if let Some(current) = self.usable_server() {
                 return Ok(current);
             }
+
             let connected = timeout(limit, self.topology.connect(&self.dialer, what, limit)).await;
             let Ok(connected) = connected else { return Err(self.not_connected_error(what)) };
             let (candidates, endpoint, opened) = connected?;
@@ -450,6 +463,7 @@ impl Connection {
             {
                 return Ok(faster.clone());
             }
+
             let generation = self.generation() + 1;
             let opened = Arc::new(opened);
             let wait_connection = Mutex::default();
@@ -489,6 +503,7 @@ impl Connection {
     pub(crate) fn not_connected_error(&self, what: &str) -> BackendError {
         let message = format!("{what}: no connection to Redis at {} in time", self.name);
         let error = BackendError::new(BackendErrorKind::Unavailable, message);
+
         // A server without TLS waits for the end of a line.
         #[cfg(feature = "tls")]
         if self.dialer.config().tls_config().is_some() {

@@ -37,6 +37,7 @@ impl Pacer {
             Some(failure) => sleep_until(failure.retry_at).await,
             None => {}
         }
+
         let begun_at = Instant::now();
         let result = connect.await;
 

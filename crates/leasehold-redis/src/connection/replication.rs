@@ -68,6 +68,7 @@ impl WaitConnection {
         request_timeout: Duration,
     ) -> Result<Self, BackendError> {
         wait(&opened, &endpoint, 0, Duration::ZERO).await?;
+
         Ok(Self {
             opened: Arc::new(opened),
             endpoint,
@@ -85,6 +86,7 @@ impl WaitConnection {
         if has_failed || self.opened.is_closed() || used_at.elapsed() > MAX_IDLE_TIME {
             return false;
         }
+
         *used_at = Instant::now();
         true
     }
@@ -93,6 +95,7 @@ impl WaitConnection {
     async fn next_round(&self) -> Result<u32, Arc<BackendError>> {
         let earlier = self.round.lock().clone();
         let _ = earlier.confirmed.await;
+
         let confirmed = {
             let mut round = self.round.lock();
             if round.number == earlier.number {
@@ -116,6 +119,7 @@ impl Receipt {
     pub(crate) async fn wait(&self, what: &str, kind: BackendErrorKind) -> Result<(), BackendError> {
         let Some(connection) = &self.connection else { return Ok(()) };
         let WaitConnection { endpoint, replicas, .. } = &**connection;
+
         match timeout_at(self.deadline, connection.next_round()).await {
             Ok(Ok(confirmed)) if confirmed >= *replicas => Ok(()),
             Ok(Err(error)) => Err(BackendError::new(kind, format!("{what}: {error}")).with_source(error)),
@@ -138,6 +142,7 @@ async fn wait(
     let mut command = Cmd::new();
     // Zero would mean no limit.
     command.arg("WAIT").arg(replicas).arg(limit.as_millis().max(1).to_string());
+
     let reply = opened.request(&command).await.map_err(|error| {
         let remedy = "the option replicas needs the command WAIT: allow it (+wait), or remove the option";
         backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)

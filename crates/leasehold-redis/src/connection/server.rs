@@ -41,6 +41,7 @@ impl ServerConnection {
                 return Ok(current.clone());
             }
         }
+
         let opening = async {
             let opened = dialer.open(what, &self.endpoint).await;
             if opened.is_err() {
@@ -48,9 +49,11 @@ impl ServerConnection {
                 // main connection stays for the renewals.
                 let _ = self.opened.request(&redis::cmd("PING")).await;
             }
+
             let replicas = dialer.config().required_replicas();
             WaitConnection::new(opened?, self.endpoint.clone(), replicas, request_timeout).await
         };
+
         let opened = pacer.run(asked_at, Box::pin(opening)).await?;
         Ok(current.insert(Arc::new(opened)).clone())
     }

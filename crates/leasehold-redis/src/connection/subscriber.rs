@@ -42,6 +42,7 @@ impl RedisSubscriber {
         command: impl AsyncFnOnce(&mut PubSubSink) -> Result<T, redis::RedisError>,
     ) -> Result<(), BackendError> {
         let Some(PubSubConnection { sink, endpoint, .. }) = &mut self.pubsub else { return Ok(()) };
+
         match self.connection.while_current(endpoint, self.confirm_timeout, command(sink)).await {
             Some(Ok(_)) => Ok(()),
             Some(Err(error)) => Err(backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)),
@@ -78,6 +79,7 @@ impl Subscriber for RedisSubscriber {
 
     async fn next(&mut self) -> SubscriberEvent<Vec<u8>> {
         let Some(pubsub) = &mut self.pubsub else { return SubscriberEvent::Disconnected };
+
         tokio::select! {
             () = self.connection.wait_server_changed(&pubsub.endpoint) => SubscriberEvent::ServerChanged,
             message = pubsub.messages.next() => match message {
@@ -93,6 +95,7 @@ impl Subscriber for RedisSubscriber {
 
     async fn check(&mut self) -> Result<(), BackendError> {
         self.run_command(async |sink| sink.ping::<Value>().await).await?;
+
         if let Some(pubsub) = &mut self.pubsub {
             pubsub.check_at = Instant::now() + self.confirm_timeout * 2;
         }

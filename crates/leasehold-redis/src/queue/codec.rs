@@ -90,6 +90,7 @@ pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
                 [attempt, order, version, mode] => Some(parse_row(attempt, order, version, mode)?),
                 _ => return None,
             };
+
             let of = text(attempt)?.parse().ok()?;
             let revision = parse_number(revision)?;
             Some(EntryChange::Predecessor { of, ahead, revision })
@@ -131,13 +132,16 @@ mod tests {
         let mode = Mode::Permits { count: 1, limit: 2, granted: false };
         let row = ListedEntry { contender: Contender { attempt, position: 7, mode }, version: 12 };
         assert_eq!(parse_change(put.as_bytes()), Some(EntryChange::Put(row)));
+
         let removed = format!("- 0000000000000013 {attempt}");
         assert_eq!(parse_change(removed.as_bytes()), Some(EntryChange::Removed { attempt, revision: 13 }));
+
         let ahead = format!("^ 0000000000000013 {attempt}");
         assert_eq!(
             parse_change(ahead.as_bytes()),
             Some(EntryChange::Predecessor { of: attempt, ahead: None, revision: 13 })
         );
+
         let with_predecessor = format!("{ahead} {attempt} 0000000000000007 0000000000000012 p1of2");
         let expected = EntryChange::Predecessor { of: attempt, ahead: Some(row), revision: 13 };
         assert_eq!(
@@ -145,6 +149,7 @@ mod tests {
             [EntryChange::Removed { attempt, revision: 13 }, expected]
         );
         assert_eq!(parse_change(format!("{ahead} {attempt}").as_bytes()), None);
+
         let signed = format!("- +13 {attempt}");
         for strange in [&b"\xff"[..], b"", b"hello", b"- 1 2", b"+ 1 2 3 4", b"- x", signed.as_bytes()] {
             assert_eq!(parse_change(strange), None);
@@ -160,10 +165,12 @@ mod tests {
         };
         let contender = Contender { attempt, position: 7, mode: Mode::Shared };
         let row = ListedEntry { contender, version: 8 };
+
         assert_eq!(parse_listing(&fields(&["s"])), Some(vec![row]));
         assert_eq!(parse_listing(&fields(&["y"])), Some(vec![]), "a foreign entry is skipped");
         assert_eq!(parse_listing(&fields(&[])), None);
         assert_eq!(parse_entries(&fields(&["s", "v"])).unwrap()[0].value, "v");
+
         assert_eq!(parse_delay(b"-1"), None);
         assert_eq!(parse_delay(b"20"), Some(Duration::from_millis(20)));
         assert_eq!(encode_version(7), "0000000000000007");

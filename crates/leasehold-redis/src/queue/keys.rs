@@ -29,6 +29,7 @@ impl Keyspace {
         if database > 0 {
             key_prefix += &format!("@{database}");
         }
+
         let keys = ["seq", "index", "entries", "sessions", &format!("session:{session}")]
             .map(|key| format!("{key_prefix}:{key}"));
         Self { namespace: namespace.clone(), key_prefix, session: session.to_owned(), keys }
@@ -92,8 +93,10 @@ mod tests {
         let namespace = Namespace::parse("team/prod").unwrap();
         let keyspace = Keyspace::new(&namespace, 0, "5e55");
         let path = KeyPath::new(&namespace, KeyKind::Mutex, "a/b").unwrap();
+
         let name = keyspace.name(&path);
         assert_eq!(name, "locks/a%2Fb");
+
         let mut all = keyspace.script_keys();
         let more = [
             keyspace.register_key(name),

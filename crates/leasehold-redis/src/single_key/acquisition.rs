@@ -104,8 +104,10 @@ impl Acquisition {
             PollEnd::Failed(error) => (AcquireOutcome::Failed(error), None),
             PollEnd::Cancelled => return,
         };
+
         // If the caller has cancelled, this drops the guard.
         let _ = reply.send(answer);
+
         if let Some(hold) = hold {
             hold.run().await;
         }
@@ -131,6 +133,7 @@ impl Acquisition {
                 () = self.timeout.wait_expired() => return PollEnd::Busy,
             },
         };
+
         let new_backoff = || Backoff::new(FIRST_POLL, self.lock.poll_interval);
         let mut backoff = new_backoff();
         let mut was_busy = false;
@@ -205,10 +208,12 @@ impl Acquisition {
 async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<TryOutcome, BackendError> {
     let clock = Clock::system();
     let sent_at = clock.now();
+
     match owner.acquire(limit).await {
         Ok(AcquireReply::Acquired) => {
             let liveness = Arc::new(LivenessCell::new(clock, sent_at, owner.ttl()));
             liveness.set_endpoint(owner.endpoint().to_owned());
+
             if !liveness.is_alive() {
                 // The reply took longer than the TTL.
                 tokio::spawn(owner.clean_up());

@@ -91,6 +91,7 @@ impl SingleKeyClient {
             );
             return Err(Error::new(ErrorKind::UnknownScheme, "connect", detail));
         }
+
         url.read_password().map_err(connect_error)?;
         let config = scheme::config(&mut url).map_err(connect_error)?;
         url.finish().map_err(connect_error)?;
@@ -193,12 +194,14 @@ impl SingleKeyClientBuilder {
         if matches!(self.config.servers(), Servers::Cluster(_)) {
             return Err(config_error("single-key locks need a single primary and do not support a cluster"));
         }
+
         let dialer = Dialer::new(self.config).map_err(connect_error)?;
         let connect_timeout = self.connect_limit.duration();
         let request_timeout = self.request_timeout.min(MAX_SESSION_TIME);
         if connect_timeout.is_zero() || request_timeout.is_zero() {
             return Err(config_error("a timeout must not be zero"));
         }
+
         let driver = driver_runtime()?;
         let connecting = driver.spawn(async move {
             let try_connect = |limit| {
@@ -210,6 +213,7 @@ impl SingleKeyClientBuilder {
             let endpoint = dialer.config().endpoint();
             retry_connect(&endpoint, limit, connect_timeout, RandomSource::system(), try_connect).await
         });
+
         let gone = |_| Error::new(ErrorKind::DriverGone, "connect", LossReason::DriverGone.to_string());
         let connected = AbortOnDropHandle::new(connecting).await.map_err(gone)?;
         let connection = connected.map_err(connect_error)?;
@@ -254,9 +258,11 @@ mod tests {
         assert_eq!(read.ttl, Duration::from_secs(2));
         assert_eq!(read.connect_limit, ConnectLimit::AfterLookups(DEFAULT_TIMEOUT));
         assert_eq!(read.request_timeout, Duration::from_secs(1));
+
         let elsewhere = SingleKeyClient::from_url("redis://me@a?password_env=PATH").unwrap();
         let path = std::env::var("PATH").unwrap();
         assert_eq!(elsewhere.config, RedisConfig::new("a:6379").user("me", path));
+
         for (url, kind, hint) in [
             ("etcd://a", ErrorKind::UnknownScheme, "redis://"),
             ("redis://a?password_file=/nowhere/x", ErrorKind::InvalidConfig, "/nowhere/x"),
@@ -265,6 +271,7 @@ mod tests {
         ] {
             let error = SingleKeyClient::from_url(url).unwrap_err();
             assert_eq!(error.kind(), kind, "{url}");
+
             let mut message = error.to_string();
             let mut source = std::error::Error::source(&error);
             while let Some(cause) = source {

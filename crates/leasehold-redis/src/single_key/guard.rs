@@ -71,8 +71,10 @@ impl SingleKeyGuard {
             let loss = self.liveness.explain(reason);
             return Err(self.add_context(Error::lost("release", loss)));
         }
+
         let (reply, outcome) = oneshot::channel();
         self.request_removal(Some(reply));
+
         let error = match outcome.await.ok() {
             Some(RemoveOutcome::Removed) => return Ok(()),
             Some(RemoveOutcome::NotFound) => Error::lost("release", LossReason::EntryRemoved),

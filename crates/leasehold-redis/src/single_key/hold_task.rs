@@ -60,6 +60,7 @@ impl HoldTask {
             _ = liveness.lost() => {}
             () = keep_renewed(liveness, ttl, renewal_timeout(ttl), &by_schedule, || self.owner.renew()) => {}
         }
+
         match liveness.current() {
             Liveness::Lost(LossReason::Released) => {
                 let request = (&mut self.released).await;

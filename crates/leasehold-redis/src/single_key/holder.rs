@@ -102,10 +102,12 @@ async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, Ba
     const WHAT: &str = "read of the key";
     let connection = &lock.client.connection;
     let key = &*lock.key;
+
     let kind: String = connection.read(WHAT, cmd("TYPE").arg(key)).await?;
     if !matches!(&kind[..], "string" | "none") {
         return Err(wrong_type_error(WHAT, key, kind.as_bytes()));
     }
+
     let Some(token) = connection.read(WHAT, cmd("GET").arg(key)).await? else { return Ok(None) };
     let time_left: String = connection.read(WHAT, cmd("PTTL").arg(key)).await?;
     if time_left == NO_KEY {

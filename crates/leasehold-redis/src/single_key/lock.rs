@@ -169,9 +169,11 @@ impl SingleKeyLock {
         if self.poll_interval.is_zero() {
             return invalid("the poll interval must not be zero");
         }
+
         let (reply, answer) = oneshot::channel();
         let acquisition = Acquisition { lock: self.clone(), timeout };
         self.client.driver.spawn(acquisition.run(reply));
+
         match answer.await {
             Ok(AcquireOutcome::Acquired(guard)) => Ok(guard),
             Ok(AcquireOutcome::Busy) => {

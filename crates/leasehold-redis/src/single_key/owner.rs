@@ -80,6 +80,7 @@ impl KeyOwner {
             args,
         };
         let (reply, receipt) = self.connection.run_with_receipt(limit, &call).await?;
+
         match reply.as_slice() {
             [word] if word == b"taken" => {
                 self.confirm_or_remove(WHAT, &receipt).await?;
@@ -126,6 +127,7 @@ impl KeyOwner {
                 Err(_) => return RemoveOutcome::Unknown,
             }
         }
+
         RemoveOutcome::Unknown
     }
 
@@ -134,6 +136,7 @@ impl KeyOwner {
     pub(super) async fn clean_up(self) {
         let until = Instant::now() + self.ttl;
         let mut backoff = backoff();
+
         // A removal that cannot end within the TTL is not waited for.
         let _ = timeout_at(until, async {
             loop {
@@ -209,6 +212,7 @@ impl KeyOwner {
             keys: &[&self.key],
             args,
         };
+
         let reply = self.connection.renew(self.ttl, &call).await?;
         let is_extended = parse_done(WHAT, &reply)?;
         if is_extended {

@@ -57,11 +57,13 @@ async fn passwords() {
     let _cited = record_behaviours("redis", &[29]);
     let server = server_with(&["--requirepass", "pass word"]).await;
     let config = RedisConfig::new(server.endpoint());
+
     assert_eq!(kind(try_open(config.clone()).await), BackendErrorKind::Unauthenticated);
     for wrong in [config.clone().password("hunter2"), config.clone().user("me", "hunter2")] {
         let error = assert_fails(try_open(wrong).await, BackendErrorKind::Unauthenticated, "WRONGPASS");
         assert!(!format!("{error:?}").contains("hunter2"));
     }
+
     for right in [config.clone().password("pass word"), config.user("default", "pass word")] {
         let session = try_open(right).await.unwrap();
         let queue = session.queue(&lock("a"));
@@ -70,6 +72,7 @@ async fn passwords() {
         assert_eq!(contenders(&*queue).await, [attempt], "the subscription's connection authenticates too");
         session.close().await;
     }
+
     let url = format!("redis://:pass%20word@{}", server.endpoint());
     let coordinator = leasehold::connect(&url).await.unwrap();
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
@@ -93,16 +96,20 @@ async fn the_documented_rights_are_enough() {
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
     let theirs = other.queue(&lock("a"));
+
     let first = enqueue(&*queue, &ids).await;
     let second = enqueue(&*theirs, &ids).await;
     assert_eq!(contenders(&*theirs).await, [first, second]);
+
     let withdrawal = queue.withdraw(first, leasehold_core::backend::EnqueueStatus::Unknown);
     soon(async { tokio::try_join!(theirs.wait(QueueScope::Whole, entry_target(first)), withdrawal) })
         .await
         .unwrap();
+
     session.write(&register("r"), write("v")).await.unwrap();
     assert_eq!(other.read(&register("r")).await.unwrap().unwrap().value, "v");
     assert_eq!(other.queues(leasehold_core::backend::KeyKind::Mutex, "").await.unwrap(), [lock("a")]);
+
     session.close().await;
     other.close().await;
 }
@@ -127,6 +134,7 @@ async fn missing_subscribe_permission_fails_the_wait() {
     let queue = session.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let attempt = enqueue(&*queue, &ids).await;
+
     assert_eq!(
         kind(soon(queue.view(QueueScope::Whole, &mut |_| {})).await),
         BackendErrorKind::PermissionDenied
@@ -137,6 +145,7 @@ async fn missing_subscribe_permission_fails_the_wait() {
     );
     let wait = soon(session.register_changed(&register("r"), 0)).await;
     assert_eq!(kind(wait), BackendErrorKind::PermissionDenied);
+
     // Reading works once the permission is granted.
     let _same = user(&server, "app", &RIGHTS).await;
     assert_eq!(contenders(&*queue).await, [attempt]);

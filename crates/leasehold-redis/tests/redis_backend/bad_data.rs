@@ -38,14 +38,17 @@ async fn a_key_of_another_type_is_named_later_too_and_nothing_is_half_done() {
         server.command(&["FLUSHALL"]).await;
         let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
         let there = enqueue(&*queue, &ids).await;
+
         let key = key(name);
         replace_with_wrong_type(&server, &key).await;
         let attempt = ids.next();
         assert_fails(try_enqueue(&*queue, attempt).await, BackendErrorKind::Corrupt, &key);
+
         let index = key.replace(name, "index");
         if name != "index" {
             let members = server.command(&["ZRANGE", &index, "0", "-1"]).await.texts();
             assert!(!members.iter().any(|member| member.contains(&attempt.to_string())), "{members:?}");
+
             let withdrawn = queue.withdraw(there, EnqueueStatus::Confirmed).await;
             assert_eq!(kind(withdrawn), BackendErrorKind::Corrupt);
             let members = server.command(&["ZRANGE", &index, "0", "-1"]).await.texts();
@@ -96,18 +99,22 @@ async fn full_server_refuses_new_data_and_allows_withdrawals() {
     let (session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let there = enqueue(&*queue, &ids).await;
     let before = queue.entry(there).await.unwrap().unwrap();
+
     server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
     let attempt = ids.next();
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Unavailable);
     let change = UpdateEntry { attempt: there, mode: before.mode, value: "x".into(), if_version: None };
     assert_eq!(kind(queue.update_entry(change).await), BackendErrorKind::Unavailable);
     assert_eq!(kind(session.write(&register("r"), write("v")).await), BackendErrorKind::Unavailable);
+
     assert_eq!(queue.entry(there).await.unwrap(), Some(before));
     assert_eq!(contenders(&*queue).await, [there]);
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
+
     assert_eq!(withdraw(&*queue, there).await, WithdrawOutcome::Removed);
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Unavailable, "the fast path");
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
+
     server.command(&["CONFIG", "SET", "maxmemory", "0"]).await;
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Withdrawn);
     try_enqueue(&*queue, ids.next()).await.unwrap();

@@ -49,17 +49,21 @@ async fn clock_set_forward_overlaps_holders_and_fence_rejects_first() {
     let first = coordinator(&proxy.endpoint(), SHORT_TTL).await.mutex("a").lock().await.unwrap();
     fence.check_exclusive(first.fencing_token()).unwrap();
     let second_node = coordinator(&server.endpoint(), SHORT_TTL).await;
+
     // Otherwise the entry's removal or the next renewal would notify the first holder.
     proxy.black_hole();
     clock.set(ClockOffset::Forward(JUMP));
     let second = soon(second_node.mutex("a").lock()).await.unwrap();
     assert!(first.held().is_held() && second.held().is_held(), "the first holder cannot know yet");
+
     assert!(second.fencing_token() > first.fencing_token());
     fence.check_exclusive(second.fencing_token()).unwrap();
     assert!(fence.check_exclusive(first.fencing_token()).is_err(), "the stale token is rejected");
     fence.check_exclusive(second.fencing_token()).unwrap();
+
     assert_eq!(soon(first.lost()).await, LossReason::DeadlinePassed);
     assert!(!first.held().is_held() && second.held().is_held());
+
     // Tokens keep increasing when the clock is set back.
     clock.set(ClockOffset::Zero);
     let token = second.fencing_token();
@@ -91,16 +95,19 @@ async fn clock_set_forward_ends_hold_and_waiter_continues() {
     let (clock, server) = server_by_a_clock().await;
     let first_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let first = first_node.mutex("a").lock().await.unwrap();
+
     let waiting_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let session = waiting_node.status().borrow().session.clone();
     let waiting = spawn_lock(waiting_node.mutex("a"));
     let observer = open(&server.endpoint(), SLOW_TTL).await;
     let queue = observer.queue(&lock("a"));
     until(async || contenders(&*queue).await.len() == 2).await;
+
     let began = Instant::now();
     clock.set(ClockOffset::Forward(JUMP));
     let lost = soon(first.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
+
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(began.elapsed() < SHORT_TTL, "the server reports the loss before the deadline");
     assert!(next.fencing_token() > first.fencing_token());
@@ -119,18 +126,22 @@ async fn clock_set_back_delays_expiry_of_dead_holder() {
     let dead = coordinator(&proxy.endpoint(), SHORT_TTL).await.mutex("a").lock().await.unwrap();
     let alive_node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let alive = alive_node.mutex("b").lock().await.unwrap();
+
     let node = coordinator(&server.endpoint(), SHORT_TTL).await;
     let a = node.mutex("a");
     let b = node.mutex("b");
     let mut waiting_for_the_living = tokio::spawn(async move { b.lock().await });
     let waiting_for_the_dead = tokio::spawn(async move { a.lock().await });
+
     proxy.black_hole();
     let died_at = Instant::now();
     clock.set(ClockOffset::Back(BACK));
+
     assert_eq!(soon(dead.lost()).await, LossReason::DeadlinePassed);
     let next = soon(waiting_for_the_dead).await.unwrap().unwrap();
     assert!(died_at.elapsed() > BACK, "{:?}", died_at.elapsed());
     assert!(next.fencing_token() > dead.fencing_token());
+
     // The live holder kept renewing after the jump.
     assert!(alive.held().is_held());
     assert!(timeout(Duration::from_millis(100), &mut waiting_for_the_living).await.is_err());

@@ -41,6 +41,7 @@ async fn any_node_leads_to_the_slot_owner() {
         coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
         coordinator.shutdown(Duration::from_secs(5)).await.unwrap();
     }
+
     for node in cluster.nodes() {
         assert_eq!(
             node.keys("*").await.len(),
@@ -48,6 +49,7 @@ async fn any_node_leads_to_the_slot_owner() {
             "the counter and the format stay"
         );
     }
+
     let reports = RedisBackend::new(RedisConfig::cluster([&owner])).unwrap();
     let reports = reports.server_reports(Duration::from_secs(2)).await.unwrap();
     let mut reported: Vec<_> = reports.iter().map(|report| report.endpoint.clone()).collect();
@@ -56,6 +58,7 @@ async fn any_node_leads_to_the_slot_owner() {
     all.sort();
     assert_eq!(reported, all);
     assert!(reports.iter().all(|report| report.role.as_deref() == Some("primary")));
+
     // A cluster node cannot be used as a standalone server.
     let opened = try_open(RedisConfig::new(owner)).await;
     assert_fails(opened, BackendErrorKind::Unsupported, "redis+cluster://");
@@ -76,11 +79,13 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
     let second = node(&cluster).await;
     let observer = session(&cluster).await;
     let ids = AttemptIds::new().unwrap();
+
     let guard = first.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let queue = observer.queue(&lock("a"));
     until(async || contenders(&*queue).await.len() == 2).await;
     let before = contenders(&*queue).await;
+
     let owner = cluster.primary_of(NAMESPACE).await.endpoint();
     let to = cluster.nodes().iter().find(|node| node.endpoint() != owner).unwrap();
     let mut tries = 0;
@@ -103,16 +108,20 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
             tries += 1;
         })
         .await;
+
     assert!(tries >= 2, "checked with half of the keys moved, and with all");
     assert_eq!(cluster.primary_of(NAMESPACE).await.endpoint(), to.endpoint());
+
     // The session and its subscription move to the new node automatically.
     let own = soon(enqueue(&*queue, &ids)).await;
     assert_eq!(contenders(&*queue).await, [before.clone(), vec![own]].concat());
     assert!(guard.held().is_held());
+
     let token = guard.fencing_token();
     soon(guard.release()).await.unwrap();
     let next = soon(waiting).await.unwrap().unwrap();
     assert!(next.fencing_token() > token);
+
     assert!(!to.keys("{leasehold}:*").await.is_empty());
     until(async || to.command(&["PUBSUB", "NUMSUB", &key("queue:locks/a")]).await.texts()[1] != "0").await;
 }
@@ -124,15 +133,18 @@ async fn failover_keeps_the_queue_order() {
     let guard = node(&cluster).await.mutex("a").lock().await.unwrap();
     let observer = session(&cluster).await;
     let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&cluster).await).await;
+
     let primary = cluster.primary_of(NAMESPACE).await;
     let mut client = RedisClient::connect(&primary.endpoint()).await.unwrap();
     client.command(&["SET", "{leasehold}", "?"]).await.unwrap();
     assert_eq!(client.command(&["WAIT", "1", "5000"]).await.unwrap().text(), "1", "the replica follows");
+
     primary.kill().await;
     until(async || cluster.primary_of(NAMESPACE).await.endpoint() != primary.endpoint()).await;
     let next = cluster.primary_of(NAMESPACE).await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
     let last = line.release_and_assert_order(guard).await;
+
     // The old primary returns as a Redis replica and redirects clients.
     primary.restart().await;
     let late = coordinator_over(RedisConfig::cluster([primary.endpoint()]), OUTLIVES_FAILOVERS).await;
@@ -147,10 +159,12 @@ async fn a_cluster_that_is_down_is_unavailable() {
     let queue = session.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let owner = cluster.primary_of(NAMESPACE).await;
+
     // The last node stops serving once it notices that two of three are down.
     for node in cluster.nodes().iter().filter(|node| node.endpoint() != owner.endpoint()) {
         node.kill().await;
     }
+
     let error = soon(async {
         loop {
             if let Err(error) = try_enqueue(&*queue, ids.next()).await {

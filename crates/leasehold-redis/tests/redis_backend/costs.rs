@@ -34,12 +34,14 @@ async fn an_uncontended_lock_is_two_scripts() {
     let coordinator = builder.connect().await.unwrap();
     let _still = freeze_time();
     let cycle = async || coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
+
     // Load the scripts into the server's cache.
     cycle().await;
     let before = server.command_calls("evalsha").await;
     for _ in 0..ROUNDS {
         cycle().await;
     }
+
     assert_eq!(server.command_calls("evalsha").await - before, 2 * ROUNDS);
     for none in ["eval", "subscribe", "multi", "watch", "zrangebylex", "zrevrangebylex"] {
         assert_eq!(server.command_calls(none).await, 0, "{none}");
@@ -53,6 +55,7 @@ async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let (_observer, observed, _) = open_queue(&server.endpoint(), LONG_TTL).await;
+
     let stored = async || {
         let members = server.command(&["ZRANGE", &key("index"), "0", "-1"]).await.texts();
         (members, server.command(&["HKEYS", &key("entries")]).await.texts().len())
@@ -62,6 +65,7 @@ async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
             server.command(&["DEL", &key("seq")]).await;
         }
     };
+
     let empty = stored().await;
     assert_eq!(contenders(&*observed).await, []);
     for (fast_enqueue, fast_withdrawal) in [(true, true), (true, false), (false, true)] {
@@ -69,6 +73,7 @@ async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
         let attempt = enqueue(&*queue, &ids).await;
         until(async || contenders(&*observed).await == [attempt]).await;
         queue.view(QueueScope::Own(attempt), &mut |own| assert_eq!(own.len(), 1)).await.unwrap();
+
         select_path(fast_withdrawal).await;
         withdraw(&*queue, attempt).await;
         queue.view(QueueScope::Own(attempt), &mut |own| assert!(own.is_empty())).await.unwrap();
@@ -84,10 +89,12 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), LONG_TTL).await;
+
     let mut attempts = Vec::new();
     for _ in 0..WAITERS {
         attempts.push(enqueue(&*queue, &ids).await);
     }
+
     let before = server.command_calls("evalsha").await;
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for pair in attempts.windows(2) {
@@ -100,16 +107,19 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
             granted.send(own).unwrap();
         });
     }
+
     assert_eq!(contenders(&*queue).await, attempts);
     let channels = server.command(&["PUBSUB", "CHANNELS"]).await.texts();
     assert!(matches!(channels.as_slice(), [one] if one.ends_with(":queue:locks/a")), "{channels:?}");
     assert_eq!(server.command_calls("subscribe").await, 1);
     assert_eq!(proxy.connections(), 2);
+
     for pair in attempts.windows(2) {
         withdraw(&*queue, pair[0]).await;
         assert_eq!(soon(grants.recv()).await, Some(pair[1]));
     }
     assert!(grants.try_recv().is_err(), "a waiter was woken twice");
+
     // The listing, the releases, and the sweeps.
     let scripts = server.command_calls("evalsha").await - before;
     assert!((1_000..1_010).contains(&scripts), "{scripts} scripts");
@@ -125,6 +135,7 @@ async fn handoffs_between_sessions_list_nothing() {
     for _ in 0..SESSIONS {
         coordinators.push(coordinator(&server.endpoint(), LONG_TTL).await);
     }
+
     let scripts = server.command_calls("evalsha").await;
     let messages = server.command_calls("publish").await;
     for coordinator in coordinators.clone() {
@@ -135,12 +146,14 @@ async fn handoffs_between_sessions_list_nothing() {
         });
     }
     soon(tasks.join_all()).await;
+
     let scripts = server.command_calls("evalsha").await - scripts;
     let messages = server.command_calls("publish").await - messages;
     // An entry's creation and removal are published to the queue's channel (no subscribers here),
     // to the entry's owner, and to the successor's owner.
     let acquisitions = SESSIONS * ROUNDS;
     assert!((4 * acquisitions..=5 * acquisitions).contains(&(messages as usize)), "{messages} messages");
+
     // Besides two scripts per acquisition, each session lists the queue once and sweeps a few
     // times.
     let beside = scripts as usize - 2 * SESSIONS * ROUNDS;
@@ -198,9 +211,11 @@ async fn no_script_of_a_listing_visits_all_locks() {
         let path = KeyPath::new(&options(LONG_TTL).namespace, KeyKind::Mutex, &format!("x{index}")).unwrap();
         enqueue(&*other.queue(&path), &ids).await;
     }
+
     for (prefix, expected, most_commands) in [("", LOCKS, 2_000), ("nothing", 0, 20)] {
         server.command(&["CONFIG", "RESETSTAT"]).await;
         assert_eq!(session.queues(KeyKind::Mutex, prefix).await.unwrap().len(), expected);
+
         let stats = server.command(&["INFO", "stats"]).await.text();
         let total = stats.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
         let commands: u64 = total.unwrap().trim().parse().unwrap();

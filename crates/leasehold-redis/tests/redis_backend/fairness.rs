@@ -23,6 +23,7 @@ async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
     for _ in 0..nodes {
         coordinators.push(coordinator(endpoint, LONG_TTL).await);
     }
+
     let grants = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();
     for node in coordinators.into_iter().cycle().take(contenders) {
@@ -36,15 +37,18 @@ async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
                     guard.release().await.unwrap();
                     return share;
                 }
+
                 while node.admin().contenders(Recipe::Mutex, mutex.name()).await.unwrap().len() < contenders {
                     sleep(Duration::from_millis(2)).await;
                 }
+
                 share += 1;
                 grants.fetch_add(1, Ordering::SeqCst);
                 guard.release().await.unwrap();
             }
         });
     }
+
     timeout(Duration::from_secs(300), workers.join_all()).await.expect("the lock changes hands")
 }
 

@@ -35,11 +35,13 @@ async fn demoted_primary_is_not_used_until_promoted() {
     let there = enqueue(&*queue, &ids).await;
     let refused = ids.next();
     let before = server.command(&["INFO", "stats"]).await.text();
+
     server.command(&["REPLICAOF", "127.0.0.1", "1"]).await;
     for _ in 0..3 {
         // `Unavailable` means that the request was certainly not applied.
         assert_fails(try_enqueue(&*queue, refused).await, BackendErrorKind::Unavailable, "READONLY");
     }
+
     let connections = |info: &str| {
         let line = info.lines().find_map(|line| line.strip_prefix("total_connections_received:"));
         line.unwrap().trim().parse::<u64>().unwrap()
@@ -49,6 +51,7 @@ async fn demoted_primary_is_not_used_until_promoted() {
         connections(&after) >= connections(&before) + 4,
         "each retry opens a new connection, besides the test's two"
     );
+
     until_suspect(&*session).await;
     server.command(&["REPLICAOF", "NO", "ONE"]).await;
     until_live(&*session).await;
@@ -77,19 +80,23 @@ async fn a_silent_connection_is_left_for_a_new_one() {
     let session = open(&proxy.endpoint(), Duration::from_secs(6)).await;
     let rival = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
+
     let ahead = enqueue(&*rival.queue(&lock("a")), &ids).await;
     let queue = session.queue(&lock("a"));
     let own = enqueue(&*queue, &ids).await;
     assert_eq!(contenders(&*queue).await, [ahead, own]);
+
     let version = written(session.write(&register("r"), write("first")).await);
     let waiting = tokio::spawn({
         let session = session.clone();
         async move { session.register_changed(&register("r"), version).await }
     });
     sleep(Duration::from_millis(100)).await;
+
     proxy.drop_replies();
     until_suspect(&*session).await;
     until_live(&*session).await;
+
     // The subscription reconnects too, at the latest when its ping gets no reply.
     withdraw(&*rival.queue(&lock("a")), ahead).await;
     rival.write(&register("r"), write("second")).await.unwrap();
@@ -107,10 +114,12 @@ async fn a_subscription_that_breaks_misses_nothing() {
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
     let theirs = other.queue(&lock("a"));
+
     for round in 0..40_u64 {
         let attempt = enqueue(&*theirs, &ids).await;
         // A read may return early while the connection is broken.
         until(async || contenders(&*queue).await.contains(&attempt)).await;
+
         let break_it = async {
             sleep(Duration::from_micros(round % 8 * 300)).await;
             server.command(&["CLIENT", "KILL", "TYPE", "pubsub"]).await;
@@ -119,6 +128,7 @@ async fn a_subscription_that_breaks_misses_nothing() {
             sleep(Duration::from_micros(round % 5 * 500)).await;
             withdraw(&*theirs, attempt).await;
         };
+
         let (changed, (), ()) = soon(async {
             tokio::join!(queue.wait(QueueScope::Whole, entry_target(attempt)), break_it, leave)
         })
@@ -126,6 +136,7 @@ async fn a_subscription_that_breaks_misses_nothing() {
         changed.unwrap();
         assert!(!contenders(&*queue).await.contains(&attempt));
     }
+
     assert!(session.liveness().is_alive());
 }
 
@@ -135,18 +146,21 @@ async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let (_session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(60)).await;
     enqueue(&*queue, &ids).await;
+
     let unsure = ids.next();
     proxy.drop_replies();
     assert_eq!(kind(try_enqueue(&*queue, unsure).await), BackendErrorKind::Indeterminate);
     let order = try_enqueue(&*queue, unsure).await.unwrap();
     assert_eq!(queue.entries().await.unwrap().len(), 2, "the first enqueue was applied");
     assert_eq!(queue.entry(unsure).await.unwrap().unwrap().order, order);
+
     // The server is unreachable.
     proxy.cut();
     sleep(Duration::from_millis(50)).await;
     let outcome = try_enqueue(&*queue, ids.next()).await.unwrap_err();
     assert!(outcome.is_transient(), "{outcome:?}");
     assert_eq!(kind(try_enqueue(&*queue, ids.next()).await), BackendErrorKind::Unavailable, "not sent");
+
     proxy.heal();
     assert!(timeout(TTL, try_enqueue(&*queue, ids.next())).await.unwrap().is_ok());
 }
@@ -158,9 +172,11 @@ async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
     let proxy = Proxy::start(&server.endpoint()).await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(60)).await;
     let before = enqueue(&*queue, &ids).await;
+
     let attempt = ids.next();
     proxy.hold_requests();
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Indeterminate);
+
     let withdrawing = tokio::spawn({
         let queue = session.queue(&lock("a"));
         async move { queue.withdraw(attempt, EnqueueStatus::Unknown).await }
@@ -168,6 +184,7 @@ async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
     sleep(Duration::from_millis(200)).await;
     proxy.release();
     soon(withdrawing).await.unwrap().unwrap();
+
     sleep(Duration::from_millis(300)).await;
     let observer = open(&server.endpoint(), LONG_TTL).await;
     assert_eq!(contenders(&*observer.queue(&lock("a"))).await, [before]);
@@ -197,12 +214,14 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
     let node = coordinator(&server.endpoint(), LONG_TTL).await;
     let rival = coordinator(&server.endpoint(), TTL).await;
     let session = session_of(&node);
+
     let guard = node.mutex("a").lock().await.unwrap();
     let mut kept = Vec::new();
     for name in ["index", "entries"] {
         let key = key(name);
         kept.push((server.command(&["DUMP", &key]).await, server.command(&["PTTL", &key]).await.text(), key));
     }
+
     guard.release().await.unwrap();
     for (dump, ttl, key) in kept {
         let leasehold_fixtures::servers::RedisReply::Value(dump) = dump else { panic!("{dump:?}") };
@@ -210,6 +229,7 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
         server.command(&restore).await;
     }
     assert!(is_busy(rival.mutex("a").try_lock().await), "the entry was restored");
+
     // With this TTL, only the reconnection can start a comparison in time.
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
     leasehold_fixtures::until(async || node.register("r").read().await.is_ok()).await;

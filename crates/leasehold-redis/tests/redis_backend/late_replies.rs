@@ -33,6 +33,7 @@ impl Servers {
         let endpoint = old.endpoint();
         let (host, port) = endpoint.split_once(':').unwrap();
         let new = server_with(&["--replicaof", host, port]).await;
+
         let (target, current) = watch::channel(old.endpoint());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -44,6 +45,7 @@ impl Servers {
                 );
             }
         });
+
         let servers = Self { old, new, address, target };
         servers.wait_for_replication().await;
         servers

@@ -42,11 +42,13 @@ async fn live_session_cleans_up_after_a_dead_session() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     let survivor = open(&server.endpoint(), TTL).await;
+
     let session = open(&server.endpoint(), Duration::from_millis(300)).await;
     let attempts = [enqueue(&*session.queue(&lock("a")), &ids).await, ids.next()];
     session.queue(&lock("b")).withdraw(attempts[1], EnqueueStatus::Unknown).await.unwrap();
     let id = session.id();
     drop(session);
+
     // The survivor uses neither lock. Its renewals do the cleanup.
     let is_trace = |text: &String| {
         text.contains(&id) || attempts.iter().any(|attempt| text.contains(&attempt.to_string()))

@@ -33,26 +33,32 @@ async fn predecessor_is_correct_after_any_withdrawal() {
     let own = open(&server.endpoint(), LONG_TTL).await;
     let theirs = others.queue(&lock("a"));
     let ours = own.queue(&lock("a"));
+
     let a = enqueue(&*theirs, &ids).await;
     let b = enqueue(&*theirs, &ids).await;
     let c = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [b, c], "listed");
+
     let d = enqueue(&*theirs, &ids).await;
     let e = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [b, c, d, e], "told");
     assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
+
     // Both sessions withdraw entries from the middle of the queue.
     withdraw(&*theirs, b).await;
     soon(ours.wait(own_scope(), entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, c, d, e]);
+
     withdraw(&*ours, c).await;
     withdraw(&*theirs, d).await;
     soon(ours.wait(own_scope(), entry_target(d))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, e]);
+
     // An entry without a predecessor is first.
     withdraw(&*theirs, a).await;
     soon(ours.wait(own_scope(), entry_target(a))).await.unwrap();
     assert_eq!((predecessor_view(&*ours).await, contenders(&*ours).await), (vec![e], vec![e]));
+
     // Another session updates and then withdraws this session's entry.
     let change = UpdateEntry { attempt: e, mode: Mode::Exclusive, value: "asked".into(), if_version: None };
     let version = ours.entry(e).await.unwrap().unwrap().version;
@@ -63,6 +69,7 @@ async fn predecessor_is_correct_after_any_withdrawal() {
         version: Some(version),
     };
     soon(ours.wait(own_scope(), target)).await.unwrap();
+
     withdraw(&*theirs, e).await;
     soon(ours.wait(own_scope(), entry_target(e))).await.unwrap();
     assert!(predecessor_view(&*ours).await.is_empty());
@@ -96,20 +103,24 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     let own = open(&server.endpoint(), TTL * 3).await;
     let firsts = first.queue(&lock("a"));
     let ours = own.queue(&lock("a"));
+
     let a = enqueue(&*firsts, &ids).await;
     let b = enqueue(&*mortal.queue(&lock("a")), &ids).await;
     let c = enqueue(&*firsts, &ids).await;
     let d = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [c, d]);
+
     let entries = key("entries");
     server.command(&["HDEL", &entries, &c.to_string()]).await;
     // Redis publishes nothing. A coordinator reloads when it finds the entry missing.
     ours.reload().await;
     soon(ours.wait(own_scope(), entry_target(c))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [b, d], "losing its predecessor does not make an entry first");
+
     drop(mortal);
     soon(ours.wait(own_scope(), entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, d]);
+
     withdraw(&*firsts, a).await;
     soon(ours.wait(own_scope(), entry_target(a))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [d]);
@@ -122,6 +133,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
     const SESSIONS: usize = 4;
     const STEPS: usize = 60;
     let server = server().await;
+
     let mut tasks = JoinSet::new();
     for number in 0..SESSIONS {
         let session = open(&server.endpoint(), LONG_TTL).await;
@@ -135,6 +147,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
                     let leaving = own.swap_remove((step * 5 + number) % own.len());
                     withdraw(&*queue, leaving).await;
                 }
+
                 let near = predecessor_view(&*queue).await;
                 assert!(own.iter().all(|attempt| near.contains(attempt)));
                 if let Some(first) = near.first().filter(|first| own.contains(first)) {
@@ -145,6 +158,7 @@ async fn predecessor_matches_the_full_queue_under_churn() {
             (session, queue, own)
         });
     }
+
     let mut ended = soon(tasks.join_all()).await;
     let whole = contenders(&*ended[0].1).await;
     for (_session, queue, own) in &mut ended {
@@ -176,11 +190,13 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
     let server = server().await;
     let holder = coordinator(&server.endpoint(), LONG_TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
+
     let mut waiters = JoinSet::new();
     for _ in 0..WAITERS {
         let coordinator = coordinator(&server.endpoint(), LONG_TTL).await;
         waiters.spawn(async move { coordinator.mutex("a").lock().await.unwrap().release().await.unwrap() });
     }
+
     let channels = async || server.command(&["PUBSUB", "CHANNELS"]).await.texts();
     // Wait until the holder and all waiters watch their entries.
     until(async || channels().await.len() > WAITERS).await;
@@ -188,6 +204,7 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
         assert!(channel.contains(":predecessor:") && channel.ends_with(":locks/a"), "{channel}");
         assert_eq!(server.command(&["PUBSUB", "NUMSUB", &channel]).await.texts()[1], "1");
     }
+
     guard.release().await.unwrap();
     soon(waiters.join_all()).await;
 }

@@ -81,6 +81,7 @@ async fn dead_minority_is_tolerated() {
         let other = contender(&servers).await;
         let guard = one.lock().await.unwrap();
         until_held(&guard, &vec![true; count]).await;
+
         for server in dead {
             server.kill().await;
         }
@@ -89,10 +90,12 @@ async fn dead_minority_is_tolerated() {
         assert!(held(&guard).iter().filter(|held| **held).count() == alive.len());
         assert!(is_busy(other.try_lock().await));
         guard.release().await.unwrap();
+
         // The acquisition does not wait for members known to be down.
         let start = Instant::now();
         let guard = other.lock().await.unwrap();
         assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
+
         join_all(dead.iter().map(RedisServer::restart)).await;
         until_held(&guard, &vec![true; count]).await;
         guard.release().await.unwrap();
@@ -108,15 +111,18 @@ async fn a_hung_minority_is_given_up_on() {
         let (hung, alive) = servers.split_at(count / 2);
         let one = contender(&servers).await;
         let other = contender(&servers).await;
+
         hung.iter().for_each(RedisServer::pause);
         let guard = one.lock().await.unwrap();
         assert!(is_busy(other.try_lock().await));
+
         let waiting = tokio::spawn(async move { other.lock().await });
         sleep(MEMBER_TIMEOUT * 2).await;
         let start = Instant::now();
         guard.release().await.unwrap();
         let guard = soon(waiting).await.unwrap().unwrap();
         assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{:?}", start.elapsed());
+
         hung.iter().for_each(RedisServer::resume);
         until_held(&guard, &vec![true; count]).await;
         guard.release().await.unwrap();
@@ -131,6 +137,7 @@ async fn slow_members_count_as_unavailable() {
     let servers = servers(3).await;
     let proxies = proxies(&servers).await;
     let one = contender_at(proxies.iter().map(Proxy::endpoint)).await;
+
     // The round trip is above the member timeout and below the request timeout.
     let delay = Duration::from_millis(400);
     proxies[0].delay(delay);
@@ -138,6 +145,7 @@ async fn slow_members_count_as_unavailable() {
     until_held(&guard, &[true; 3]).await;
     guard.release().await.unwrap();
     assert_no_leftovers(&servers).await;
+
     proxies[1].delay(delay);
     let error = one.try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -146,6 +154,7 @@ async fn slow_members_count_as_unavailable() {
     }
     assert_eq!(entries(&servers[2]).await, 0, "released before the call returned");
     assert_no_leftovers(&servers).await;
+
     // With a longer member timeout, the slow members count.
     let patient = one.clone().member_timeout(delay * 4);
     soon(patient.lock()).await.unwrap().release().await.unwrap();
@@ -159,6 +168,7 @@ async fn without_a_majority_nothing_is_left() {
         let servers = servers(count).await;
         let (hung, alive) = servers.split_at(count / 2 + 1);
         let one = contender(&servers).await;
+
         hung.iter().for_each(RedisServer::pause);
         let start = Instant::now();
         let error = one.try_lock().await.unwrap_err();
@@ -167,15 +177,18 @@ async fn without_a_majority_nothing_is_left() {
         for server in alive {
             assert_eq!(entries(server).await, 0, "released before the call returned");
         }
+
         let max_wait = Duration::from_millis(1500);
         let start = Instant::now();
         let error = one.try_lock_for(max_wait).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(start.elapsed() <= max_wait + SLACK, "the timeout covers all members: {:?}", start.elapsed());
         assert_no_leftovers(alive).await;
+
         // The first waiter is cancelled. The second waits until the members resume.
         assert!(timeout(Duration::from_millis(700), one.lock()).await.is_err());
         assert_no_leftovers(alive).await;
+
         let waiting = tokio::spawn(async move { one.lock().await });
         hung.iter().for_each(RedisServer::resume);
         let guard = soon(waiting).await.unwrap().unwrap();
@@ -183,6 +196,7 @@ async fn without_a_majority_nothing_is_left() {
         for server in &servers {
             assert_eq!(entries(server).await, 1, "earlier attempts left entries");
         }
+
         guard.release().await.unwrap();
         assert_no_leftovers(&servers).await;
     }
@@ -196,6 +210,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     let other = contender(&servers).await;
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 3]).await;
+
     let watched = guard.held();
     let telling = tokio::spawn(async move { (watched.lost().await, Instant::now()) });
     let watched = guard.held();
@@ -204,17 +219,20 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
         (watched.is_held(), Instant::now(), next)
     });
     sleep(MEMBER_TIMEOUT).await;
+
     // Cut the holder off from two of three members.
     proxies[0].black_hole();
     proxies[2].black_hole();
     let remaining = guard.remaining();
     assert!(remaining <= TTL, "{remaining:?}");
+
     let (lost, noticed) = soon(telling).await.unwrap();
     assert_eq!(lost, LossReason::DeadlinePassed, "{lost}");
     assert_eq!(
         guard.members().iter().map(|member| member.is_held()).collect::<Vec<_>>(),
         [false, true, false]
     );
+
     drop(guard);
     let (did_both_hold, granted, next) = soon(waiting).await.unwrap();
     assert!(
@@ -222,6 +240,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
         "granted {:?} before the holder was notified",
         noticed - granted
     );
+
     next.release().await.unwrap();
     proxies.iter().for_each(Proxy::heal);
     assert_no_leftovers(&servers).await;
@@ -234,17 +253,20 @@ async fn a_dead_majority_is_a_loss() {
     let other = contender(&servers).await;
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 5]).await;
+
     for server in &servers[..3] {
         server.kill().await;
     }
     assert!(guard.is_held(), "grants stay valid until the deadline");
     let lost = soon(guard.lost()).await;
     assert!(guard.members().iter().filter(|member| member.is_held()).count() == 2, "{lost}");
+
     let error = other.try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     let error = guard.release().await.unwrap_err();
     assert!(error.loss_reason().is_some(), "{error}");
     assert_no_leftovers(&servers[3..]).await;
+
     join_all(servers[..3].iter().map(RedisServer::restart)).await;
     let next = soon(other.lock()).await.unwrap();
     next.release().await.unwrap();
@@ -258,6 +280,7 @@ async fn a_holder_outlives_a_rolling_restart() {
     let other = contender(&servers).await;
     let guard = one.lock().await.unwrap();
     until_held(&guard, &[true; 3]).await;
+
     for server in &servers {
         server.restart().await;
         assert!(guard.is_held());
@@ -265,6 +288,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         until(async || entries(server).await == 1 && held(&guard) == [true; 3]).await;
         assert!(is_busy(other.try_lock().await));
     }
+
     // The same with complete data loss on each server.
     for server in &servers {
         server.command(&["FLUSHALL"]).await;
@@ -272,6 +296,7 @@ async fn a_holder_outlives_a_rolling_restart() {
         assert!(guard.is_held());
         assert!(is_busy(other.try_lock().await));
     }
+
     guard.release().await.unwrap();
     assert_no_leftovers(&servers).await;
 }
@@ -285,9 +310,11 @@ async fn a_member_that_forgets_votes_twice() {
     let far = proxy.endpoint();
     let one = contender_at(near.into_iter().chain([far])).await;
     let other = contender(&servers).await;
+
     proxy.black_hole();
     let guard = one.lock().await.unwrap();
     assert_eq!(held(&guard), [true, true, false]);
+
     servers[1].command(&["FLUSHALL"]).await;
     // `other` also lost its session on this member. Retry until it has a new session.
     let second = soon(async {
@@ -298,9 +325,11 @@ async fn a_member_that_forgets_votes_twice() {
         }
     })
     .await;
+
     assert!(second.is_held());
     let lost = soon(guard.lost()).await;
     assert!(!guard.members()[1].is_held() && second.is_held(), "the first holder notices later: {lost}");
+
     drop(guard);
     second.release().await.unwrap();
     proxy.heal();
@@ -312,6 +341,7 @@ async fn contenders_while_members_die() {
     const ROUNDS: usize = 12;
     let servers = servers(5).await;
     let last: Arc<Mutex<Option<CompositeHeld>>> = Arc::default();
+
     let mut tasks = Vec::new();
     for _ in 0..4 {
         let lock = contender(&servers).await;
@@ -328,6 +358,7 @@ async fn contenders_while_members_die() {
             kept
         }));
     }
+
     let trouble = async {
         for at in [0, 3, 1, 4] {
             servers[at].kill().await;
@@ -338,6 +369,7 @@ async fn contenders_while_members_die() {
             sleep(Duration::from_millis(300)).await;
         }
     };
+
     let (kept, ()) = tokio::join!(join_all(tasks), trouble);
     for kept in kept {
         assert_eq!(kept.unwrap(), ROUNDS, "at most a minority was down at any time");

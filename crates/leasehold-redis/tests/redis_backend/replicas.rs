@@ -107,6 +107,7 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
     let node = pair.connect("replicas=1&ttl=60s&request_timeout=30s").await;
     let says = async |section, words| pair.primary.command(&["INFO", section]).await.text().contains(words);
     let once = node.once("billing");
+
     let killed = tokio::sync::Notify::new();
     let job = once.run(async |_| {
         pair.primary.command(&["FAILOVER"]).await;
@@ -115,6 +116,7 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
         killed.notify_one();
         Ok::<_, Error>("done")
     });
+
     let failback = async {
         // The kill would also end the connections of these commands.
         soon(killed.notified()).await;
@@ -128,6 +130,7 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
         .await;
         pair.replica.command(&["FAILOVER"]).await;
     };
+
     tokio::join!(job, failback).0.unwrap().unwrap();
     assert_eq!(once.completion().await.unwrap().unwrap().result(), "done");
 }
@@ -142,6 +145,7 @@ async fn tries_fail_without_replicas_and_leave_nothing() {
     let key = keys.connect().await.unwrap().lock("key");
     let semaphore = node.semaphore("s", 2);
     let shared = node.rw_lock("rw");
+
     tokio::join!(
         async { assert_unconfirmed(mutex.try_lock().await, ErrorKind::Unavailable) },
         async {
@@ -151,6 +155,7 @@ async fn tries_fail_without_replicas_and_leave_nothing() {
         async { assert_unconfirmed(shared.try_read().await, ErrorKind::Unavailable) },
         async { assert_unconfirmed(key.ttl(LONG_TTL).try_lock().await, ErrorKind::Unavailable) },
     );
+
     // Only the session's own member stays.
     until(async || server.command(&["ZCARD", &crate::fixture::key("index")]).await.text() == "1").await;
     until(async || server.keys("key").await.is_empty()).await;
@@ -185,15 +190,18 @@ async fn a_handoff_at_a_replaced_primary_is_no_grant() {
     let resolver = resolving_to([route.endpoint(), pair.replica.endpoint()]);
     let config = RedisConfig::new("redis.test:6379").resolver(resolver).replicas(1);
     let waiter = coordinator_over(config, LONG_TTL).await;
+
     let _guard = holder.mutex("a").lock().await.unwrap();
     let waiting = spawn_lock(waiter.mutex("a"));
     until_queued(&holder, "a", 2).await;
     holder.register("replicated").write("?").await.unwrap();
+
     pair.replica.command(&["REPLICAOF", "NO", "ONE"]).await;
     let _spare = replica_of(&pair.replica).await;
     pair.primary.command(&["DEL", &key(&format!("session:{}", session_of(&holder).unwrap()))]).await;
     until_queued(&waiter, "a", 1).await;
     pair.until_blocked().await;
+
     route.cut();
     soon(waiter.mutex("b").lock()).await.unwrap().release().await.unwrap();
     until_queued(&waiter, "a", 2).await;
@@ -227,9 +235,11 @@ async fn an_unconfirmed_deletion_is_never_reported_as_done() {
     let plain = open(&pair.primary.endpoint(), LONG_TTL).await;
     let confirmed = written(plain.write(&register("a"), write("v")).await);
     let unconfirmed = written(plain.write(&register("r"), write("v")).await);
+
     soon(retry_transient(async || session.delete(&register("a"), confirmed).await)).await;
     let replicated = pair.replica.command(&["HEXISTS", &key("register:registers/a"), "value"]).await;
     assert_eq!(replicated.text(), "0");
+
     pair.cut().await;
     let path = register("r");
     for _ in ["first", "repeated"] {
@@ -237,6 +247,7 @@ async fn an_unconfirmed_deletion_is_never_reported_as_done() {
     }
     assert_fails(session.read(&path).await, BackendErrorKind::Unavailable, "replicas");
     assert_eq!(session.registers(KeyKind::Register, "", "", 10).await.unwrap(), [register("r")]);
+
     pair.heal().await;
     assert_eq!(soon(retry_transient(async || session.read(&path).await)).await, None);
     assert_eq!(pair.primary.keys("*:register*").await, [key("register:!format")], "no tombstone is left");

@@ -52,17 +52,21 @@ async fn the_password_of_sentinels_is_read_again() {
         sentinel.endpoint(),
         file.display()
     );
+
     fs::write(&file, "wrong").unwrap();
     assert_eq!(leasehold::connect(&url).await.unwrap_err().kind(), ErrorKind::Unauthenticated);
+
     fs::write(&file, "old").unwrap();
     let node = leasehold::connect(&url).await.unwrap();
     let guard = node.mutex("a").lock().await.unwrap();
+
     let mut admin = RedisClient::connect(&sentinel.endpoint()).await.unwrap();
     admin.command(&["AUTH", "old"]).await.unwrap();
     assert_eq!(
         admin.command(&["ACL", "SETUSER", "default", "resetpass", ">new"]).await.unwrap().text(),
         "OK"
     );
+
     fs::write(&file, "new").unwrap();
     reconnect(&primary, &node).await;
     guard.release().await.unwrap();
@@ -74,16 +78,19 @@ async fn a_refused_channel_fails_only_its_own_wait() {
     server.command(&["ACL", "SETUSER", "few", "on", ">pw", "~*", "+@all", "resetchannels", "&*ok*"]).await;
     let admin = coordinator(&server.endpoint(), LONG_TTL).await;
     let user = leasehold::connect(&format!("redis://few:pw@{}?ttl=10m", server.endpoint())).await.unwrap();
+
     let names = ["ok1", "ok2", "secret", "ok3", "ok4"];
     for name in names {
         admin.barrier(name).set().await.unwrap();
     }
+
     let [first, second, refused, third, fourth] = names.map(|name| {
         let barrier = user.barrier(name);
         tokio::spawn(async move { barrier.wait().await })
     });
     assert_eq!(soon(refused).await.unwrap().unwrap_err().kind(), ErrorKind::PermissionDenied);
     until(async || server.command(&["PUBSUB", "CHANNELS"]).await.texts().len() == 4).await;
+
     for name in names {
         admin.barrier(name).lift().await.unwrap();
     }

@@ -63,11 +63,13 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
     let observer = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
     let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&sentinels).await).await;
     let writer = node(&sentinels).await;
+
     let primary = sentinels.primary().await;
     replicated(primary).await;
     fail_over(&sentinels, primary).await;
     assert!(guard.held().is_held(), "a failover within the TTL is survived");
     line.release_and_assert_order(guard).await;
+
     // The old primary restarts and briefly considers itself primary. No client uses it.
     primary.restart().await;
     soon(writer.register("r").write("v")).await.unwrap();
@@ -106,6 +108,7 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let before = sentinels.primary().await;
     replicated(before).await;
+
     // The sentinel refuses until it has seen the replica in a good state.
     until(async || {
         let mut sentinel = RedisClient::connect(&sentinels.endpoints()[0]).await.unwrap();
@@ -114,6 +117,7 @@ async fn a_primary_that_is_demoted_is_left_for_its_successor() {
     })
     .await;
     until(async || sentinels.primary().await.endpoint() != before.endpoint()).await;
+
     let token = guard.fencing_token();
     soon(release(guard)).await;
     assert!(soon(waiting).await.unwrap().unwrap().fencing_token() > token);
@@ -129,9 +133,11 @@ async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
     let old = sentinels.primary().await;
     let backend = RedisBackend::new(config(&sentinels)).unwrap();
     let holder = patient_builder(backend).ttl(TTL).request_timeout(TTL).connect().await.unwrap();
+
     let session = session_of(&holder);
     let guard = holder.mutex("a").lock().await.unwrap();
     replicated(old).await;
+
     old.pause();
     tokio::join!(release(guard), async {
         // Only the new primary can reply to this read.
@@ -140,6 +146,7 @@ async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
         old.resume();
     });
     until(async || sentinels.primary().await.endpoint() != old.endpoint()).await;
+
     soon(node(&sentinels).await.mutex("a").lock()).await.unwrap().release().await.unwrap();
     soon(holder.mutex("a").lock()).await.unwrap().release().await.unwrap();
     assert_eq!(session_of(&holder), session, "the session survives");
@@ -160,11 +167,13 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     let guard = first.mutex("a").lock().await.unwrap();
     let session = first.status().borrow().session.clone();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
+
     let primary = sentinels.primary().await;
     replicated(primary).await;
     replicas_forget(&sentinels, primary).await;
     let failed_at = Instant::now();
     fail_over(&sentinels, primary).await;
+
     // The new primary knows neither the session nor its entry. If the holder reconnects first, its
     // renewal reports the ended session. If the waiter does, its new entry reveals the removal.
     let lost = soon(guard.lost()).await.reason();
@@ -174,6 +183,7 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     assert!(next.fencing_token() > guard.fencing_token(), "the clock keeps tokens increasing");
     assert!(!guard.held().is_held(), "the loss is permanent");
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
+
     soon(next.release()).await.unwrap();
     soon(first.mutex("a").lock()).await.unwrap().release().await.unwrap();
     assert_ne!(first.status().borrow().session, session, "the session did not come back");
@@ -186,20 +196,24 @@ async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them
     let before = node(&sentinels).await;
     before.mutex("a").lock().await.unwrap().release().await.unwrap();
     let primary = sentinels.primary().await;
+
     // Simulate a primary with a clock an hour ahead.
     for counter in primary.keys("*:seq").await {
         let number: u64 = primary.command(&["GET", &counter]).await.text().parse().unwrap();
         primary.command(&["SET", &counter, &format!("{:016}", number + 3_600_000_000)]).await;
     }
     let guard = before.mutex("a").lock().await.unwrap();
+
     replicated(primary).await;
     replicas_forget(&sentinels, primary).await;
     fail_over(&sentinels, primary).await;
     soon(guard.lost()).await;
+
     let after = node(&sentinels).await;
     let fallen = soon(after.mutex("a").lock()).await.unwrap();
     assert!(fallen.fencing_token() < guard.fencing_token(), "the token decreases, as documented");
     fallen.release().await.unwrap();
+
     let url =
         format!("redis+sentinel://{}/{}?epoch=1", sentinels.endpoints().join(","), RedisSentinels::NAME);
     let raised = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
@@ -214,19 +228,23 @@ async fn a_register_can_fall_back_in_a_failover() {
     written(session.write(&register("r"), write("old")).await);
     let primary = sentinels.primary().await;
     replicated(primary).await;
+
     let key = primary.keys("*:register:registers/*").await.remove(0);
     let old = primary.command(&["HGETALL", &key]).await.texts();
     let seen = written(session.write(&register("r"), write("new")).await);
     replicated(primary).await;
+
     // As if the second write had not arrived.
     for replica in sentinels.servers().iter().filter(|server| server.endpoint() != primary.endpoint()) {
         replica.command(&["CONFIG", "SET", "replica-read-only", "no"]).await;
         replica.command(&[&["HSET".to_owned(), key.clone()], &old[..]].concat()).await;
     }
+
     fail_over(&sentinels, primary).await;
     let read = soon(retry_transient(async || session.read(&register("r")).await)).await.unwrap();
     assert_eq!(read.value, "old", "the failover undid the write");
     assert!(read.version < seen);
+
     let waiting = tokio::spawn({
         let session = session.clone();
         async move { session.register_changed(&register("r"), seen).await }
@@ -312,19 +330,24 @@ async fn sentinel_refusal_is_reported() {
         .config_line("requirepass pass");
     let sentinel: Server<Sentinel> = Server::start(options).await;
     let config = |name: &str| RedisConfig::sentinel(name, [sentinel.endpoint()]);
+
     for wrong in [config("mymaster"), config("mymaster").sentinel_password("hunter2")] {
         let opened = try_open(wrong).await;
         let error = assert_fails(opened, BackendErrorKind::Unauthenticated, &sentinel.endpoint());
         assert!(!error.to_string().contains("hunter2"), "{error}");
     }
+
     let opened = try_open(config("other").sentinel_password("pass")).await;
     assert_fails(opened, BackendErrorKind::InvalidConfig, "\"other\"");
+
     try_open(config("mymaster").sentinel_password("pass")).await.unwrap().close().await;
     try_open(config("mymaster").sentinel_user("default", "pass")).await.unwrap().close().await;
+
     let url = format!("redis+sentinel://{}/mymaster/team/prod?sentinel_password=pass", sentinel.endpoint());
     let coordinator = leasehold::connect(&url).await.unwrap();
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     assert!(primary.keys("{team/prod}:*").await.iter().any(|key| key.ends_with(":seq")));
+
     let backend = RedisBackend::new(config("mymaster").sentinel_password("pass")).unwrap();
     let reports = backend.server_reports(Duration::from_secs(2)).await.unwrap();
     assert_eq!(reports.iter().map(|report| &report.endpoint).collect::<Vec<_>>(), [&endpoint]);

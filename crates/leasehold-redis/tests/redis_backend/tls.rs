@@ -51,17 +51,20 @@ async fn a_server_with_the_right_certificate_is_used_for_everything() {
     let ids = AttemptIds::new().unwrap();
     let queue = session.queue(&lock("a"));
     let theirs = other.queue(&lock("a"));
+
     let first = enqueue(&*queue, &ids).await;
     let second = enqueue(&*theirs, &ids).await;
     assert_eq!(contenders(&*theirs).await, [first, second], "subscriptions are secured too");
     withdraw(&*queue, first).await;
     soon(theirs.wait(QueueScope::Whole, entry_target(first))).await.unwrap();
+
     // All connections except this query's use TLS.
     let clients = server.command(&["CLIENT", "LIST"]).await.text();
     let by_tls = clients.lines().filter(|line| line.contains(&format!("laddr={}", server.tls_endpoint())));
     assert_eq!((by_tls.count(), clients.lines().count()), (4 - 1, 4), "{clients}");
     session.close().await;
     other.close().await;
+
     let port = server.tls_endpoint().parse::<std::net::SocketAddr>().unwrap().port();
     let url = format!("rediss://localhost:{port}/?tls_ca={}", authority_file(&server, &authority).display());
     let coordinator = leasehold::connect(&url).await.unwrap();
@@ -128,12 +131,14 @@ async fn renewed_certificates_need_no_restart() {
     let ca = authority_file(&server, &old);
     let (certificate, key) = old.sign_client("app").write(server.dir(), "app");
     let tls = Tls::new().authorities_file(&ca).unwrap().identity_files(&certificate, &key).unwrap();
+
     let node = coordinator_over(config(&server, tls), LONG_TTL).await;
     let guard = node.mutex("kept").lock().await.unwrap();
     let reconnect = async || {
         server.command(&["CLIENT", "KILL", "LADDR", &server.tls_endpoint()]).await;
         soon(node.mutex("other").lock()).await.unwrap().release().await.unwrap();
     };
+
     // The files are in the middle of their renewal.
     std::fs::write(&ca, &new.pem[..100]).unwrap();
     std::fs::remove_file(&key).unwrap();
@@ -155,6 +160,7 @@ async fn renewed_certificates_need_no_restart() {
             key,
         ])
         .await;
+
     reconnect().await;
     guard.release().await.unwrap();
 }

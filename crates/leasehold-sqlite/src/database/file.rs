@@ -93,6 +93,7 @@ impl DatabaseFile {
     fn try_open(path: &Path) -> Result<Self> {
         let clock_shift = location::clock_shift()?;
         create_if_missing(path)?;
+
         let real = path.canonicalize()?;
         location::check_file(&real, Access::WRITE_OK)?;
         location::check_directory(real.parent().unwrap_or(&real), Access::WRITE_OK)?;
@@ -100,6 +101,7 @@ impl DatabaseFile {
         if found.len() > 0 {
             check_ours(&real)?;
         }
+
         let beside = |suffix: &str| with_suffix(&real, suffix);
         let paths = [path.to_owned(), beside("-wal"), beside("-shm")];
         let sessions = SessionFiles::open(beside("-sessions"), found.clone())?;
@@ -108,6 +110,7 @@ impl DatabaseFile {
             check_nothing_planted(&real, &sessions)?;
         }
         remove_stale_log(&paths, &sessions)?;
+
         let before = paths.each_ref().map(|path| FileId::at(path));
         let has_older_connection = OPEN
             .lock()
@@ -149,10 +152,12 @@ impl DatabaseFile {
             _ => return Err(Failure::Busy),
         }
         drop(opening);
+
         let verdict: String = file.connection.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
         if verdict != "ok" {
             return Err(Failure::Refused(Corrupt, format!("the file is damaged: {verdict}"), DAMAGED));
         }
+
         file.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false)?;
         Ok(file)
     }
@@ -260,6 +265,7 @@ pub(super) fn check_ours(path: &Path) -> Result<()> {
     if is_ours(path)? {
         return Ok(());
     }
+
     let cause = "the file is not a leasehold database".into();
     Err(Failure::Refused(InvalidConfig, cause, "use a separate file, such as locks.db"))
 }
@@ -354,6 +360,7 @@ fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) 
 fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags)?;
+
     // Until the file has passed all checks, closing must not copy the log into the file.
     connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, has_log)?;
     // The caller repeats a busy request, with shorter delays than SQLite's.
@@ -363,6 +370,7 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
     // A long read of another program inflates the log.
     connection.query_row(&format!("PRAGMA journal_size_limit = {MAX_LOG_BYTES}"), [], |_| Ok(()))?;
+
     if !has_tables(&connection)? {
         let schema = include_str!("../schema.sql");
         // The header is written before there is a log, so `is_ours` finds the id.
@@ -370,6 +378,7 @@ fn connect(path: &Path, has_log: bool) -> Result<Connection> {
             "PRAGMA page_size = {PAGE_BYTES}; BEGIN; PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {FORMAT}; {schema} COMMIT"
         ))?;
     }
+
     connection.query_row("PRAGMA journal_mode = WAL", [], |_| Ok(()))?;
     // The first read opens the log.
     connection.query_row("PRAGMA user_version", [], |_| Ok(()))?;

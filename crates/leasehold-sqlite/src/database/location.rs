@@ -74,6 +74,7 @@ pub(super) fn clock_shift() -> Result<i64> {
         }
         offsets => offsets.unwrap_or_default(),
     };
+
     let line = offsets.lines().find_map(|line| line.strip_prefix("boottime")).unwrap_or_default();
     let mut numbers = line.split_whitespace().filter_map(|number| number.parse::<i64>().ok());
     let seconds = numbers.next().unwrap_or(0);

@@ -79,6 +79,7 @@ impl Database {
         let path = Arc::<Path>::from(path);
         let (jobs, received) = mpsc::channel();
         let database = Self { path: path.clone(), jobs, turn: Arc::default(), request_timeout };
+
         thread::Builder::new().name("leasehold-sqlite".into()).spawn(move || {
             let mut state = ThreadState { path, session, file: None, was_opened: false };
             for job in received {
@@ -107,12 +108,14 @@ impl Database {
     ) -> std::result::Result<T, BackendError> {
         let give_up_at = Instant::now() + limit * 9 / 10;
         let mut idempotency = Idempotency::ReadOnly;
+
         let request = async {
             let turn =
                 if access == Access::Renewal { None } else { Some(self.turn.clone().lock_owned().await) };
             if access != Access::Read {
                 idempotency = Idempotency::AtMostOnce;
             }
+
             let (reply, replied) = oneshot::channel();
             let _ = self.jobs.send(Box::new(move |state| {
                 let result = state.run(access, give_up_at, &work);
@@ -121,6 +124,7 @@ impl Database {
             }));
             replied.await.unwrap_or(Err(Failure::SessionEnded))
         };
+
         let result = timeout(limit, request).await.unwrap_or_else(|_| {
             let cause = format!("the request has not ended within {limit:?}");
             Err(Failure::Refused(idempotency.no_response_kind(), cause, "check the load of the disk"))
@@ -136,6 +140,7 @@ impl ThreadState {
         let mut backoff = Backoff::new(max_pause / 40, max_pause);
         let begun = Instant::now();
         let mut may_reuse_log = true;
+
         loop {
             match self.transact(access, work) {
                 Err(Failure::Busy) if Instant::now() < give_up_at => {
@@ -164,6 +169,7 @@ impl ThreadState {
             self.file = Some(DatabaseFile::open(&self.path)?);
             self.was_opened = true;
         }
+
         let file = self.file.as_mut().ok_or(Failure::SessionEnded)?;
         match file.check_in_place() {
             Err(Failure::SessionEnded) => {
@@ -172,9 +178,11 @@ impl ThreadState {
             }
             checked => checked?,
         }
+
         if matches!(access, Access::Write | Access::Durable) {
             file.limit_log()?;
         }
+
         let DatabaseFile { ref connection, ref sessions, clock_shift, .. } = *file;
         let tx = Transaction {
             connection,
@@ -183,6 +191,7 @@ impl ThreadState {
             session: &self.session,
             removed: Default::default(),
         };
+
         let result = commit(&tx, access, work);
         if !file.connection.is_autocommit() {
             tx.execute("ROLLBACK", [])?;
@@ -196,10 +205,12 @@ fn commit<T>(tx: &Transaction<'_>, access: Access, work: &impl Work<T>) -> Resul
         tx.execute("BEGIN", [])?;
         return work(tx);
     }
+
     let level =
         if access == Access::Durable { "PRAGMA synchronous = FULL" } else { "PRAGMA synchronous = NORMAL" };
     tx.connection.execute_batch(level)?;
     tx.execute("BEGIN IMMEDIATE", [])?;
+
     let before = tx.revision()?.cast_signed();
     let value = work(tx)?;
     let watchers = tx.texts("SELECT session FROM watches WHERE changed_at > ?", [before])?;

@@ -59,6 +59,7 @@ impl SessionFiles {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error.into()),
             _ => {}
         }
+
         // The files can end sessions and condemn the log, so only users of the database own them.
         let found = directory.symlink_metadata()?;
         let files = Self { directory, database };
@@ -74,6 +75,7 @@ impl SessionFiles {
                 Err(error) => return Err(Failure::Io(error.into())),
             }
         }
+
         let cause = "its directory with the suffix -sessions belongs to another user".into();
         Err(Failure::Refused(
             PermissionDenied,
@@ -128,6 +130,7 @@ impl SessionFiles {
     pub(super) fn create_for(&self, session: &str) -> io::Result<OwnFiles> {
         let lock = self.create(&self.path(session, "lock"))?;
         lock.try_lock()?;
+
         nix::unistd::mkfifo(&self.path(session, "pipe"), nix::sys::stat::Mode::S_IRWXU)?;
         let pipe = self.open_pipe(session)?;
         self.share(&pipe)?;

@@ -40,15 +40,18 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
         }
         Err(error) => return Err(error.into()),
     };
+
     location::check_file(&real, Access::READ_OK)?;
     location::check_directory(real.parent().unwrap_or(&real), Access::EXEC_OK)?;
     let database = real.metadata()?;
     if database.len() == 0 {
         return Ok(T::default());
     }
+
     let sessions = &SessionFiles { directory: with_suffix(&real, "-sessions"), database };
     let paths = ["", "-wal", "-shm"].map(|suffix| with_suffix(&real, suffix));
     let before = register_open(&paths);
+
     let is_current = |log| !sessions.is_log_of_another_file(log, FileId::of(&sessions.database));
     let is_in_use = || before[INDEX].is_some() || paths[LOG].metadata().is_ok_and(|log| log.len() > 0);
     let has_log = before[LOG].is_some_and(is_current) && is_in_use();
@@ -70,6 +73,7 @@ pub(crate) fn read<T: Default>(path: &Path, work: impl Fn(&Transaction<'_>) -> R
         }
         return Err(Failure::Busy);
     }
+
     let was_written = real.metadata()?.modified().ok() != sessions.database.modified().ok();
     match result {
         _ if !has_log && was_written => Err(Failure::Busy),

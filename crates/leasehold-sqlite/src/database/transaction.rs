@@ -86,6 +86,7 @@ impl Transaction<'_> {
     pub(crate) fn open_session(&self, ttl: Duration) -> Result<OwnFiles> {
         self.clean_up()?;
         let files = self.sessions.create_for(self.session)?;
+
         let ttl = ttl.as_millis() as i64;
         let lock_file = FileId::of(&files.lock.metadata()?).to_string();
         self.execute(
@@ -112,9 +113,11 @@ impl Transaction<'_> {
         if !is_due {
             return Ok(());
         }
+
         let mut known = self.texts("SELECT id FROM sessions", [])?;
         known.push(self.session.to_owned());
         self.sessions.remove_except(&known);
+
         self.remove_sessions_that_are_over()
     }
 

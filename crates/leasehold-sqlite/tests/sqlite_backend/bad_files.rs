@@ -25,6 +25,7 @@ async fn a_foreign_file_is_refused_and_nothing_is_written() {
         &|place| database(place, "DELETE"),
         &|place| database(place, "WAL"),
     ];
+
     for make in makers {
         let place = Place::new();
         make(&place);
@@ -42,6 +43,7 @@ async fn a_damaged_file_is_refused_and_left_as_it_was() {
     // Damage in an unused page would do no harm.
     place.admin().execute_batch("VACUUM").unwrap();
     let sound = fs::read(place.file()).unwrap();
+
     for page in 0..sound.len() as u64 / PAGE {
         for is_truncated in [false, true] {
             fs::write(place.file(), &sound).unwrap();
@@ -49,6 +51,7 @@ async fn a_damaged_file_is_refused_and_left_as_it_was() {
             // The first 100 bytes are the header, without which the file is foreign.
             let at = (page * PAGE).max(100);
             if is_truncated { file.set_len(at) } else { file.write_all_at(&[0xa5; 900], at) }.unwrap();
+
             let damaged = fs::read(place.file()).unwrap();
             assert_refused(&place.file(), Corrupt, "restore a backup").await;
             assert!(fs::read(place.file()).unwrap() == damaged, "page {page}");

@@ -118,12 +118,14 @@ async fn tokens_and_registers_are_flushed_before_the_caller_sees_them() {
     let trace = log.path("trace");
     let strace =
         ["strace", "-fy", "-e", "trace=pwrite64,fsync,fdatasync,write", "-o", trace.to_str().unwrap()];
+
     let mut worker = start_worker(&place.url(LONG_TTL), &strace);
     for (command, reply) in [("write", "written"), ("lock", "held"), ("release", "released")] {
         worker.request(command, reply).await;
     }
     worker.close_input();
     worker.wait().await;
+
     let trace = fs::read_to_string(trace).unwrap();
     let mut rest = trace.split_once("\"connected").unwrap().1;
     for (reply, expected) in [("\"written", 1), ("\"held", 1), ("\"released", 0)] {

@@ -166,10 +166,12 @@ async fn a_reader_creates_no_file_and_never_locks_the_owner_out() {
         let mut reader = start_at(&format!("{}&read_only=true", place.url(LONG_TTL)), user);
         reader.request("who", "contenders 0").await;
         assert!(place.contents().is_empty());
+
         place.create().await;
         let before = place.contents();
         reader.request("who", "contenders 0").await;
         assert!(place.contents() == before);
+
         // The log comes and goes during the reads.
         let is_done = std::cell::Cell::new(false);
         let jobs = async {
@@ -188,6 +190,7 @@ async fn a_reader_creates_no_file_and_never_locks_the_owner_out() {
             }
         };
         tokio::join!(jobs, reads);
+
         let mut owner = start_as(&place, 60_001);
         owner.request("lock", "held").await;
         reader.request("who", "contenders 1").await;

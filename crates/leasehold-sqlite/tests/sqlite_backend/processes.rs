@@ -101,6 +101,7 @@ async fn clocks_of_other_processes_have_no_effect() {
     let in_time_namespace = ["unshare", "--time", "--boottime=86400", "--fork", "--kill-child"];
     let node = place.connect().await;
     let mutex = node.mutex("a");
+
     for (wrapper, offset) in [
         (&with_wall_clock[..], ClockOffset::Forward(DAY)),
         (&with_wall_clock, ClockOffset::Back(DAY)),
@@ -112,9 +113,11 @@ async fn clocks_of_other_processes_have_no_effect() {
         waiter.send("lock").await;
         until_queued(&node, "a", 2).await;
         assert!(timeout(A_WHILE, waiter.expect("held")).await.is_err(), "{wrapper:?}");
+
         let before = guard.fencing_token();
         guard.release().await.unwrap();
         assert!(waiter.expect("held").await.parse::<FencingToken>().unwrap() > before);
+
         clock.set(ClockOffset::Forward(DAY * 2));
         assert!(is_busy(mutex.try_lock_for(A_WHILE).await), "{wrapper:?}");
         waiter.request("release", "released").await;

@@ -62,6 +62,7 @@ async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
         old.request("write", "written").await;
         place.pause(&old);
         shell(&place, script);
+
         let coordinator = place.connect().await;
         let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
         assert!(guard.fencing_token() > token, "{script}");
@@ -70,6 +71,7 @@ async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
             None,
             "{script}: the old log was applied"
         );
+
         old.resume();
         old.request("lost", "lost").await;
         old.send("lock").await;
@@ -125,6 +127,7 @@ async fn a_deleted_index_does_not_give_the_log_two_writers() {
     let mut old = start_worker(&place.url(LONG_TTL), &[]);
     let trace = place.path("trace");
     old.expect("connected").await;
+
     // Delays the worker's next write to the log.
     let mut strace = std::process::Command::new("strace")
         .args(["-f", "-e", "trace=pwrite64", "-e", "inject=pwrite64:delay_enter=3s:when=1", "-p"])
@@ -133,17 +136,20 @@ async fn a_deleted_index_does_not_give_the_log_two_writers() {
         .spawn()
         .unwrap();
     until(async || fs::read_to_string(&trace).unwrap().contains("attached")).await;
+
     old.send("write").await;
     until(async || fs::read_to_string(&trace).unwrap().contains("pwrite64")).await;
     fs::remove_file(place.path("locks.db-shm")).unwrap();
     // The worker notices the deletion at its next request.
     old.send("write").await;
+
     let coordinator = leasehold::connect(&(place.url(LONG_TTL) + "&connect_timeout=2m")).await.unwrap();
     coordinator.register("new").write("value").await.unwrap();
     let reply = old.line().await.unwrap();
     old.kill().await;
     strace.wait().unwrap();
     let _ = coordinator.shutdown(TEST_TIMEOUT).await;
+
     let next = place.connect().await;
     assert!(next.register("new").read().await.unwrap().is_some(), "the new session's write is lost");
     let is_kept = next.register("r").read().await.unwrap().is_some();

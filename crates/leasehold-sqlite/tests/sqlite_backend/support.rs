@@ -108,6 +108,7 @@ async fn obey(url: &str) -> Result<(), Error> {
     let coordinator = leasehold::connect(url).await?;
     let mut commands = commands();
     println!("connected");
+
     let mut guard = None;
     while let Some(command) = commands.recv().await {
         match command.as_str() {
@@ -127,5 +128,6 @@ async fn obey(url: &str) -> Result<(), Error> {
             _ => panic!("unknown command {command}"),
         }
     }
+
     coordinator.shutdown(Duration::ZERO).await
 }

@@ -11,9 +11,11 @@ use super::table::{behaviours, find_reason, reasons, row};
 pub fn document(backends: &[String]) -> String {
     let reasons = reasons();
     let mut notes: Vec<&str> = Vec::new();
+
     let mut text = format!("| # | behaviour | {} |\n", backends.join(" | "));
     text.push_str(&"|---".repeat(backends.len() + 2));
     text.push_str("|\n");
+
     for (number, what) in behaviours() {
         let cells = backends.iter().map(|backend| {
             let Some((_, _, reason)) = find_reason(&reasons, number, backend) else {
@@ -27,6 +29,7 @@ pub fn document(backends: &[String]) -> String {
         });
         text += &row(number, what, cells);
     }
+
     text.push('\n');
     for (note, place) in notes.iter().zip(1..) {
         let _ = writeln!(text, "{place}. {note}");

@@ -169,42 +169,52 @@ where
     let service = backend.name();
     let (filters, mut arguments) = command_line();
     let everything = is_nightly() || arguments.ignored || arguments.include_ignored;
+
     let mut planned = plan(service, backend.capabilities(), everything);
     for (name, reason) in skipped {
         let case = planned.iter_mut().find(|case| case.run.case == *name);
         case.unwrap_or_else(|| panic!("no case is named {name}")).run.outcome =
             CaseOutcome::NotRun((*reason).to_owned());
     }
+
     let matches =
         |name: &str, filter: &str| if arguments.exact { name == filter } else { name.contains(filter) };
     planned.retain(|case| filters.is_empty() || filters.iter().any(|filter| matches(&case.run.case, filter)));
+
     let ignore_reason = ignore_reason.filter(|_| !is_nightly());
     let usual = plan(service, backend.capabilities(), is_nightly()).into_iter();
     let usual: HashSet<String> =
         usual.filter(|case| case.skip_reason().is_none()).map(|case| case.run.case).collect();
+
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let per_core = if service == "memory" { CASES_PER_CORE_IN_MEMORY } else { CASES_PER_CORE };
     arguments.test_threads.get_or_insert(cores * per_core);
+
     let count = planned.len() as u64;
     let not_run: Vec<CaseRun> =
         planned.iter().filter(|p| p.skip_reason().is_some()).map(|p| p.run.clone()).collect();
+
     let trials = planned.into_iter().map(|planned| {
         let name = planned.run.case.clone();
         if let Some(reason) = planned.skip_reason().or(ignore_reason.filter(|_| !everything)) {
             let trial = Trial::ignorable_test(name, || Ok(Completion::ignored()));
             return trial.with_kind(format!("not run: {reason}")).with_ignored_flag(true);
         }
+
         let is_ignored = ignore_reason.is_some() || !usual.contains(&name);
         Trial::test(name, move || run(planned, make_service)).with_ignored_flag(is_ignored)
     });
+
     let conclusion = libtest_mimic::run(&arguments, trials.collect());
     if arguments.list {
         return ExitCode::SUCCESS;
     }
+
     let libtest_mimic::Conclusion { num_filtered_out, num_passed, num_failed, num_ignored, .. } = conclusion;
     if filters.is_empty() && num_filtered_out == 0 && num_ignored < count {
         not_run.iter().for_each(CaseRun::write);
     }
+
     println!("conformance of {service}: {num_passed} passed, {num_failed} failed, {num_ignored} not run");
     if num_filtered_out + num_passed + num_failed + num_ignored != count {
         println!("{count} cases were planned, but some have no result");

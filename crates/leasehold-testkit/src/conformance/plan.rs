@@ -73,6 +73,7 @@ impl PlannedCase {
 /// fast, so it always runs everything.
 pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) -> Vec<PlannedCase> {
     let everything = everything || service == "memory";
+
     let contract = contract::CASES.iter().map(|case| (format!("contract::{}", case.name), case));
     let recipes = recipes::SUITES.iter().flat_map(|(suite, cases)| {
         cases.iter().map(move |case| (format!("recipes::{suite}::{}", case.name), case))
@@ -91,6 +92,7 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
             body: Box::new(case.run),
         }
     };
+
     // These cases come first, because most of their time is waiting.
     let over_network = NETWORK_SUITES
         .iter()
@@ -100,10 +102,12 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     for case in &mut planned {
         case.skip_if_declared(&reasons);
     }
+
     planned.extend(contract.map(plain));
     let sample = if everything { AdapterSample::All } else { AdapterSample::of(service) };
     planned.extend(plan_mutex_cases(service, sample));
     planned.extend(recipes.map(plain));
+
     if everything {
         planned.extend(plan_layout_cases(service, capabilities));
     } else {
@@ -227,6 +231,7 @@ fn plan_mutex_case(
         "mutex" => "mutex".to_owned(),
         other => format!("as_{other}"),
     };
+
     PlannedCase {
         run: CaseRun {
             case: format!("{suite}::{}", case.name),
@@ -306,6 +311,7 @@ mod tests {
         speaks.client_layouts =
             &[(ClientLayout::Curator, KeyKind::Mutex), (ClientLayout::Kazoo, KeyKind::Mutex)];
         let all = plan("x", speaks, true);
+
         let names: HashSet<_> = all.iter().map(|planned| &planned.run.case).collect();
         assert_eq!(names.len(), all.len());
     }
@@ -319,6 +325,7 @@ mod tests {
         let unskipped_cases = |service, everything| {
             unskipped_cases(service, everything).into_iter().filter(is_sampled).collect::<Vec<_>>()
         };
+
         for service in ["etcd", "redis", "zookeeper"] {
             let selected = unskipped_cases(service, false);
             let of = |planned: &[PlannedCase], adapter: &str| {
@@ -337,6 +344,7 @@ mod tests {
                 );
             }
         }
+
         // Together, the three services cover every pair of case and adapter.
         let over_all: HashSet<String> = ["etcd", "redis", "zookeeper"]
             .iter()
@@ -365,14 +373,17 @@ mod tests {
             (ClientLayout::Kazoo, KeyKind::Election),
             (ClientLayout::Curator, KeyKind::Semaphore),
         ];
+
         let run = |everything| {
             let planned = plan("x", speaks, everything);
             let in_layouts = planned.iter().filter(|planned| planned.run.backend.contains(LAYOUT_SEPARATOR));
             in_layouts.filter(|planned| planned.skip_reason().is_none()).count()
         };
+
         let cases = mutex::CASES.len() - SKIPPED_IN_LAYOUTS.len() - LOST_ENQUEUE_REPLY_CASES.len();
         // One case does not apply to the election.
         assert_eq!((run(true), run(false)), (3 * cases - 1, 0));
+
         for name in SKIPPED_IN_LAYOUTS.map(|(name, _)| name).into_iter().chain(LOST_ENQUEUE_REPLY_CASES) {
             assert!(mutex::CASES.iter().any(|case| case.name == name), "{name}");
         }
@@ -385,6 +396,7 @@ mod tests {
             planned.retain(|case| case.run.case.starts_with("operators::"));
             planned.iter().filter_map(|case| case.skip_reason().map(str::to_owned)).collect::<Vec<_>>()
         };
+
         assert_eq!(skipped("new"), [""; 0]);
         assert_eq!(skipped("etcd"), ["etcd has no connection limit"]);
     }
@@ -398,6 +410,7 @@ mod tests {
             let case = planned.iter().find(|planned| planned.run.case.ends_with(name)).expect(name);
             case.skip_reason().map(str::to_owned)
         };
+
         assert_eq!(
             reason("conditional_write_succeeds_only_if_the_entry_exists").unwrap(),
             "the backend does not declare conditional_writes"

@@ -42,6 +42,7 @@ impl BehaviourTable {
             totals: BTreeMap::new(),
             reasons: reasons(),
         };
+
         let mut last: BTreeMap<(&str, &str), &CaseRun> = BTreeMap::new();
         for run in runs {
             let of = match run.outcome {
@@ -51,6 +52,7 @@ impl BehaviourTable {
             };
             table.totals.entry(run.backend.clone()).or_default()[of] += 1;
             last.insert((&run.backend, &run.case), run);
+
             if run.outcome == CaseOutcome::Passed {
                 for behaviour in &run.behaviours {
                     let cell = table.cells.entry((*behaviour, run.backend.clone())).or_default();
@@ -58,9 +60,11 @@ impl BehaviourTable {
                 }
             }
         }
+
         let failed = last.into_values().filter(|run| run.outcome == CaseOutcome::Failed);
         let failed = failed.map(|run| format!("{} failed on {}", run.case, run.backend));
         let mut errors: Vec<_> = failed.collect();
+
         for (behaviour, _) in behaviours() {
             for backend in &table.backends {
                 let ran = table.cells.contains_key(&(behaviour, backend.clone()));
@@ -74,6 +78,7 @@ impl BehaviourTable {
                 errors.push(format!("behaviour {behaviour} on {backend} {problem}"));
             }
         }
+
         (table, errors)
     }
 
@@ -114,6 +119,7 @@ impl fmt::Display for BehaviourTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&row("#", "behaviour", self.backends.iter().cloned()))?;
         f.write_str(&row("---", "---", self.backends.iter().map(|_| "---".to_owned())))?;
+
         for (number, what) in behaviours() {
             let cells =
                 self.backends.iter().map(|backend| match self.cells.get(&(number, backend.clone())) {
@@ -126,6 +132,7 @@ impl fmt::Display for BehaviourTable {
                 });
             f.write_str(&row(number, what, cells))?;
         }
+
         let totals = self.backends.iter().map(|backend| {
             let [passed, failed, not_run] = self.totals.get(backend).copied().unwrap_or_default();
             format!("{passed} passed, {failed} failed, {not_run} not run")
@@ -215,15 +222,19 @@ mod tests {
             run("e", &[5], "new", "", CaseOutcome::Passed),
         ];
         let (table, errors) = BehaviourTable::from_runs(&runs, ["other".to_owned()]);
+
         let text = table.to_string();
         let row = |number: u32| text.lines().find(|row| row.starts_with(&format!("| {number} |"))).unwrap();
         assert!(row(1).ends_with("| 2 (election 1, mutex 1) | **nothing** |"), "{}", row(1));
         assert!(row(5).contains("| 1 |"), "{}", row(5));
+
         let empty = |behaviour, backend: &str| format!("behaviour {behaviour} on {backend} {UNPROVEN}");
         assert!(errors.contains(&empty(1, "other")) && !errors.contains(&empty(1, "new")));
         assert!(errors.contains(&empty(3, "new")), "a skipped case proves nothing");
+
         let failed = |case: &str| format!("{case} failed on new");
         assert!(errors.contains(&failed("d")) && !errors.contains(&failed("e")), "the last run decides");
+
         // A skip reason for all backends also covers a new backend.
         assert!(!errors.contains(&empty(76, "new")), "{errors:?}");
         assert!(row(76).contains("– "), "{}", row(76));

@@ -37,11 +37,13 @@ pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let absurd = [0, u64::from(u32::MAX), 1 << 32, 1 << 53, (1 << 63) - 1, 1 << 63, u64::MAX];
+
     for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "r");
         for version in [0, 1, u64::MAX] {
             assert_eq!(try_delete(&session, &register, version).await, DeleteOutcome::VersionDiffers);
         }
+
         let [first, version] = write_twice(&session, &register).await;
         let near = [first, version + 1, version + (1 << 32)];
         for wrong in absurd.into_iter().chain(near) {
@@ -52,6 +54,7 @@ pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
             );
         }
         assert_eq!(read(&session, &register).await, Some(VersionedValue { value: "second".into(), version }));
+
         // This session has never read the register.
         delete(&other, &register, version).await;
         for session in [&session, &other] {
@@ -66,6 +69,7 @@ pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
 pub(super) async fn versions_rise_across_deletions(fixture: Fixture) {
     let sessions = [fixture.session().await, fixture.session().await];
     let register = fixture.register("r");
+
     let mut last = 0;
     for (round, writes) in [5, 1, 3, 1, 1, 2].into_iter().enumerate() {
         let session = &sessions[round % 2];
@@ -77,6 +81,7 @@ pub(super) async fn versions_rise_across_deletions(fixture: Fixture) {
         }
         delete(&sessions[round / 3], &register, last).await;
     }
+
     for session in sessions {
         session.close().await;
     }
@@ -90,6 +95,7 @@ async fn assert_earlier_versions_fail(fixture: &Fixture, template: RegisterWrite
     let stale = fixture.session().await;
     let other = fixture.session().await;
     let stale_write = |version| RegisterWrite { if_version: Some(version), ..template.clone() };
+
     // A refused request may refresh a session's cache. So each first request has its own register.
     for knowledge in ["written", "read", "watched", "deleted", "none"] {
         for deletes_first in [false, true] {
@@ -101,8 +107,10 @@ async fn assert_earlier_versions_fail(fixture: &Fixture, template: RegisterWrite
                 "watched" => assert_eq!(wait_for_new_version(&stale, &register, 0).await, second),
                 _ => {}
             }
+
             delete(if knowledge == "deleted" { &stale } else { &other }, &register, second).await;
             let [_, version] = write_twice(&other, &register).await;
+
             for old in [second, first] {
                 for deletes in [deletes_first, !deletes_first] {
                     let is_refused = match deletes {
@@ -115,6 +123,7 @@ async fn assert_earlier_versions_fail(fixture: &Fixture, template: RegisterWrite
                     assert!(is_refused, "{register} accepts {old} at {version}; deletion: {deletes}");
                 }
             }
+
             apply(&stale, &register, stale_write(version)).await;
         }
     }
@@ -159,10 +168,12 @@ pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let register = fixture.register("r");
+
     for (deleter, recreates) in [(&other, false), (&other, true), (&session, false), (&session, true)] {
         let seen = apply(&other, &register, write("value", Some(0))).await;
         // Otherwise a stale copy of the register could end the waits.
         assert_eq!(wait_for_new_version(&session, &register, 0).await, seen);
+
         let wait = || wait_for_new_version(&session, &register, seen);
         let (first, second, now) = futures::join!(wait(), wait(), async {
             sleep(QUIET_PERIOD / 10).await;
@@ -171,6 +182,7 @@ pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
         });
         assert!([0, now].contains(&first) && [0, now].contains(&second), "{first}, {second}, {now}");
         assert_eq!(wait().await, now, "an earlier deletion is reported immediately");
+
         if recreates {
             delete(&other, &register, now).await;
         }
@@ -185,10 +197,12 @@ pub(super) async fn a_deletion_during_a_cut_is_not_missed(fixture: Fixture) {
     let recreated = fixture.register("recreated");
     let first = apply(&other, &deleted, write("value", Some(0))).await;
     let second = apply(&other, &recreated, write("value", Some(0))).await;
+
     let wait = async |register, seen| {
         let waited = soon("the wait survives the cut", session.register_changed(register, seen)).await;
         waited.expect("the wait succeeds");
     };
+
     futures::join!(wait(&deleted, first), wait(&recreated, second), async {
         sleep(QUIET_PERIOD / 5).await;
         fixture.service.cut().await;
@@ -205,6 +219,7 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
     let register = fixture.register("r");
     let deleted_bytes = Cell::new(0);
     let versions = RefCell::new(HashSet::new());
+
     join_all(sessions.iter().map(async |session| {
         let mut written = 0;
         while written < EACH {
@@ -212,12 +227,14 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
             let (value, seen) = seen.map_or((Bytes::new(), 0), |seen| (seen.value, seen.version));
             // Let the remaining sessions read in between, even if the backend never yields.
             yield_now().await;
+
             if value.len() >= 2 {
                 if try_delete(session, &register, seen).await == DeleteOutcome::Deleted {
                     deleted_bytes.set(deleted_bytes.get() + value.len());
                 }
                 continue;
             }
+
             let new = write([&value[..], b"+"].concat(), Some(seen));
             if let RegisterWriteOutcome::Written { version } = put(session, &register, new).await {
                 assert!(versions.borrow_mut().insert(version), "{version} was given twice");
@@ -226,6 +243,7 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
         }
     }))
     .await;
+
     let left = read(&sessions[0], &register).await.map_or(0, |left| left.value.len());
     assert_eq!(deleted_bytes.get() + left, EACH * sessions.len());
 }
@@ -258,10 +276,12 @@ pub(super) async fn a_deletion_leaves_no_data(fixture: Fixture) {
         keys.retain(|key| !key.ends_with("/!format") && !is_directory(format!("{key}/")));
         keys
     };
+
     let registers = KeyKind::REGISTERS.map(|kind| ["a", "a/b"].map(|name| fixture.path_of(kind, name)));
     let registers = registers.as_flattened();
     let versions = join_all(registers.iter().map(|register| write_twice(&session, register))).await;
     assert!(stored().await.len() >= registers.len(), "the test service lists registers");
+
     for (register, [_, version]) in registers.iter().zip(versions) {
         delete(&session, register, version).await;
     }

@@ -13,6 +13,7 @@ use super::queue_client::*;
 pub(super) async fn an_entry_goes_to_the_end(fixture: Fixture) {
     let clients = [fixture.client().await, fixture.client().await];
     let attempts: Vec<_> = (0..6).map(|_| new_attempt()).collect();
+
     let mut orders = Vec::new();
     for (place, attempt) in attempts.iter().enumerate() {
         let placed = clients[place % 2].try_enqueue(entry(*attempt, Mode::Exclusive)).await.expect("placed");
@@ -21,10 +22,12 @@ pub(super) async fn an_entry_goes_to_the_end(fixture: Fixture) {
             let seen: Vec<_> = contenders.iter().map(|entry| entry.attempt).collect();
             assert_eq!(seen, attempts[..=place], "the returned contenders are not older than the enqueue");
         }
+
         let own =
             clients[place % 2].contenders().await.get(*attempt).expect("the session sees its own entry");
         assert_eq!(own.mode, Mode::Exclusive);
     }
+
     assert!(orders.is_sorted_by(|a, b| a < b), "the orders grow: {orders:?}");
     for client in &clients {
         client.wait_for_attempts("both sessions see the same queue", &attempts).await;
@@ -57,6 +60,7 @@ pub(super) async fn orders_grow_across_removals_and_session_ends(fixture: Fixtur
         let order = client.enqueue_exclusive(attempt).await;
         assert!(order > last, "round {round}: {order} after {last}");
         last = order;
+
         match round % 4 {
             0 => drop(client.withdraw(attempt).await),
             1 => client.remove_queue(&fixture, &fixture.path("q")).await,
@@ -95,6 +99,7 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixtur
     let client = fixture.client().await;
     let permits = |count| Mode::Permits { count, limit: 3, granted: false };
     let of_ten = |count| Mode::Permits { count, limit: 10, granted: false };
+
     // Each row: the modes in the queue, the new mode, and whether the new mode is admitted.
     let rows = [
         (vec![Mode::Shared, Mode::Shared], Mode::Shared, true),
@@ -111,11 +116,13 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixtur
         (vec![permits(1)], Mode::Shared, false),
         (vec![Mode::Shared], permits(1), false),
     ];
+
     for (row, (there, mode, admitted)) in rows.into_iter().enumerate() {
         let client = QueueClient::new(Arc::clone(&client.session), &fixture.path(&format!("row {row}")));
         for mode in &there {
             client.enqueue(new_attempt(), *mode).await;
         }
+
         let answer = client.enqueue_if_free(new_attempt(), mode).await;
         assert_eq!(answer.is_some(), admitted, "{mode} behind {there:?}");
         let modes: Vec<_> = client.contenders().await.iter().map(|entry| entry.mode).collect();
@@ -132,11 +139,13 @@ pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(fixture:
         let tries = attempts.iter().zip(clients.iter().cycle());
         let orders =
             join_all(tries.map(|(attempt, client)| client.enqueue_if_free(*attempt, Mode::Exclusive))).await;
+
         let placed: Vec<_> =
             attempts.iter().zip(orders).filter_map(|(a, order)| Some((*a, order?))).collect();
         assert!(placed.len() <= 1, "several exclusive entries were placed: {placed:?}");
         let left: Vec<AttemptId> = placed.iter().map(|(attempt, _)| *attempt).collect();
         clients[0].wait_for_attempts("only the placed entry remains", &left).await;
+
         for (attempt, order) in placed {
             assert!(order > last);
             last = order;
@@ -196,6 +205,7 @@ pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
         (Mode::Exclusive, Bytes::from("锁 🔒")),
         (Mode::Shared, Bytes::from(vec![0; 10])),
     ];
+
     let mut expected = Vec::new();
     for (mode, value) in rows {
         let attempt = new_attempt();
@@ -203,12 +213,14 @@ pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
         let order = order_of(&client.try_enqueue(new).await.expect("placed"));
         expected.push((attempt, order, mode, value));
     }
+
     for client in [&client, &other] {
         let entries = client.entries().await;
         assert!(entries.iter().all(|entry| entry.version > 0));
         let read: Vec<_> = entries.into_iter().map(|e| (e.attempt, e.order, e.mode, e.value)).collect();
         assert_eq!(read, expected);
     }
+
     let modes: Vec<_> = client.contenders().await.iter().map(|entry| entry.mode).collect();
     assert!(modes.into_iter().eq(expected.iter().map(|(_, _, mode, _)| *mode)));
 }
@@ -218,21 +230,26 @@ pub(super) async fn a_value_that_is_too_large_is_refused(fixture: Fixture) {
     let refused = new_attempt();
     let there = new_attempt();
     let too_large = Bytes::from(vec![b'x'; fixture.service.backend().capabilities().max_value_bytes + 1]);
+
     let new = NewEntry { value: too_large.clone(), ..entry(refused, Mode::Exclusive) };
     assert_fails(client.try_enqueue(new).await, BackendErrorKind::TooLarge);
+
     client.enqueue_exclusive(there).await;
     let change =
         UpdateEntry { attempt: there, mode: Mode::Exclusive, value: too_large.clone(), if_version: None };
     assert_fails(client.try_update_entry(change).await, BackendErrorKind::TooLarge);
+
     let register = fixture.register("r");
     assert_fails(
         client.session.write(&register, write(too_large.clone(), None)).await,
         BackendErrorKind::TooLarge,
     );
+
     assert_eq!(client.attempts().await, [there]);
     assert_eq!(client.session.read(&register).await.expect("the read succeeds"), None);
     assert!(client.session.liveness().is_alive());
     client.withdraw_as(refused, EnqueueStatus::Unknown).await;
+
     let largest = write(too_large.slice(1..), None);
     client.session.write(&register, largest).await.expect("the largest value fits");
 }

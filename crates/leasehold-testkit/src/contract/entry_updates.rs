@@ -11,6 +11,7 @@ pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
     let a = client.enqueue_new().await;
     let b = client.enqueue_new().await;
     let c = client.enqueue_new().await;
+
     let before = client.entry(b).await;
     let position = client.contenders().await.get(b).expect("the entry exists").position;
     let mut version = before.version;
@@ -20,10 +21,12 @@ pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
         (Mode::Permits { count: 2, limit: 5, granted: true }, "permits"),
         (Mode::Exclusive, "exclusive again"),
     ];
+
     for (mode, value) in changes {
         let published = client.update_entry(b, mode, value).await;
         assert!(published > version, "the version grows");
         version = published;
+
         for client in [&client, &other] {
             client.wait_for_entry(b, "the mode is seen", |seen| seen == Some(mode)).await;
             let entry = client.entry(b).await;
@@ -34,8 +37,10 @@ pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
         let now = client.contenders().await.get(b).expect("the entry exists");
         assert_eq!(now.position, position);
     }
+
     assert_eq!(client.enqueue_exclusive(b).await, before.order, "a repeated enqueue finds the updated entry");
     assert_eq!(client.attempts().await, [a, b, c]);
+
     client.withdraw(b).await;
     assert_eq!(client.attempts().await, [a, c], "a withdrawal finds the updated entry");
 }
@@ -50,14 +55,17 @@ pub(super) async fn update_entry_compares_versions(fixture: Fixture) {
         value: value.into(),
         if_version: Some(version),
     };
+
     let done = client.try_update_entry(change(Mode::Exclusive, "second", first)).await.expect("published");
     let UpdateEntryOutcome::Done { version: second } = done else { panic!("the version was right") };
+
     for mode in [Mode::Exclusive, Mode::Shared] {
         let stale = client.try_update_entry(change(mode, "stale", first)).await.expect("answered");
         assert_eq!(stale, UpdateEntryOutcome::VersionDiffers);
     }
     let entry = client.entry(attempt).await;
     assert_eq!((entry.version, &entry.value[..], entry.mode), (second, &b"second"[..], Mode::Exclusive));
+
     let done = client.try_update_entry(change(Mode::Shared, "third", second)).await.expect("published");
     assert!(matches!(done, UpdateEntryOutcome::Done { version } if version > second));
 }
@@ -97,12 +105,14 @@ pub(super) async fn concurrent_entry_updates_do_not_overwrite_each_other(fixture
     let clients = join_all((0..3).map(|_| fixture.client())).await;
     let attempt = clients[0].enqueue_new().await;
     clients[0].update_entry(attempt, Mode::Exclusive, "").await;
+
     join_all(clients.iter().map(async |client| {
         for _ in 0..EACH {
             loop {
                 let seen = client.entry(attempt).await;
                 // Let the other clients read in between, even if the backend never yields.
                 tokio::task::yield_now().await;
+
                 let value = [&seen.value[..], b"+"].concat().into();
                 let change = UpdateEntry { attempt, mode: seen.mode, value, if_version: Some(seen.version) };
                 if let UpdateEntryOutcome::Done { .. } =
@@ -114,5 +124,6 @@ pub(super) async fn concurrent_entry_updates_do_not_overwrite_each_other(fixture
         }
     }))
     .await;
+
     assert_eq!(clients[0].entry(attempt).await.value.len(), EACH * clients.len());
 }

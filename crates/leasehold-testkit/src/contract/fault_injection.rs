@@ -14,10 +14,12 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     let first = other.enqueue_new().await;
     let second = other.enqueue_new().await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
+
     let revision = client.contenders().await.revision();
     let wait =
         async |target| soon("the wait survives the cut", client.queue.wait(QueueScope::Whole, target)).await;
     let second_s = WatchTarget::Entry { attempt: second, mode: Mode::Exclusive, version: None };
+
     let (by_entry, by_mode, by_queue, ()) = futures::join!(
         wait(deletion_of(first)),
         wait(second_s),
@@ -34,6 +36,7 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     for wait in [by_entry, by_mode, by_queue] {
         wait.expect("the wait succeeds");
     }
+
     let is_visible = async || client.try_contenders().await.is_ok_and(|seen| seen.len() == 1);
     wait_until("the change is visible", is_visible).await;
     assert_eq!(client.contenders().await.get(second).map(|entry| entry.mode), Some(Mode::Shared));
@@ -45,6 +48,7 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
     let other = fixture.direct_client().await;
     let theirs = other.enqueue_new().await;
     client.wait_for_attempts("the entry exists", &[theirs]).await;
+
     let waits = async {
         // A wait may end early while the connection is broken.
         while client.try_contenders().await.map_or(true, |seen| seen.get(theirs).is_some()) {
@@ -52,6 +56,7 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
             sleep(QUIET_PERIOD / 50).await;
         }
     };
+
     futures::join!(soon("the entry is deleted", waits), async {
         for _ in 0..3 {
             fixture.service.cut().await;
@@ -91,10 +96,12 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     let first = new_attempt();
     let second = new_attempt();
     let register = fixture.register("r");
+
     let order = client.enqueue_exclusive(first).await;
     other.enqueue_exclusive(second).await;
     other.wait_for_attempts("both entries are visible", &[first, second]).await;
     client.session.write(&register, write("kept", None)).await.expect("written");
+
     let waits = soon("the entry is deleted", async {
         while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
             // A wait may fail while the service is down.
@@ -102,6 +109,7 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
             sleep(QUIET_PERIOD / 50).await;
         }
     });
+
     futures::join!(waits, async {
         fixture.service.restart().await;
         assert_eq!(client.enqueue_with_retries(first).await, order, "the same entry");
@@ -109,6 +117,7 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
         assert_eq!(read.map(|read| read.value), Some("kept".into()));
         client.withdraw_with_retries(first).await;
     });
+
     let later = fixture.client().await;
     assert!(later.enqueue_exclusive(new_attempt()).await > order, "orders grow over a restart");
 }
@@ -120,14 +129,17 @@ pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
     let mine = new_attempt();
     let theirs = new_attempt();
     let earlier = new_attempt();
+
     // A backend may have to create the queue first. The lost reply must be the reply for the entry.
     observer.enqueue_exclusive(earlier).await;
     observer.withdraw(earlier).await;
+
     // The session's deadline is fresh, so the request times out before the deadline passes.
     fixture.service.cut_replies().await;
     let error = client.try_enqueue(entry(mine, Mode::Exclusive)).await.expect_err("no reply");
     assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "the request may have arrived: {error:?}");
     fixture.service.heal().await;
+
     observer.wait_for_entry(mine, "the request arrived", |mode| mode.is_some()).await;
     let order = client.enqueue_with_retries(mine).await;
     observer.enqueue_exclusive(theirs).await;
@@ -156,12 +168,14 @@ pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
     let client = fixture.client().await;
     let observer = fixture.direct_session().await;
     let register = fixture.register("r");
+
     // A backend may have to create the register first. The lost reply must be the reply to the
     // write.
     observer.write(&register, write("before", None)).await.expect("written");
     fixture.service.cut_replies().await;
     let written = soon("a write ends", client.session.write(&register, write("once", None))).await;
     assert_fails(written, BackendErrorKind::Indeterminate);
+
     soon("the request arrived", async {
         loop {
             let read = observer.read(&register).await.expect("read").expect("the register exists");
@@ -172,6 +186,7 @@ pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
         }
     })
     .await;
+
     observer.write(&register, write("since then", None)).await.expect("written");
     fixture.service.heal().await;
     sleep(fixture.service.ttl()).await;

@@ -65,6 +65,7 @@ pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture:
 pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
+
     let permits = |count, limit, granted| Mode::Permits { count, limit, granted };
     // The text of one limit is a prefix of the text of another limit.
     let modes = [
@@ -75,6 +76,7 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
         permits(1, 80, false),
         permits(2, 8, true),
     ];
+
     let placed = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
     for (stored, value) in modes.into_iter().zip(["", "value"].into_iter().cycle()) {
         client.update_entry(placed.attempt, stored, value).await;
@@ -95,10 +97,12 @@ pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fi
     let attempt = new_attempt();
     let removed = place(&fixture, &client, attempt, Mode::Exclusive).await;
     let updated = client.update_entry(attempt, Mode::Exclusive, "updated").await;
+
     fixture.service.remove_queue(&removed.queue).await;
     let recreated = place(&fixture, &client, attempt, Mode::Exclusive).await;
     assert_not_held(&fixture, &[&client, &other], &removed).await;
     assert_held(&fixture, &[&client, &other], &recreated).await;
+
     for (sender, version) in [(&client, removed.order), (&client, updated), (&other, updated)] {
         let late =
             UpdateEntry { attempt, mode: Mode::Exclusive, value: "late".into(), if_version: Some(version) };
@@ -107,6 +111,7 @@ pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fi
             UpdateEntryOutcome::VersionDiffers
         );
     }
+
     // A forced release is meant for the attempt, so it also removes the recreated entry.
     assert_eq!(other.withdraw(attempt).await, WithdrawOutcome::Removed);
     assert_not_held(&fixture, &[&client, &other], &recreated).await;

@@ -62,6 +62,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
     for _ in 0..CLIENTS {
         clients.push(fixture.client().await);
     }
+
     let mut model = Model::default();
     let mut history = Vec::new();
     for step in 0..STEPS {
@@ -70,6 +71,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
         let what = rng.below(12);
         history.push((acting, what));
         wait_until_matches_model(client, &model).await;
+
         let at = (!model.entries.is_empty()).then(|| rng.index(model.entries.len()));
         match (what, at) {
             (0..=3, _) => {
@@ -78,10 +80,12 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
                 let only_if_free = rng.below(3) == 0;
                 let value = Bytes::from(format!("step {step}"));
                 let new = NewEntry { attempt, mode, value: value.clone(), only_if_free };
+
                 match client.try_enqueue(new).await.expect("an enqueue succeeds") {
                     EnqueueOutcome::Placed { order, .. } => {
                         assert!(!only_if_free || model.admits(mode), "{mode} got in: {history:?}");
                         assert!(order > model.highest_order, "orders grow: {history:?}");
+
                         model.highest_order = order;
                         let version = order;
                         model.entries.push(ModelEntry {
@@ -114,6 +118,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
             (7, _) if !model.absent_attempts.is_empty() => {
                 let attempt = model.absent_attempts[rng.index(model.absent_attempts.len())];
                 assert_eq!(client.withdraw(attempt).await, WithdrawOutcome::NotFound, "{history:?}");
+
                 let change =
                     UpdateEntry { attempt, mode: Mode::Shared, value: Bytes::new(), if_version: None };
                 assert_fails(client.try_update_entry(change).await, BackendErrorKind::NoEntry);
@@ -125,10 +130,12 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
                 let mode = if entry.client == acting { random_mode(&rng) } else { entry.mode };
                 let value = Bytes::from(format!("changed in step {step}"));
                 let change = UpdateEntry { attempt: entry.attempt, mode, value: value.clone(), if_version };
+
                 match client.try_update_entry(change).await.expect("an update succeeds") {
                     UpdateEntryOutcome::Done { version } => {
                         assert_ne!(if_version, Some(entry.version + 1), "{history:?}");
                         assert!(version > entry.version, "versions grow: {history:?}");
+
                         model.highest_order = model.highest_order.max(entry.order);
                         entry.mode = mode;
                         entry.value = value;
@@ -148,6 +155,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
             }
             _ => {}
         }
+
         // Every session must read the current state.
         let read = clients[rng.index(CLIENTS)].entries().await;
         let read: Vec<_> =
@@ -156,6 +164,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
         let expected: Vec<_> = expected.map(|e| (e.attempt, e.order, e.mode, e.value, e.version)).collect();
         assert_eq!(read, expected, "{history:?}");
     }
+
     for client in &clients {
         wait_until_matches_model(client, &model).await;
     }

@@ -45,17 +45,21 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let mut paths: Vec<_> = hostile_names().map(|name| fixture.path(&name)).collect();
+
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&session), path);
         assert!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await.is_some(), "{path} is free");
     }
+
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&other), path);
         assert_eq!(client.contenders().await.len(), 1, "{path}");
         assert_eq!(client.enqueue_if_free(new_attempt(), Mode::Exclusive).await, None, "{path} is busy");
     }
+
     paths.sort();
     assert_eq!(other.queues(KeyKind::Mutex, "").await.expect("listed"), paths);
+
     // A prefix is plain text: no character is a wildcard.
     let segments = paths.iter().map(KeyPath::last_segment);
     for prefix in segments.chain(["x", "%", "%2", "_", "*", "?", "[a-z]", "\\", "absent"]) {
@@ -104,15 +108,18 @@ pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let path = fixture.path("q");
+
     fixture.service.insert_foreign_data(&path).await;
     assert_eq!(client.attempts().await, []);
     assert_eq!(client.entries().await, []);
     assert_eq!(client.session.queues(KeyKind::Mutex, "").await.expect("listed"), []);
+
     let first = new_attempt();
     let second = new_attempt();
     assert!(client.enqueue_if_free(first, Mode::Exclusive).await.is_some(), "the queue is free");
     other.enqueue_exclusive(second).await;
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
+
     // Insert again, now that both sessions have read the queue.
     fixture.service.insert_foreign_data(&path).await;
     futures::join!(other.wait_until_deleted(first), async {
@@ -121,6 +128,7 @@ pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     });
     assert_eq!(other.attempts().await, [second]);
     assert_eq!(other.entries().await.len(), 1);
+
     other.withdraw_as(second, EnqueueStatus::Unknown).await;
     client.wait_for_attempts("the queue is empty", &[]).await;
     client.session.close().await;

@@ -73,6 +73,7 @@ pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
         for count in [1, 7, 40, 41, usize::MAX] {
             assert_eq!(list(&session, kind, count).await, paths, "in pages of {count}");
         }
+
         let mut starts = ["", "!", "0", "1", "7f", "8", "a/", "ff", "g", "~", "%", "_", "*", "锁"]
             .map(str::to_owned)
             .to_vec();
@@ -80,6 +81,7 @@ pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
             starts
                 .extend([segment, &segment[..segment.len() - 1], &format!("{segment}!")].map(str::to_owned));
         }
+
         for after in starts {
             let rest: Vec<_> = paths.iter().filter(|path| *path.last_segment() > *after).cloned().collect();
             for count in [0, 8] {
@@ -136,6 +138,7 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
     let session = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         let paths = create(&fixture, &session, kind, ["a", "m", "z"]).await;
+
         let directory = KeyPath::prefix(&fixture.namespace, kind);
         let mut nested = Vec::new();
         for below in ["", "a", "ab"] {
@@ -148,10 +151,12 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
             nested.push((inner_session, inner));
         }
         fixture.service.insert_foreign_data(&fixture.path_of(kind, "foreign")).await;
+
         for count in [1, 2, 1000] {
             assert_eq!(list(&session, kind, count).await, paths, "in pages of {count}");
         }
         assert_eq!(read(&session, &fixture.path_of(kind, "ab")).await, None, "a namespace is no register");
+
         join_all(paths.iter().map(|path| read_and_delete(&session, path))).await;
         assert_eq!(list(&session, kind, 1).await, []);
         for (inner_session, mut inner) in nested {

@@ -34,25 +34,30 @@ pub(super) async fn versions_begin_absent_and_grow(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let register = fixture.register("r");
+
     assert_eq!(read(&session, &register).await, None);
     assert_eq!(put(&session, &register, write("early", Some(7))).await, RegisterWriteOutcome::VersionDiffers);
     assert_eq!(read(&session, &register).await, None, "nothing was written");
+
     let mut last = 0;
     let every_byte: Vec<u8> = (0..=255).collect();
     for value in [Bytes::from_static(b"first"), Bytes::new(), every_byte.into(), Bytes::from_static(b"first")]
     {
         let version = apply(&session, &register, write(value.clone(), Some(last))).await;
         assert!(version > last, "{version} after {last}");
+
         for stale in [last, 0, version + 1, u64::MAX] {
             let refused = put(&session, &register, write("stale", Some(stale))).await;
             assert_eq!(refused, RegisterWriteOutcome::VersionDiffers);
         }
+
         for session in [&session, &other] {
             let found = read(session, &register).await;
             assert_eq!(found, Some(VersionedValue { value: value.clone(), version }));
         }
         last = version;
     }
+
     assert!(apply(&other, &register, write("whatever is there", None)).await > last);
 }
 
@@ -60,12 +65,14 @@ pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
     const EACH: usize = 6;
     let sessions = join_all((0..4).map(|_| fixture.session())).await;
     let register = fixture.register("r");
+
     join_all(sessions.iter().map(async |session| {
         for _ in 0..EACH {
             loop {
                 let seen = read(session, &register).await;
                 let (value, version) = seen.map_or((Bytes::new(), 0), |seen| (seen.value, seen.version));
                 let new = write([&value[..], b"+"].concat(), Some(version));
+
                 // Let the other sessions read in between, even if the backend never yields.
                 tokio::task::yield_now().await;
                 if let RegisterWriteOutcome::Written { .. } = put(session, &register, new).await {
@@ -75,6 +82,7 @@ pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
         }
     }))
     .await;
+
     let value = read(&sessions[0], &register).await.expect("the register exists").value;
     assert_eq!(value.len(), EACH * sessions.len(), "no update is lost");
 }
@@ -98,6 +106,7 @@ pub(super) async fn register_changed_reports_each_version(fixture: Fixture) {
     let other = fixture.session().await;
     let register = fixture.register("r");
     let neighbour = fixture.register("r2");
+
     let mut seen = 0;
     for round in 0..40_u32 {
         let pause = std::time::Duration::from_micros(u64::from(round % 10) * 200);
@@ -108,11 +117,13 @@ pub(super) async fn register_changed_reports_each_version(fixture: Fixture) {
         assert_eq!(version, written);
         seen = version;
     }
+
     assert_eq!(
         wait_for_new_version(&session, &register, 0).await,
         seen,
         "an earlier change is reported immediately"
     );
+
     let quiet = timeout(QUIET_PERIOD, wait_for_new_version(&session, &register, seen));
     let (unmoved, _) = futures::join!(quiet, apply(&other, &neighbour, write("another register", None)));
     assert!(unmoved.is_err(), "nothing has changed");
@@ -122,9 +133,11 @@ pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let session = fixture.session().await;
     let other = fixture.direct_session().await;
+
     for seen_before in [false, true] {
         let register = fixture.register(&format!("r {seen_before}"));
         let seen = if seen_before { apply(&other, &register, write("before", None)).await } else { 0 };
+
         let wait = soon("the wait survives the cut", session.register_changed(&register, seen));
         let (waited, ()) = futures::join!(wait, async {
             sleep(QUIET_PERIOD / 5).await;
@@ -134,6 +147,7 @@ pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
             fixture.service.heal().await;
         });
         waited.expect("the wait succeeds");
+
         let value = retry_transient("the read succeeds", async || session.read(&register).await).await;
         assert_eq!(value.map(|read| read.value), Some("meanwhile".into()));
     }

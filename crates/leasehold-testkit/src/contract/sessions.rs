@@ -43,6 +43,7 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
     let theirs = other.enqueue_new().await;
     client.enqueue_new().await;
     let revision = client.contenders().await.revision();
+
     let ends_with_the_session = async |target| {
         // A wait may end early, but must eventually fail.
         soon("the wait ends with its session", async {
@@ -55,6 +56,7 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
         })
         .await
     };
+
     let (by_entry, by_queue, ()) = futures::join!(
         ends_with_the_session(deletion_of(theirs)),
         ends_with_the_session(WatchTarget::Queue { revision }),
@@ -63,6 +65,7 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
             fixture.service.expire_session(&client.session.id()).await;
         }
     );
+
     assert_eq!((by_entry, by_queue), (BackendErrorKind::SessionLost, BackendErrorKind::SessionLost));
     other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
 }
@@ -107,12 +110,14 @@ pub(super) async fn close_removes_everything(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let [mine, withdrawn, elsewhere, theirs] = [(); 4].map(|()| new_attempt());
+
     client.enqueue_exclusive(mine).await;
     QueueClient::new(Arc::clone(&client.session), &fixture.path("elsewhere"))
         .enqueue(elsewhere, Mode::Shared)
         .await;
     client.withdraw_as(withdrawn, EnqueueStatus::Unknown).await;
     other.enqueue_exclusive(theirs).await;
+
     soon("close ends", client.session.close()).await;
     for attempt in [mine, withdrawn, elsewhere] {
         assert_eq!(
@@ -123,6 +128,7 @@ pub(super) async fn close_removes_everything(fixture: Fixture) {
     }
     assert!(!client.session.liveness().is_alive(), "a closed session is not alive");
     other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
+
     soon("a second close ends", client.session.close()).await;
 }
 
@@ -148,6 +154,7 @@ pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fix
     let client = fixture.expiring_client().await;
     let attempt = client.enqueue_new().await;
     observer.wait_for_attempts("the entry exists", &[attempt]).await;
+
     // Cut out of step with the renewals.
     sleep(fixture.service.ttl() * 4 / 7).await;
     fixture.service.cut().await;
@@ -162,6 +169,7 @@ pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fix
         soon("the loss is reported", client.session.liveness().lost())
     );
     assert_eq!(reason, LossReason::DeadlinePassed);
+
     fixture.service.heal().await;
     sleep(QUIET_PERIOD).await;
     assert!(!client.session.liveness().is_alive(), "a lost session stays lost");
@@ -229,6 +237,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
     let session = fixture.session_over(fixture.service.backend(), impatient).await;
     let client = QueueClient::new(session, &fixture.path("q"));
     let attempt = client.enqueue_new().await;
+
     fixture.service.cut().await;
     let register = fixture.register("r");
     let session: &dyn Session = &*client.session;
@@ -236,6 +245,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
     let new = entry(new_attempt(), Mode::Exclusive);
     let mut look = |_: &Contenders| {};
     let withdraw = client.queue.withdraw(attempt, EnqueueStatus::Confirmed);
+
     futures::join!(
         assert_ends_in_time(limit, "enqueue", client.queue.enqueue(new)),
         assert_ends_in_time(limit, "contenders", client.queue.view(QueueScope::Whole, &mut look)),
@@ -246,9 +256,11 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
         assert_ends_in_time(limit, "read", session.read(&register)),
         assert_ends_in_time(limit, "write", session.write(&register, write("v", None))),
     );
+
     let start = Instant::now();
     soon("close", session.close()).await;
     assert!(start.elapsed() <= limit, "close took {:?}", start.elapsed());
+
     fixture.service.heal().await;
     fixture.wait_until_no_keys_of(attempt).await;
 }
@@ -256,6 +268,7 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
 pub(super) async fn own_entries_lists_the_entries_of_the_session(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
+
     let mut expected = Vec::new();
     for (kind, name) in KeyKind::QUEUES.into_iter().zip(["a/b", "é !", "..", "%2F"].into_iter().cycle()) {
         let queue = fixture.path_of(kind, name);
@@ -266,9 +279,11 @@ pub(super) async fn own_entries_lists_the_entries_of_the_session(fixture: Fixtur
         own.queue.withdraw(withdrawn, EnqueueStatus::Unknown).await.expect("withdrawn");
         expected.push(OwnEntry { queue, attempt: kept });
     }
+
     let removed = expected.remove(0);
     fixture.service.remove_queue(&removed.queue).await;
     client.session.write(&fixture.register("r"), write("v", None)).await.expect("written");
+
     let mut listed = client.session.own_entries().await.expect("listed");
     listed.sort_by_key(|entry| entry.attempt);
     assert_eq!(listed, expected);

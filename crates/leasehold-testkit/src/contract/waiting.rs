@@ -38,6 +38,7 @@ pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
         client.wait_for_entry(theirs, "its mode changes", |mode| mode == Some(Mode::Shared)),
         other.update_entry(theirs, Mode::Shared, "a reader now")
     );
+
     let mut seen = client.entry(theirs).await;
     for value in ["one", "two", "two"] {
         let before = seen.version;
@@ -48,6 +49,7 @@ pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
                 seen = client.entry(theirs).await;
             }
         });
+
         let (version, ()) = futures::join!(other.update_entry(theirs, Mode::Shared, value), follow);
         assert!(seen.version > before);
         assert_eq!((seen.version, &seen.value[..]), (version, value.as_bytes()));
@@ -60,12 +62,14 @@ pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
     let gone = new_attempt();
     let there = new_attempt();
     let revision = client.contenders().await.revision();
+
     other.enqueue_exclusive(gone).await;
     let order = other.enqueue_exclusive(there).await;
     let version = other.entry(there).await.version;
     other.withdraw(gone).await;
     other.update_entry(there, Mode::Exclusive, "new").await;
     assert!(order > 0);
+
     let attempt = there;
     let mode = Mode::Exclusive;
     client.changed(deletion_of(gone)).await;
@@ -78,21 +82,25 @@ pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
 pub(super) async fn changed_misses_nothing(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
+
     for round in 0..100_u32 {
         let theirs = other.enqueue_new().await;
         client.wait_for_entry(theirs, "the entry exists", |mode| mode.is_some()).await;
+
         // Vary the pause, so that the withdrawal lands before, during and after the watch setup.
         let pause = std::time::Duration::from_micros(u64::from(round % 20) * 100);
         futures::join!(client.wait_until_deleted(theirs), async {
             sleep(pause).await;
             other.withdraw(theirs).await;
         });
+
         let next = new_attempt();
         let expected = [next];
         futures::join!(client.wait_for_attempts("the new entry appears", &expected), async {
             sleep(pause).await;
             other.enqueue_exclusive(next).await;
         });
+
         other.withdraw(next).await;
         client.wait_until_deleted(next).await;
     }
@@ -105,6 +113,7 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
     for attempt in &attempts {
         client.enqueue_exclusive(*attempt).await;
     }
+
     let woken = Arc::new(AtomicUsize::new(0));
     let mut waiters = JoinSet::new();
     for predecessor in attempts[..WAITERS].iter().copied() {
@@ -121,9 +130,11 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
             }
         });
     }
+
     sleep(QUIET_PERIOD * 2).await;
     assert_eq!(waiters.len(), WAITERS, "all waiters are still waiting");
     woken.store(0, Ordering::SeqCst);
+
     for (withdrawn, place) in [0, WAITERS / 2, WAITERS - 1].into_iter().enumerate() {
         assert_eq!(client.withdraw(attempts[place]).await, leasehold_core::backend::WithdrawOutcome::Removed);
         soon("its waiter leaves", waiters.join_next()).await.expect("a waiter").expect("no panic");
@@ -131,6 +142,7 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
         assert_eq!(woken.load(Ordering::SeqCst), withdrawn + 1, "each change wakes a single waiter");
         assert!(waiters.try_join_next().is_none());
     }
+
     waiters.shutdown().await;
 }
 
@@ -141,14 +153,18 @@ pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(fixture: Fi
     let theirs = new_attempt();
     client.enqueue_exclusive(mine).await;
     client.wait_for_attempts("the own entry is visible", &[mine]).await;
+
     let alone = [mine];
     let both = [mine, theirs];
     futures::join!(client.wait_for_attempts("the new entry appears", &both), other.enqueue_exclusive(theirs));
+
     let is_shared = |seen: &Contenders| seen.get(theirs).is_some_and(|entry| entry.mode == Mode::Shared);
     let mode_changed = client.wait_for_queue("the mode changes", is_shared);
     futures::join!(mode_changed, other.update_entry(theirs, Mode::Shared, "v"));
+
     futures::join!(client.wait_for_attempts("the entry disappears", &alone), other.withdraw(theirs));
     futures::join!(client.wait_for_attempts("the queue is empty", &[]), client.withdraw(mine));
+
     // Adding and removing an entry between two reads also counts as a change.
     let revision = client.contenders().await.revision();
     let again = client.enqueue_new().await;
@@ -201,6 +217,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
         client.enqueue_exclusive(attempt).await;
         waiters.push((client, attempt));
     }
+
     let firsts = Mutex::new(Vec::new());
     let wait = async |client: &QueueClient, attempt: AttemptId| loop {
         let mut seen = None;
@@ -209,6 +226,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
             seen = queue.get(attempt).map(|_| ahead);
         };
         client.queue.view(QueueScope::Own(attempt), look).await.expect("the read succeeds");
+
         match seen {
             None => return,
             Some(None) => {
@@ -226,6 +244,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
             }
         }
     };
+
     let (first, others) = waiters.split_first().expect("some");
     let waiting = join_all(others.iter().map(|(client, attempt)| wait(client, *attempt)));
     let leaving = async {
@@ -239,6 +258,7 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
         wait(&first.0, first.1).await;
     };
     soon("every waiter reaches the head or sees its withdrawal", join(waiting, leaving)).await;
+
     let stayed = waiters.iter().enumerate().filter(|(client, _)| ![1, 4, 9, CLIENTS - 1].contains(client));
     let stayed: Vec<_> = stayed.map(|(_, (_, attempt))| *attempt).collect();
     assert_eq!(firsts.into_inner().expect("no panic"), stayed);

@@ -44,9 +44,11 @@ pub(super) async fn withdrawn_is_final(fixture: Fixture) {
     let bystander = new_attempt();
     client.enqueue_exclusive(was_there).await;
     client.enqueue_exclusive(bystander).await;
+
     assert_eq!(client.withdraw_as(never_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
     assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::Removed);
     assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
+
     for attempt in [never_there, was_there] {
         for only_if_free in [false, true] {
             // Simulate a delayed request that arrives after the withdrawal.
@@ -54,10 +56,12 @@ pub(super) async fn withdrawn_is_final(fixture: Fixture) {
             assert_fails(client.try_enqueue(late).await, BackendErrorKind::Withdrawn);
         }
     }
+
     for client in [&client, &other] {
         client.wait_for_attempts("tombstones are not contenders", &[bystander]).await;
         assert_eq!(client.entries().await.len(), 1);
     }
+
     client.session.close().await;
     for attempt in [never_there, was_there, bystander] {
         fixture.wait_until_no_keys_of(attempt).await;
@@ -76,24 +80,29 @@ pub(super) async fn a_tombstone_does_not_block_other_attempts(fixture: Fixture) 
 pub(super) async fn a_dropped_enqueue_can_be_withdrawn(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
+
     let mut dropped = Vec::new();
     for polls in 0..64 {
         let attempt = new_attempt();
         let new = NewEntry { only_if_free: polls % 2 == 1, ..entry(attempt, Mode::Exclusive) };
         let finished = poll_times(client.queue.enqueue(new), polls, QUIET_PERIOD / 10).await;
         dropped.push(attempt);
+
         client.withdraw_as(attempt, EnqueueStatus::Unknown).await;
         assert!(client.contenders().await.get(attempt).is_none(), "dropped after {polls} polls");
+
         if let Some(finished) = finished {
             finished.expect("an enqueue succeeds");
             break;
         }
         assert!(polls < 63, "an enqueue ends");
     }
+
     // Let all requests in flight arrive.
     sleep(QUIET_PERIOD + Duration::from_millis(100)).await;
     assert_eq!(client.attempts().await, []);
     other.wait_for_attempts("the queue is empty", &[]).await;
+
     client.session.close().await;
     for attempt in dropped {
         fixture.wait_until_no_keys_of(attempt).await;

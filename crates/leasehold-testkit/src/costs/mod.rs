@@ -137,6 +137,7 @@ async fn assert_growth<S>(
     let (mut few, mut many) =
         soon("the participants are ready", join(prepare(&small), prepare(&large))).await;
     sleep(SETTLE_TIME).await;
+
     let deadline = Instant::now() + TEST_TIMEOUT;
     let mut small_runs = Vec::new();
     let mut cheapest = usize::MAX;
@@ -146,6 +147,7 @@ async fn assert_growth<S>(
         small_runs.push(small_bytes);
         small_runs.sort_unstable();
         cheapest = cheapest.min(large_bytes);
+
         let median = small_runs[small_runs.len() / 2];
         if round >= 2 && cheapest <= growth.limit(median) {
             println!("{median} bytes at size {SMALL}, {cheapest} at size {LARGE}");

@@ -34,14 +34,17 @@ pub(super) async fn timeout_while_waiting(fixture: MutexFixture) {
     let held = node.mutex("one").lock().await.expect("locked");
     let ahead = spawn(node.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
+
     let start = Instant::now();
     let waiting = spawn(other.mutex("one").try_lock_for(SHORT_TIMEOUT));
     observer.wait_for_len("one", 3).await;
     ahead.abort();
     assert_timed_out(joined("the time runs out", waiting).await);
     assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
+
     observer.wait_for_len("one", 1).await;
     assert!(is_busy(other.mutex("one").try_lock_for(Duration::ZERO).await));
+
     held.release().await.expect("released");
     fixture.wait_until_empty().await;
     let free = other.mutex("one").try_lock_for(Duration::ZERO).await.expect("free");
@@ -92,7 +95,9 @@ pub(super) async fn dropped_at_every_poll(fixture: MutexFixture) {
     let mutex = node.mutex("one");
     let pace = Duration::from_micros(150);
     let probe = async || acquire_and_release("the next waiter is granted", other.mutex("one").lock()).await;
+
     fixture.drop_acquisition_at_every_poll(pace, async || mutex.lock().await.expect("locked"), &probe).await;
+
     // The lock is held: raise the count until all watches are set up.
     for polls in (1..40).chain([80, 160, 320, 640]) {
         let held = other.mutex("one").lock().await.expect("locked");
@@ -102,6 +107,7 @@ pub(super) async fn dropped_at_every_poll(fixture: MutexFixture) {
         release_when_granted("the next waiter is granted", next).await;
     }
     fixture.wait_until_empty().await;
+
     // A release continues after its future is dropped.
     for polls in 1..20 {
         let guard = mutex.lock().await.expect("locked");

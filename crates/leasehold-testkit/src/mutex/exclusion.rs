@@ -30,6 +30,7 @@ pub(super) async fn many_contenders_one_holder(fixture: MutexFixture) {
             });
         }
     }
+
     soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 4 * 4 * 5);
     fixture.wait_until_empty().await;
@@ -43,16 +44,19 @@ pub(super) async fn a_waiter_waits_for_all_ahead(fixture: MutexFixture) {
     let first = mutex.lock().await.expect("locked");
     let second = spawn(mutex.lock());
     observer.wait_for_len("one", 2).await;
+
     let mut third = spawn(other.mutex("one").lock());
     let waits_after = |woken| counts.wake_ups() >= woken && counts.waiting() > 0;
     wait_until("the third waits behind both", async || waits_after(0)).await;
     sleep(WATCH_SETUP_TIME).await;
+
     let woken = counts.wake_ups();
     // The predecessor of the third contender leaves, but the holder stays.
     second.abort();
     wait_until("the third is woken, and waits again", async || waits_after(woken + 1)).await;
     let early = tokio::time::timeout(Duration::from_millis(300), &mut third).await;
     assert!(early.is_err(), "granted while another holds: {early:?}");
+
     first.release().await.expect("released");
     release_when_granted("the third is granted", third).await;
     fixture.wait_until_empty().await;
@@ -62,6 +66,7 @@ pub(super) async fn first_come_first_served(fixture: MutexFixture) {
     let observer = fixture.observer().await;
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].mutex("one").lock().await.expect("locked");
+
     let (granted, mut order) = tokio::sync::mpsc::unbounded_channel();
     for waiter in 0..9 {
         let mutex = nodes[waiter % 3].mutex("one");
@@ -73,6 +78,7 @@ pub(super) async fn first_come_first_served(fixture: MutexFixture) {
         });
         observer.wait_for_len("one", waiter + 2).await;
     }
+
     held.release().await.expect("released");
     for waiter in 0..9 {
         assert_eq!(soon("the next is granted", order.recv()).await, Some(waiter));
@@ -118,17 +124,20 @@ pub(super) async fn try_lock_from_several_nodes(fixture: MutexFixture) {
             guards.extend(tried.await.expect("no panic").optional().expect("answered"));
         }
         assert_eq!(guards.len(), 1, "exactly one node gets the lock");
+
         let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(is_busy(node.mutex(&name).try_lock().await), "the lock is held");
         }
         assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
+
         for guard in guards {
             guard.release().await.expect("released");
         }
         let again = nodes[0].mutex(&name).try_lock().await.expect("free again");
         again.release().await.expect("released");
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -215,6 +224,7 @@ pub(super) async fn a_release_wakes_one_waiter(fixture: MutexFixture) {
     const WAITERS: usize = 50;
     let (node, counts) = fixture.counting_node().await;
     let held = node.mutex("one").lock().await.expect("locked");
+
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..WAITERS {
         let mutex = node.mutex("one");
@@ -225,12 +235,14 @@ pub(super) async fn a_release_wakes_one_waiter(fixture: MutexFixture) {
     }
     fixture.observer().await.wait_for_len("one", WAITERS + 1).await;
     sleep(WATCH_SETUP_TIME).await;
+
     let before = (counts.wake_ups(), counts.reads());
     held.release().await.expect("released");
     for _ in 0..WAITERS {
         let next = soon("the next is granted", grants.recv()).await.expect("a grant");
         next.release().await.expect("released");
     }
+
     // No waiters remain, so the counts are final. A thundering herd would raise the counts, even if
     // some waiters slept through several releases.
     assert_eq!(counts.wake_ups() - before.0, WAITERS, "one wake-up per release");

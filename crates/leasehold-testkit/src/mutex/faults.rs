@@ -66,6 +66,7 @@ pub(super) async fn a_restart_while_waiting(fixture: MutexFixture) {
     let fixture = fixture.with_cuts();
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let checker = ExclusionChecker::default();
+
     let held = nodes[0].mutex("one").lock().await.expect("locked");
     let waiting: Vec<_> = nodes[1..]
         .iter()
@@ -81,12 +82,14 @@ pub(super) async fn a_restart_while_waiting(fixture: MutexFixture) {
         })
         .collect();
     fixture.observer().await.wait_for_len("one", 3).await;
+
     fixture.service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {
         joined("every waiter is granted", waiter).await;
     }
     acquire_and_release("free again", nodes[0].mutex("one").lock()).await;
+
     for node in &nodes {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
@@ -159,8 +162,10 @@ pub(super) async fn foreign_data_is_ignored(fixture: MutexFixture) {
     let other = fixture.node().await;
     fixture.service.insert_foreign_data(&fixture.path("one")).await;
     let planted = fixture.list_keys().await;
+
     let tried = node.mutex("one").try_lock().await.expect("foreign data holds no lock");
     tried.release().await.expect("released");
+
     let checker = ExclusionChecker::default();
     let work = async |mutex: super::adapters::Lock| {
         for _ in 0..5 {
@@ -171,6 +176,7 @@ pub(super) async fn foreign_data_is_ignored(fixture: MutexFixture) {
     };
     soon("all workers finish", async { tokio::join!(work(node.mutex("one")), work(other.mutex("one"))) })
         .await;
+
     assert_eq!(checker.hold_count(), 10);
     assert_eq!(fixture.list_keys().await, planted, "foreign data is unchanged");
 }
@@ -183,16 +189,20 @@ pub(super) async fn a_queue_removed_while_waiting(fixture: MutexFixture) {
     let held = node.mutex("one").lock().await.expect("locked");
     let waiting = spawn(other.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
+
     fixture.service.remove_queue(&fixture.path("one")).await;
     assert_eq!(soon("the loss is reported", held.lost()).await, LossReason::EntryRemoved);
+
     let mut next = granted("the waiter queues again", waiting).await;
     // A non-atomic removal may also delete the new entry. The loss is then reported, so lock again.
     if tokio::time::timeout(fixture.service.ttl() / 4, next.lost()).await.is_ok() {
         next = soon("the lock is granted again", node.mutex("one").lock()).await.expect("locked");
     }
+
     assert!(next.fencing_token() > held.fencing_token());
     assert!(held.release().await.expect_err("lost").loss_reason().is_some());
     assert!(next.is_held(), "the stale release does not affect the new holder");
+
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -207,6 +217,7 @@ async fn lock_with_lost_reply(
         let first = fixture.node().await;
         acquire_and_release("the queue is created", first.mutex("one").lock()).await;
         first.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+
         fixture.service.cut_replies().await;
         let locking = spawn(node.mutex("one").lock());
         // While replies are cut, only an independent client can see the entry.
@@ -214,6 +225,7 @@ async fn lock_with_lost_reply(
         if timeout(TEST_TIMEOUT / 12, arrives).await.is_ok() {
             return locking;
         }
+
         // ZooKeeper has deleted the empty parent meanwhile, or the connection broke too early.
         locking.abort();
         fixture.service.heal().await;

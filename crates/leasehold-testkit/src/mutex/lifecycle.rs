@@ -13,6 +13,7 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexF
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = spawn(node.mutex("one").with(|held| async move {
         begun.send(()).expect("the case listens");
@@ -22,21 +23,25 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexF
         held.is_held()
     }));
     soon("the work begins", beginning).await.expect("begun");
+
     let waiting = spawn(node.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
     let next = spawn(other.mutex("one").lock());
     observer.wait_for_len("one", 3).await;
+
     soon("the shutdown ends", node.shutdown(Duration::from_secs(20)))
         .await
         .expect("everything ended in time");
     let next = granted("handed over without waiting for the TTL", next).await;
     assert!(working.await.expect("no panic").expect("not lost"), "held to the end of the work");
     assert_fails(waiting.await.expect("no panic"), ErrorKind::Closed);
+
     let refused = node.mutex("two").lock().await.expect_err("shut down");
     assert_eq!((refused.kind(), refused.name()), (ErrorKind::Closed, Some("two")));
     assert_fails(node.mutex("two").try_lock().await, ErrorKind::Closed);
     assert_eq!(node.status().borrow().state, SessionState::Closed);
     node.shutdown(Duration::ZERO).await.expect("a second shutdown succeeds");
+
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -113,6 +118,7 @@ pub(super) async fn the_status_follows_the_session(fixture: MutexFixture) {
         let now = status.borrow_and_update();
         assert!(now.is_healthy() && now.backend == fixture.service.name() && now.ttl.is_some(), "{now:?}");
     }
+
     fixture.service.cut().await;
     // On a busy machine, the state may already have changed from `Suspect` to `Connecting`.
     soon("suspect", status.wait_for(|s| matches!(s.state, SessionState::Suspect | SessionState::Connecting)))
@@ -121,8 +127,10 @@ pub(super) async fn the_status_follows_the_session(fixture: MutexFixture) {
     soon("lost", status.wait_for(|s| s.state == SessionState::Connecting && s.session.is_none()))
         .await
         .expect("reported");
+
     fixture.service.heal().await;
     soon("live again", status.wait_for(|s| s.is_healthy())).await.expect("reported");
+
     node.shutdown(Duration::from_secs(5)).await.expect("nothing is held");
     assert_eq!(status.borrow().state, SessionState::Closed);
 }

@@ -69,17 +69,20 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexF
     let guard = node.mutex("one").lock().await.expect("locked");
     let work = spawn(async move { (guard.run_ignoring_stop(std::future::pending::<()>()).await, guard) });
     fixture.observer().await.wait_for_len("one", 1).await;
+
     fixture.service.remove_queue(&fixture.path("one")).await;
     let removed = Instant::now();
     let (outcome, guard) = joined("the work is ended", work).await;
     let error = outcome.expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
+
     // A watch reports the removal. If the service sends no notification, a renewal detects it.
     assert!(
         removed.elapsed() < fixture.longer_than_the_ttl(),
         "the loss is reported before the TTL ends: {:?}",
         removed.elapsed()
     );
+
     assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
     acquire_and_release("the session lives", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
@@ -91,18 +94,22 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
     let holder = fixture.node().await;
     let loser = fixture.node().await;
     let later = fixture.node().await;
+
     let held = holder.mutex("one").lock().await.expect("locked");
     let losing = spawn(loser.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
     let behind = spawn(later.mutex("one").lock());
     observer.wait_for_len("one", 3).await;
+
     // The waiter enqueues again at the end of the queue, in a new session.
     fixture.expire_and_wait_for_new_session(&loser).await;
     observer.wait_for_len("one", 3).await;
     assert!(!losing.is_finished() && !behind.is_finished(), "no waiter is granted while the lock is held");
+
     held.release().await.expect("released");
     let second = granted("the next waiter is granted", behind).await;
     assert!(!losing.is_finished(), "the waiter lost its position");
+
     second.release().await.expect("released");
     let last = granted("the wait went on", losing).await;
     assert!(last.is_held());
@@ -115,11 +122,13 @@ pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
     let observer = fixture.observer().await;
     let holder = fixture.node().await;
     let waiter = fixture.node().await;
+
     for round in 0..10 {
         let name = format!("round-{round}");
         let queue = observer.queue(&name);
         let held = holder.mutex(&name).lock().await.expect("locked");
         let waiting = spawn(waiter.mutex(&name).lock());
+
         let second_entry = async {
             loop {
                 if let Some(entry) = queue.entries().await.expect("read").into_iter().nth(1) {
@@ -129,14 +138,17 @@ pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
             }
         };
         let removed = soon("the waiter enqueues", second_entry).await;
+
         // The removal meets the waiter before, while and after it sets its watches.
         sleep(Duration::from_millis(round)).await;
         queue.withdraw(removed.attempt, EnqueueStatus::Confirmed).await.expect("removed");
         held.release().await.expect("released");
+
         let guard = granted("the waiter enqueues again", waiting).await;
         assert!(guard.fencing_token().order() > removed.order, "the removed entry was granted");
         guard.release().await.expect("released");
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -145,8 +157,10 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: M
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
+
     fixture.service.cut().await;
     let cut = Instant::now();
+
     // The entry must exist as long as the holder considers the lock held. Only the local deadline
     // notifies the holder, and it must not be later than the service's deadline.
     let looks = async {
@@ -159,12 +173,14 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: M
             sleep(Duration::from_millis(2)).await;
         }
     };
+
     // Measure separately, because the listings take time.
     let notified = async { (held.lost().await, cut.elapsed()) };
     let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(notified, looks) }).await;
     assert_eq!(reason, LossReason::DeadlinePassed);
     assert!(after < fixture.service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
     assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
+
     fixture.service.heal().await;
     acquire_and_release("the next session", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
@@ -221,6 +237,7 @@ pub(super) async fn a_blocked_application_keeps_its_locks(fixture: MutexFixture)
     let blocked = fixture.longer_than_the_ttl();
     let make_node = fixture.make_node.clone();
     let other = fixture.node().await;
+
     // An application that blocks the only thread of its runtime.
     let application = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -233,10 +250,12 @@ pub(super) async fn a_blocked_application_keeps_its_locks(fixture: MutexFixture)
             held
         })
     });
+
     let observer = fixture.observer().await;
     observer.wait_for_len("one", 1).await;
     let next = soon("granted after the release", other.mutex("one").lock()).await.expect("locked");
     assert!(join_thread(application).await, "the lock was lost while the application was blocked");
+
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }

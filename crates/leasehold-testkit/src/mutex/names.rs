@@ -56,15 +56,18 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: MutexFixture) {
         "á",
         &longest,
     ];
+
     let mut guards = Vec::new();
     for name in names {
         let guard = node.mutex(name).try_lock().await;
         guards.push(guard.unwrap_or_else(|error| panic!("{name:?} must be free: {error}")));
     }
+
     let other = fixture.node().await;
     for name in names {
         assert!(is_busy(other.mutex(name).try_lock().await), "{name:?} is held");
     }
+
     for guard in guards {
         guard.release().await.expect("released");
     }

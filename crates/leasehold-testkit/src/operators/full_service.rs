@@ -15,10 +15,12 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     let waiter = fixture.node().await;
     let expired = fixture.node().await;
     let busy = BusyLock::new("busy", &holder, &waiter).await;
+
     let cleaner = fixture.direct_session().await;
     for kind in KeyKind::REGISTERS {
         write_raw(&cleaner, &fixture.path_of(kind, "old"), b"value").await;
     }
+
     fixture.service.set_storage_full(true).await;
     // This coordinator needs a new session, which the service may refuse too.
     fixture.expire(&expired).await;
@@ -26,6 +28,7 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
         let mutex = node.mutex(name);
         spawn(async move { mutex.lock().await })
     });
+
     tokio::join!(
         busy.assert_kept(&fixture),
         assert_unavailable(&fixture, async || waiter.mutex("c").try_lock_for(SHORT_TIMEOUT).await),
@@ -35,10 +38,12 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
             .connect()
             .await),
     );
+
     for waiting in &mut waiting {
         assert_pending("the service is full", waiting).await;
     }
     busy.hand_over().await;
+
     // Deleting data is the remedy for a full service.
     for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "old");
@@ -49,6 +54,7 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
         let version = cleaner.read(&register).await.expect("read").expect("the register exists").version;
         assert_eq!(cleaner.delete(&register, version).await.expect("deleted"), DeleteOutcome::Deleted);
     }
+
     fixture.service.set_storage_full(false).await;
     for waiting in waiting {
         release_when_granted("the service has space again", waiting).await;

@@ -46,6 +46,7 @@ impl BusyLock {
         let awaited = waiter.mutex(name);
         let guard = soon("the holder locks", held.lock()).await.expect("the holder locks");
         let mut waiting = spawn(async move { awaited.lock().await });
+
         let queued = async {
             while !holder
                 .admin()
@@ -59,6 +60,7 @@ impl BusyLock {
             }
         };
         soon("the waiter is queued", queued).await;
+
         Self { guard, waiting }
     }
 

@@ -21,14 +21,17 @@ async fn lose(fixture: &Fixture, builder: CoordinatorBuilder, fault: impl AsyncF
             alert.send_modify(|first| *first = first.take().or(Some(loss)));
         }
     });
+
     let node = fixture.connect(builder.alerts(alerts)).await;
     let name = crate::fixture::new_attempt().to_string();
     let guard = soon("the holder locks", node.mutex(name).lock()).await.expect("locked");
+
     fault(guard.held()).await;
     let loss = soon("the loss is reported", guard.lost()).await;
     let error = assert_short_error(guard.release().await, &[ErrorKind::Lost]);
     assert_eq!((error.loss(), error.detail()), (Some(&loss), &*loss.to_string()));
     assert!(error.remedy().is_some_and(|remedy| error.detail().ends_with(remedy)), "{error}");
+
     let mut status = node.status();
     let status =
         soon("the status", status.wait_for(|status| status.last_loss.is_some())).await.expect("open");
@@ -103,6 +106,7 @@ pub(super) async fn a_loss_names_a_refused_login(fixture: Fixture) {
     let file = directory.path().join("password");
     service.require_password(&fixture.namespace, PASSWORD).await;
     fs::write(&file, PASSWORD).expect("the file is written");
+
     let lose = async || {
         let login =
             access(&fixture).with_login(Access::USER, Secret::from_file(&file).expect("the file is read"));
@@ -112,6 +116,7 @@ pub(super) async fn a_loss_names_a_refused_login(fixture: Fixture) {
             service.cut().await;
             service.heal().await;
         };
+
         let loss = lose(&fixture, builder(&fixture, login), change).await;
         fs::write(&file, next).expect("the file is written");
         loss

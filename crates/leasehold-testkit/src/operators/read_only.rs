@@ -70,10 +70,12 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
     let _state = create_state(&fixture.node().await).await;
     let with_state = fixture.service.dump().await;
     assert!(with_state.iter().any(|line| !before.contains(line)), "the dump shows a writer");
+
     let second = reader(&fixture).await;
     let mutex = second.mutex(NAME);
     let register = second.register(NAME);
     let kinds = &[ErrorKind::ReadOnly];
+
     assert_short_error(soon("refused", mutex.lock()).await, kinds);
     assert_short_error(second.admin().ask_to_release(Recipe::Mutex, NAME, "test").await, kinds);
     assert_short_error(second.admin().force_release(Recipe::Mutex, NAME, "test").await, kinds);
@@ -84,6 +86,7 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
         soon("refused", second.election(NAME).lead(std::future::pending::<()>(), async |_| Ok(()))).await,
         kinds,
     );
+
     assert_state(&first, true).await;
     assert_state(&second, true).await;
     assert_nothing_new(&fixture, &with_state).await;
@@ -111,6 +114,7 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
     let mut members = reader.group(NAME).watch().expect("a valid name");
     let mut values = reader.register(NAME).watch().expect("a valid name");
     next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
+
     let member = node.group(NAME).join("").await.expect("joined");
     for value in ["first", "second", "after a cut"] {
         if value == "after a cut" {
@@ -119,12 +123,14 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
         member.set_value(value).await.expect("published");
         node.register(NAME).write(value).await.expect("written");
         fixture.service.heal().await;
+
         next_matching(&mut members, value, |members| members.iter().any(|member| member.value() == value))
             .await;
         next_matching(&mut values, value, |read| matches!(read, Ok(Some(read)) if read.value == value))
             .await
             .expect("read");
     }
+
     drop(member);
     next_matching(&mut members, "the member has left", |members| members.is_empty()).await;
 }

@@ -116,6 +116,7 @@ pub(super) async fn an_outdated_password_is_reported_until_the_file_changes(fixt
 pub(super) async fn the_work_resumes_after_a_late_password(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
     let nodes = [deployment.holder.clone(), deployment.waiter.clone()];
+
     assert_resumes(&nodes, async |_| {
         deployment.fixture.service.change_password(NEW_PASSWORD).await;
         deployment.fixture.service.cut().await;
@@ -123,6 +124,7 @@ pub(super) async fn the_work_resumes_after_a_late_password(fixture: Fixture) {
             nodes.iter().all(|node| node.status().borrow().session.is_none())
         })
         .await;
+
         deployment.fixture.service.heal().await;
         let is_refused = async |node: &Coordinator| {
             node.register("any").read().await.is_err_and(|error| !error.is_retryable())
@@ -133,6 +135,7 @@ pub(super) async fn the_work_resumes_after_a_late_password(fixture: Fixture) {
             })
             .await;
         }
+
         deployment.write_file(NEW_PASSWORD);
     })
     .await;

@@ -179,6 +179,7 @@ impl ControlTask {
 
     fn spawn_relay(&mut self, client: TcpStream) {
         self.connections.retain(|connection| !connection.task.is_finished());
+
         let flow = if self.black_hole { Flow::Hold } else { Flow::Pass };
         let policy = RelayPolicy { requests: flow, replies: flow, ..RelayPolicy::default() };
         let state = Rc::new(RelayState {
@@ -193,6 +194,7 @@ impl ControlTask {
                 .map(|new| NotificationFilter::new(new(), &self.drops_notifications).into()),
         });
         self.counters.add_connection(&state);
+
         let relay =
             relay::run(client, Rc::clone(&self.upstream), Rc::clone(&state), Rc::clone(&self.counters));
         self.connections.push(Connection { state, task: tokio::task::spawn_local(relay) });

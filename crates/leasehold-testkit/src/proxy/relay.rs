@@ -166,10 +166,12 @@ async fn relay(
     if client.set_nodelay(true).and_then(|()| server.set_nodelay(true)).is_err() {
         return CloseMode::Reset;
     }
+
     let (from_client, to_client) = client.split();
     let (from_server, to_server) = server.split();
     let (requests, requests_out) = mpsc::channel(MAX_QUEUED_CHUNKS);
     let (replies, replies_out) = mpsc::channel(MAX_QUEUED_CHUNKS);
+
     let both = async {
         tokio::try_join!(
             read(from_client, requests, state, counters, Direction::Requests),
@@ -197,6 +199,7 @@ async fn read(
         let due = Instant::now() + state.link.delay.get();
         if bytes.is_empty() { Ok(()) } else { chunks.send(Chunk { bytes, due }).await }
     };
+
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         if direction == Direction::Requests {
             if state.policy.borrow().client_closed {
@@ -205,12 +208,14 @@ async fn read(
             state.undelivered.set(state.undelivered.get() + length);
             counters.publish();
         }
+
         let bytes = &buffer[..length];
         let bytes = filter.map_or_else(|| bytes.to_vec(), |filter| filter.borrow_mut().forward(bytes));
         if enqueue(bytes).await.is_err() {
             break;
         }
     }
+
     if let Some(rest) = filter.map(|filter| filter.borrow_mut().take_incomplete()) {
         // Fails only if the writer has ended.
         let _ = enqueue(rest).await;
@@ -232,6 +237,7 @@ async fn write(
         Direction::Replies => state.reply_limit,
     };
     let mut vanished = false;
+
     loop {
         let chunk = tokio::select! {
             chunk = chunks.recv() => chunk,
@@ -244,9 +250,11 @@ async fn write(
             }
         };
         let Some(chunk) = chunk else { break };
+
         tokio::time::sleep_until(chunk.due).await;
         let passes = pass_or_swallow(state, direction).await;
         let within = allowance.map_or(chunk.bytes.len(), |left| left.min(chunk.bytes.len()));
+
         if !passes {
             state.broken.set(true);
             counters.totals.borrow_mut().swallowed_bytes += chunk.bytes.len();
@@ -266,6 +274,7 @@ async fn write(
                 }
             }
         }
+
         if direction == Direction::Requests {
             state.undelivered.set(state.undelivered.get() - chunk.bytes.len());
         }
@@ -274,9 +283,11 @@ async fn write(
             counters.publish();
             return Err(LimitReached);
         }
+
         counters.publish();
         allowance = allowance.map(|left| left - within);
     }
+
     wait_for_flow(state, direction, |flow| flow != Flow::Hold).await;
     if !(direction == Direction::Requests && state.policy.borrow().client_closed) {
         // Fails only if the peer has already disconnected.

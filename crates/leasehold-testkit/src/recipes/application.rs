@@ -269,6 +269,7 @@ pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOn
     let application = Application::new(Duration::from_secs(1));
     let replicas =
         nodes.iter().enumerate().map(|(at, node)| application.clone().run(at, node.clone()).boxed());
+
     let wait_for_progress = async || {
         let deadline = Instant::now() + TEST_TIMEOUT;
         while let Some(problem) = application.problem() {
@@ -276,6 +277,7 @@ pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOn
             sleep(Duration::from_millis(50)).await;
         }
     };
+
     let script = async {
         wait_for_progress().await;
         faults(&application).await;
@@ -284,6 +286,7 @@ pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOn
         wait_until("all are healthy", async || nodes.iter().all(|node| node.status().borrow().is_healthy()))
             .await;
     };
+
     tokio::select! {
         (ended, ..) = select_all(replicas) => panic!("{ended}"),
         () = script => {}

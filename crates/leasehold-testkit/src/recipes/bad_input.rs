@@ -80,11 +80,13 @@ async fn the_longest_session_options_work_or_are_refused(fixture: Fixture) {
         hand_over(&fixture, &node, &other).await;
         soon("the reports", node.server_reports()).await.expect("answered");
         soon("the shutdown", node.shutdown(time)).await.expect("nothing is held");
+
         assert_fails(
             soon("the refusal", fixture.builder().ttl(time).connect()).await,
             ErrorKind::InvalidConfig,
         );
     }
+
     // A service may have a lower limit.
     match soon("an answer", fixture.builder().ttl(Duration::from_secs(366 * 24 * 3600)).connect()).await {
         Ok(node) => {
@@ -175,6 +177,7 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
     let node = fixture.node().await;
     let editor = fixture.direct_session().await;
     let witness = node.mutex("witness").lock().await.expect("locked");
+
     let edit = async |kind, value: String| {
         let write = RegisterWrite { value: value.into(), if_version: None, if_held: None };
         let name = if kind == KeyKind::Once { "one/old" } else { "one" };
@@ -187,15 +190,19 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
             "{what}: {outcome:?}"
         );
     };
+
     for number in NUMBERS {
         edit(KeyKind::Register, format!("leasehold/1 {number}:0000000000000001\n1")).await;
         check("a write id", soon("an answer", node.counter("one").add(1)).await.map(drop));
+
         for amount in [1, -1] {
             edit(KeyKind::Register, format!("leasehold/1\n{number}")).await;
             check("a counter", soon("an answer", node.counter("one").add(amount)).await.map(drop));
         }
+
         edit(KeyKind::Barrier, format!("leasehold/1\n{number}")).await;
         check("a barrier", soon("an answer", node.barrier("one").wait()).await);
+
         let latch = node.latch("one", 1);
         for round in
             [format!("round={number}&count=1&left=0"), format!("round=1&count={number}&left={number}")]
@@ -204,9 +211,11 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
             check("a latch", soon("an answer", latch.reset()).await.map(drop));
             check("a latch", soon("an answer", latch.count_down()).await.map(drop));
         }
+
         edit(KeyKind::DoubleBarrierRound, format!("round={number}&phase=done&parties=")).await;
         let barrier = node.double_barrier("one", 1);
         check("a double barrier", soon("an answer", async { barrier.enter().await?.leave().await }).await);
+
         let record = format!("at={number}&took={number}&expires={number}&by={}&host=\n", new_attempt());
         edit(KeyKind::Once, record).await;
         for occurrence in ["old".to_owned(), format!("new {number}")] {
@@ -216,6 +225,7 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
         }
         check("a history", soon("an answer", node.once("one").history()).await.map(drop));
     }
+
     witness.release().await.expect("the session is alive");
 }
 
@@ -225,11 +235,13 @@ async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
     let witness = node.mutex("witness").lock().await.expect("locked");
     let mutex = node.mutex("one");
     let queue = editor.queue(&fixture.path("one"));
+
     for number in NUMBERS {
         let attempt = new_attempt();
         let value = format!("host=h&pid=1&since={number}&purpose=").into();
         let entry = NewEntry { attempt, mode: Mode::Exclusive, value, only_if_free: false };
         queue.enqueue(entry).await.expect("enqueued");
+
         let contenders = node.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
         assert_eq!(contenders.len(), 1);
         assert!(!contenders[0].to_string().is_empty());
@@ -237,8 +249,10 @@ async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
             &soon("an answer", node.admin().ask_to_release(Recipe::Mutex, "one", "test")).await,
         );
         assert!(is_busy(mutex.try_lock().await), "the edited entry holds the lock");
+
         queue.withdraw(attempt, EnqueueStatus::Confirmed).await.expect("withdrawn");
         acquire_and_release("free", mutex.lock()).await;
     }
+
     witness.release().await.expect("the session is alive");
 }

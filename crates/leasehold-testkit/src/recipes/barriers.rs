@@ -93,19 +93,23 @@ async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
     let other = fixture.direct_node().await;
     let barrier = node.barrier("one");
     let theirs = other.barrier("one");
+
     for _ in 0..3 {
         theirs.set().await.expect("set");
         theirs.set().await.expect("setting twice succeeds");
         soon("the barrier is seen as set", async { while !barrier.is_set().await.expect("read") {} }).await;
+
         let mut waiting = spawn_barrier_wait(&node);
         assert_pending("the barrier is set", barrier.wait()).await;
         assert_fails(barrier.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
         assert_still_waiting([&mut waiting]);
+
         theirs.lift().await.expect("lifted");
         expect_waits_end([waiting]).await;
         soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
         theirs.lift().await.expect("lifting twice succeeds");
     }
+
     theirs.set().await.expect("set");
     let start = Instant::now();
     assert_fails(theirs.wait_for(SHORT_TIMEOUT).await, ErrorKind::TimedOut);
@@ -171,14 +175,18 @@ async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
     assert_eq!(latch.count().await.expect("read"), 2);
     assert!(!is_written(&fixture, KeyKind::Latch).await, "nothing is written");
     assert_fails(latch.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
+
     let mut waiting = spawn_latch_wait(&node, 2);
     assert_pending("the count is full", latch.wait()).await;
+
     let theirs = other.latch("one", 2);
     assert_eq!(theirs.count_down().await.expect("counted"), 1);
     assert_pending("the count is 1", latch.wait()).await;
     assert_still_waiting([&mut waiting]);
+
     assert_eq!(theirs.count_down().await.expect("counted"), 0);
     expect_waits_end([waiting]).await;
+
     assert_eq!(theirs.count_down().await.expect("counted"), 0, "the count stays at zero");
     soon("at once", latch.wait()).await.expect("the wait succeeds");
     latch.wait_for(Duration::ZERO).await.expect("answered");
@@ -235,19 +243,23 @@ async fn waits_outlast_cuts_and_lost_sessions(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
+
     other.barrier("one").set().await.expect("set");
     let mut barrier = spawn_barrier_wait(&node);
     let mut latch = spawn_latch_wait(&node, 1);
     assert_pending("the barrier is set", node.barrier("one").wait()).await;
+
     fixture.expire(&node).await;
     sleep(Duration::from_millis(50)).await;
     fixture.service.cut().await;
     let mut begun_meanwhile = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
+
     // Let the second session expire too, so that the waits continue in a third session.
     sleep(fixture.longer_than_the_ttl()).await;
     assert_still_waiting([&mut barrier, &mut latch]);
     assert_still_waiting(&mut begun_meanwhile);
     assert_fails(node.barrier("one").wait_for(Duration::from_millis(100)).await, ErrorKind::Unavailable);
+
     other.barrier("one").lift().await.expect("lifted");
     other.latch("one", 1).count_down().await.expect("counted");
     fixture.service.heal().await;
@@ -257,6 +269,7 @@ async fn waits_outlast_cuts_and_lost_sessions(fixture: Fixture) {
 async fn disagreeing_counts_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
+
     let refused = async |latch: CountDownLatch, kind: ErrorKind| {
         assert_fails_for(latch.count().await, kind, "one");
         assert_fails_for(latch.count_down().await, kind, "one");
@@ -265,11 +278,14 @@ async fn disagreeing_counts_are_refused(fixture: Fixture) {
         assert_fails_for(latch.reset().await, kind, "one");
     };
     let written = || is_written(&fixture, KeyKind::Latch);
+
     refused(node.latch("one", 0), ErrorKind::InvalidArgument).await;
     assert!(!written().await, "nothing is written");
+
     let mut waiting = spawn_latch_wait(&node, 2);
     wait_until("the first waiter creates the latch", written).await;
     assert_pending("the count is full", node.latch("one", 2).wait()).await;
+
     refused(other.latch("one", 3), ErrorKind::Mismatch).await;
     assert_eq!(node.latch("one", 2).count().await.expect("read"), 2, "the count is unchanged");
     assert_still_waiting([&mut waiting]);
@@ -282,6 +298,7 @@ async fn a_latch_is_used_again(fixture: Fixture) {
     let other = fixture.direct_node().await;
     let latch = other.latch("one", 1);
     assert!(!latch.reset().await.expect("answered"), "the latch is unused");
+
     for _ in 0..20 {
         let waiting = [spawn_latch_wait(&node, 1), spawn_latch_wait(&node, 1), spawn_latch_wait(&other, 1)];
         // A waiter may join this round or the next, but must not wait forever.
@@ -289,18 +306,22 @@ async fn a_latch_is_used_again(fixture: Fixture) {
         assert!(latch.reset().await.expect("answered"), "the count was zero");
         assert_eq!(latch.count().await.expect("read"), 1);
         assert!(!latch.reset().await.expect("answered"), "the count is 1");
+
         assert_eq!(latch.count_down().await.expect("counted"), 0);
         expect_waits_end(waiting).await;
         assert!(latch.reset().await.expect("answered"));
     }
+
     // A waiter notices the end of its round, even if the next round has begun before its next read.
     let (node, counts) = fixture.counting_node().await;
     let waiting = spawn_latch_wait(&node, 1);
     wait_until("the waiter has read the latch", async || counts.register_waits() > 0).await;
+
     fixture.service.cut().await;
     latch.count_down().await.expect("counted");
     assert!(latch.reset().await.expect("answered"));
     fixture.service.heal().await;
+
     expect_waits_end([waiting]).await;
     assert_eq!(latch.count().await.expect("read"), 1);
 }
@@ -310,6 +331,7 @@ async fn a_dropped_count_is_counted_at_most_once(fixture: Fixture) {
     let node = fixture.node().await;
     let latch = node.latch("one", COUNT);
     let pace = Duration::from_micros(300);
+
     let mut before = COUNT;
     for polls in poll_counts() {
         let finished = poll_times(latch.count_down(), polls, pace).await;
@@ -318,14 +340,17 @@ async fn a_dropped_count_is_counted_at_most_once(fixture: Fixture) {
             (before - 2..=before - 1).contains(&after),
             "{after} after {before}, dropped after {polls} polls"
         );
+
         if let Some(left) = finished {
             assert_eq!((left.expect("counted"), after), (before - 1, before - 2));
             break;
         }
+
         sleep(pace * 10).await;
         assert_eq!(latch.count().await.expect("read"), after, "no late update is applied");
         before = after;
     }
+
     // A dropped wait does not change the latch.
     for polls in 1..30 {
         assert!(poll_times(latch.wait(), polls, pace).await.is_none());
@@ -365,6 +390,7 @@ async fn a_shutdown_ends_the_waits(fixture: Fixture) {
 async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
     let node = fixture.node().await;
     let foreign_client = fixture.direct_session().await;
+
     let refused = async |barrier: Barrier, latch: CountDownLatch, kind: ErrorKind| {
         assert_fails_for(barrier.set().await, kind, barrier.name());
         assert_fails_for(barrier.lift().await, kind, barrier.name());
@@ -375,9 +401,11 @@ async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
         assert_fails_for(latch.wait().await, kind, barrier.name());
         assert_fails_for(latch.reset().await, kind, barrier.name());
     };
+
     for name in ["", "a\0", &"x".repeat(256)] {
         refused(node.barrier(name), node.latch(name, 1), ErrorKind::InvalidName).await;
     }
+
     for foreign in [&b"set"[..], b"leasehold/1 0:1\nround=0", b"\xff\n"] {
         for kind in [KeyKind::Barrier, KeyKind::Latch] {
             write_raw(&foreign_client, &fixture.path_of(kind, "one"), foreign).await;

@@ -55,6 +55,7 @@ impl UpdateTally {
             }
             outcomes
         }));
+
         let disturbance = async {
             sleep(cut_after).await;
             fixture.service.cut_replies().await;
@@ -62,6 +63,7 @@ impl UpdateTally {
             fixture.service.heal().await;
             healed.set(true);
         };
+
         let (outcomes, ()) = soon("all are answered", async { tokio::join!(updating, disturbance) }).await;
         for outcome in outcomes.into_iter().flatten() {
             match outcome {

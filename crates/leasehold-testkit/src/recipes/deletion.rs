@@ -66,6 +66,7 @@ async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
     let users: Vec<_> = (0..100).map(|user| format!("user/{user:02} ü%")).collect();
+
     let visits = stream::iter(&users).for_each_concurrent(10, async |user| {
         node.counter(user).add(1).await.expect("added");
         node.latch(user, 1).count_down().await.expect("counted");
@@ -74,11 +75,13 @@ async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
         node.double_barrier(user, 1).enter().await.expect("entered").leave().await.expect("left");
     });
     soon("all users have stored data", visits).await;
+
     for (stored, _) in KINDS {
         let list = async |prefix| other.admin().stored(stored, prefix).await.expect("listed");
         assert_eq!(list("").await, users, "{stored}");
         assert_eq!(list("user/1").await, users[10..20], "{stored}");
         assert_eq!(list("users").await, [""; 0], "{stored}");
+
         let deletions = stream::iter(&users).for_each_concurrent(10, async |user| {
             assert!(delete(&other, stored, user).await.expect("deleted"), "{stored} {user}");
         });
@@ -86,6 +89,7 @@ async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
         assert!(!delete(&node, stored, &users[0]).await.expect("answered"), "{stored}");
         assert_fails_for(delete(&node, stored, "").await, ErrorKind::InvalidName, "");
     }
+
     assert_nothing_stored(&fixture, &node).await;
 }
 
@@ -95,6 +99,7 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
     let mine = node.register("one");
     let theirs = other.register("one");
     let mut watch = mine.watch().expect("a valid name");
+
     let mut versions = Vec::new();
     for is_conditional in [false, true, false] {
         let version = theirs.compare_and_set(0, "value").await.expect("no value");
@@ -104,16 +109,19 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
             assert_fails(mine.compare_and_delete(*old).await, ErrorKind::Conflict);
         }
         versions.push(version);
+
         let _ = next_matching(&mut watch, "the value", |seen| matches!(seen, Ok(Some(_)))).await;
         let waits = calls.register_waits();
         let register = mine.clone();
         let changed = spawn(async move { register.changed(version).await });
         wait_until("the wait has begun", async || calls.register_waits() > waits).await;
+
         if is_conditional {
             theirs.compare_and_delete(version).await.expect("deleted");
         } else {
             assert!(theirs.delete().await.expect("deleted"));
         }
+
         assert_eq!(granted("the deletion is reported", changed).await, None);
         assert_eq!(soon("the next item", watch.next()).await.expect("goes on").expect("read"), None);
         assert_fails(mine.compare_and_set(version, "stale").await, ErrorKind::Conflict);
@@ -125,6 +133,7 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
 async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
     const INCREMENTS: i64 = 15;
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+
     let tasks = nodes.iter().map(async |node| {
         let register = node.register("one");
         let mut taken = 0;
@@ -138,9 +147,11 @@ async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
         }
         taken
     });
+
     let taken: i64 = soon("all have counted", join_all(tasks)).await.into_iter().sum();
     let counter = nodes[0].counter("one");
     assert_eq!((taken, counter.read().await.expect("read")), (3 * INCREMENTS, 0));
+
     assert_eq!(counter.add(5).await.expect("added"), 5);
     assert!(counter.delete().await.expect("deleted"));
     assert_eq!(counter.read().await.expect("read"), 0);
@@ -184,18 +195,22 @@ async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
     let other = fixture.direct_node().await;
     let barrier = other.barrier("one");
     let latch = other.latch("one", 2);
+
     barrier.set().await.expect("set");
     assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
     assert!(barrier.is_set().await.expect("read"));
+
     let waiter = node.latch("one", 2);
     let waiting = spawn(async move { waiter.wait().await });
     wait_until("the waiter has created the latch", async || calls.register_waits() > 0).await;
+
     for remaining in [1, 0] {
         assert_fails_for(latch.delete().await, ErrorKind::InUse, "one");
         assert_fails_for(other.latch("one", 7).delete().await, ErrorKind::InUse, "one");
         assert!(!waiting.is_finished());
         assert_eq!(latch.count_down().await.expect("counted"), remaining);
     }
+
     granted("the waiter passes", waiting).await;
     assert!(latch.delete().await.expect("deleted"));
     assert_eq!(other.latch("one", 7).count_down().await.expect("a new latch"), 6);
@@ -206,15 +221,18 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
     let observer = fixture.observer().await;
     let barrier = node.double_barrier("one", 2);
     let in_use = async || assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
+
     for leaves in [true, false, true] {
         let party = barrier.clone();
         let first = spawn(async move { party.enter().await });
         observer.wait_for_len_of(KeyKind::DoubleBarrier, "one", 1).await;
         in_use().await;
+
         let second = soon("both enter", barrier.enter()).await.expect("entered");
         let first = granted("both enter", first).await;
         assert_eq!((first.round(), second.round()), (1, 1), "the numbers restart");
         in_use().await;
+
         if leaves {
             let leaving = spawn(first.leave());
             in_use().await;
@@ -223,6 +241,7 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
         } else {
             drop((first, second));
         }
+
         observer.wait_for_len_of(KeyKind::DoubleBarrier, "one", 0).await;
         assert!(barrier.delete().await.expect("deleted"));
         assert_nothing_stored(&fixture, &node).await;
@@ -234,6 +253,7 @@ async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
     let (node, calls) = fixture.counting_node().await;
     let other = fixture.direct_node().await;
     let editor = fixture.direct_session().await;
+
     let mut waiting = Vec::new();
     for name in ["deleted", "recreated"] {
         other.barrier(name).set().await.expect("set");
@@ -243,6 +263,7 @@ async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
             .extend([spawn(async move { barrier.wait().await }), spawn(async move { latch.wait().await })]);
     }
     wait_until("all waits have begun", async || calls.register_waits() >= 4).await;
+
     fixture.service.cut().await;
     // The registers vanish unopened, as in a loss of data.
     for name in ["deleted", "recreated"] {
@@ -251,9 +272,11 @@ async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
             editor.delete(&path, version).await.expect("deleted");
         }
     }
+
     other.barrier("recreated").set().await.expect("set");
     other.latch("recreated", 3).count_down().await.expect("counted");
     fixture.service.heal().await;
+
     for waiting in waiting {
         assert_fails(joined("the wait ends", waiting).await, ErrorKind::Indeterminate);
     }

@@ -57,11 +57,13 @@ async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
     for stream in &mut streams {
         assert_eq!(soon("the first state", stream.next()).await, Some(Vec::new()));
     }
+
     let a = node.group("one").join("a").await.expect("joined");
     let b = other.group("one").join("b").await.expect("joined");
     let again = node.group("one").join("a too").await.expect("joined");
     assert!(a.id() != again.id() && a.is_held());
     assert!(a.fencing_token() < b.fencing_token() && b.fencing_token() < again.fencing_token());
+
     for stream in &mut streams {
         let members = wait_for_members(stream, &["a", "b", "a too"]).await;
         assert_eq!(members.iter().map(|m| m.id()).collect::<Vec<_>>(), [a.id(), b.id(), again.id()]);
@@ -70,14 +72,17 @@ async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
     }
     assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a", "b", "a too"]);
     assert!(node.group("two").members().await.expect("answered").is_empty());
+
     b.set_value("b changed").await.expect("changed");
     let seen = other.group("one").members().await.expect("answered");
     assert_eq!(values(&seen), ["a", "b changed", "a too"], "a member sees its own change immediately");
+
     a.release().await.expect("released");
     for stream in &mut streams {
         let members = wait_for_members(stream, &["b changed", "a too"]).await;
         assert_eq!(members[0].id(), b.id(), "a new value keeps the member id");
     }
+
     drop(b);
     drop(again);
     for stream in &mut streams {
@@ -174,6 +179,7 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
         .iter()
         .map(|node| (node.group("one").events().expect("a valid name"), ReplayedMembers::default()))
         .collect();
+
     for round in 0..4 {
         let busy = nodes.iter().enumerate().map(|(number, node)| {
             let group = node.group("one");
@@ -193,11 +199,13 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
                 stay
             })
         });
+
         let mut there = Vec::new();
         for busy in busy.collect::<Vec<_>>() {
             there.extend(joined("all have worked", busy).await);
         }
         early.set_value(format!("early, round {round}")).await.expect("changed");
+
         // The session that wrote last has seen all earlier writes once it sees all members.
         let mut watch = nodes[0].group("one").watch().expect("a valid name");
         let mut state = next_matching(&mut watch, "all members are visible", |state| {
@@ -209,12 +217,14 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
         for (events, replayed) in &mut followers {
             replayed.replay_until(events, &state).await;
         }
+
         drop(there);
         state.truncate(1);
         for (events, replayed) in &mut followers {
             replayed.replay_until(events, &state).await;
         }
     }
+
     early.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -225,8 +235,10 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
     let path = fixture.path_of(KeyKind::Group, "one");
     fixture.service.insert_foreign_data(&path).await;
     let foreign = fixture.list_keys().await;
+
     let mut events = node.group("one").events().expect("a valid name");
     let member = node.group("one").join("a").await.expect("foreign data does not block joining");
+
     // Add a well-formed entry with a value that is not a member's value.
     let session = fixture.direct_session().await;
     let attempt = new_attempt();
@@ -234,12 +246,14 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
     let entry = NewEntry { attempt, mode: Mode::Shared, value, only_if_free: false };
     session.queue(&path).enqueue(entry).await.expect("placed");
     fixture.observer().await.wait_for_len_of(KeyKind::Group, "one", 2).await;
+
     let last = node.group("one").join("b").await.expect("joined");
     for expected in [&member, &last] {
         let event = soon("an event", events.next()).await;
         assert!(matches!(event, Some(GroupEvent::Joined(seen)) if seen.id() == expected.id()));
     }
     assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a", "b"]);
+
     session.close().await;
     last.set_value("still b").await.expect("changed");
     let event = soon("an event", events.next()).await;
@@ -247,6 +261,7 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
         matches!(event, Some(GroupEvent::Changed(seen)) if seen.id() == last.id()),
         "the foreign entry causes no event"
     );
+
     member.release().await.expect("released");
     last.release().await.expect("released");
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
@@ -277,10 +292,12 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let mut watch = other.group("one").watch().expect("a valid name");
+
     let persistent = node.group("one").join_persistent("a").await.expect("joined");
     let dropped = node.group("one").join_persistent("dropped").await.expect("joined");
     let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id();
     assert_eq!(persistent.id(), Some(first));
+
     let left = persistent.ended();
     let given_up = dropped.ended();
     drop(dropped);
@@ -290,15 +307,19 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
         (ErrorKind::Lost, Some(LossReason::Released)),
         "{reported}"
     );
+
     persistent.set_value("b");
     wait_for_members(&mut watch, &["b"]).await;
+
     fixture.expire(&node).await;
     let has_rejoined = |members: &Vec<Member>| members.first().is_some_and(|member| member.id() != first);
     let second = next_matching(&mut watch, "the member rejoins", has_rejoined).await.remove(0);
     assert_eq!(second.value(), "b", "the newest value");
+
     persistent.set_value("c");
     wait_for_members(&mut watch, &["c"]).await;
     assert_eq!(persistent.id(), Some(second.id()));
+
     persistent.release().await.expect("released");
     let reported = soon("the end is reported", left).await;
     assert_eq!(
@@ -307,12 +328,14 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
         "{reported}"
     );
     wait_for_members(&mut watch, &[]).await;
+
     // A shutdown notifies a persistent member and does not wait for it.
     let last = node.group("one").join_persistent("last").await.expect("joined");
     wait_for_members(&mut watch, &["last"]).await;
     let ended = last.ended();
     node.shutdown(TEST_TIMEOUT).await.expect("the member does not block the shutdown");
     assert_eq!(soon("the end is reported", ended).await.kind(), ErrorKind::Closed);
+
     assert_eq!(last.id(), None);
     last.release().await.expect("there is nothing to leave");
     wait_for_members(&mut watch, &[]).await;
@@ -325,6 +348,7 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
     let observer = fixture.node().await;
     let mut watch = observer.group("one").watch().expect("a valid name");
     let join = async || node.group("one").join_persistent("a").await.expect("joined");
+
     let work = join().await.with(async |membership| {
         let first = membership.id();
         fixture.expire(&node).await;
@@ -335,13 +359,16 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
     });
     assert_eq!(work.await.expect("a loss is no error"), "done");
     wait_for_members(&mut watch, &[]).await;
+
     let working = join().await;
     let late = join().await;
     wait_for_members(&mut watch, &["a", "a"]).await;
+
     let work = soon("the work stops", working.with(async |_| std::future::pending::<()>().await));
     let (worked, shutdown) = tokio::join!(work, node.shutdown(TEST_TIMEOUT));
     shutdown.expect("the members do not block the shutdown");
     assert_fails(worked, ErrorKind::Closed);
+
     soon("the end is reported", late.ended()).await;
     assert_fails(late.with(async |_| panic!("the work was called")).await, ErrorKind::Closed);
     wait_for_members(&mut watch, &[]).await;
@@ -354,20 +381,24 @@ async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
     let mut events = other.group("one").events().expect("a valid name");
     let mut watch = other.group("one").watch().expect("a valid name");
     let mut replayed = ReplayedMembers::default();
+
     let group = node.group("one");
     let persistent = group.join_persistent("a").await.expect("joined");
     replayed.catch_up(&mut events, &group, |members| members.len() == 1).await;
     let before = persistent.id();
+
     // Cut until the sessions have expired.
     fixture.service.cut().await;
     sleep(fixture.longer_than_the_ttl()).await;
     fixture.service.heal().await;
     let is_another = |members: &[Member]| members.len() == 1 && Some(members[0].id()) != before;
     replayed.catch_up(&mut events, &group, is_another).await;
+
     fixture.service.restart().await;
     persistent.set_value("b");
     replayed.catch_up(&mut events, &group, |members| members.len() == 1 && members[0].value() == "b").await;
     wait_for_members(&mut watch, &["b"]).await;
+
     persistent.release().await.expect("released");
     replayed.replay_until(&mut events, &[]).await;
     fixture.wait_until_empty().await;
@@ -383,8 +414,10 @@ async fn bad_names_large_values_and_calls_after_shutdown_fail(fixture: Fixture) 
         assert_fails(group.watch(), ErrorKind::InvalidName);
         assert_fails_for(group.events(), ErrorKind::InvalidName, name);
     }
+
     let huge = vec![0xff_u8; 1_000_000];
     assert_fails(node.group("one").join(huge.clone()).await, ErrorKind::TooLarge);
+
     let member = node.group("one").join("a").await.expect("joined");
     assert_fails(member.set_value(huge).await, ErrorKind::TooLarge);
     assert_eq!(
@@ -394,6 +427,7 @@ async fn bad_names_large_values_and_calls_after_shutdown_fail(fixture: Fixture) 
     );
     assert!(member.is_held());
     member.release().await.expect("released");
+
     let mut watch = node.group("one").watch().expect("a valid name");
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     soon("the stream ends", async { while watch.next().await.is_some() {} }).await;
@@ -406,9 +440,11 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let group = node.group("one");
     let pace = Duration::from_micros(150);
+
     let join = async || group.join("a").await.expect("joined");
     // A member blocks no other member, so there is nothing to probe.
     fixture.drop_acquisition_at_every_poll(pace, join, async || ()).await;
+
     for polls in 1..12 {
         if let Some(persistent) = poll_times(group.join_persistent("a"), polls, pace).await {
             let leaving = persistent.expect("joined").release();
@@ -418,6 +454,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
         }
     }
     fixture.wait_until_empty().await;
+
     let member = group.join("a").await.expect("joined");
     for polls in 1..12 {
         // A polled change continues, and is applied before the next change.
@@ -427,6 +464,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
         let mut watch = group.watch().expect("a valid name");
         wait_for_members(&mut watch, &[&polls.to_string()]).await;
     }
+
     if let Some(released) = poll_times(member.release(), 1, pace).await {
         released.expect("released");
     }

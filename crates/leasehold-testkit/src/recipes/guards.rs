@@ -115,6 +115,7 @@ async fn use_guard<G: Guard>(
 ) -> Result<(), Error> {
     let held = guard.held();
     let stop = guard.cancellation_token();
+
     let mut steps = 0;
     let work = async {
         assert!(held.is_held() && held.check_ignoring_stop().is_ok() && !stop.is_cancelled());
@@ -126,12 +127,14 @@ async fn use_guard<G: Guard>(
         steps += 1;
         steps
     };
+
     let outcome = if usage == Usage::Release {
         work.await;
         guard.release().await
     } else {
         guard.with(async |_| work.await).await.map(|output| assert_eq!(output, 1))
     };
+
     held.expiring(TEST_TIMEOUT).await;
     assert!(!held.is_held() && stop.is_cancelled());
     assert_eq!(held.check_ignoring_stop().expect_err("ended").loss(), Some(&held.lost().await));

@@ -53,6 +53,7 @@ async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
     let other = fixture.node().await;
     let mutex = node.mutex("one").min_hold(MIN);
     let others = other.mutex("one");
+
     for dropped in [true, false] {
         let before = Instant::now();
         let guard = mutex.lock().await.expect("locked");
@@ -63,6 +64,7 @@ async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
             }
             false => Some(spawn(guard.release())),
         };
+
         let next = soon("granted in the end", others.lock()).await.expect("locked");
         assert!(before.elapsed() >= MIN, "given away after {:?}", before.elapsed());
         if let Some(releasing) = releasing {
@@ -70,6 +72,7 @@ async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
         }
         next.release().await.expect("released");
     }
+
     fixture.wait_until_empty().await;
 }
 

@@ -54,6 +54,7 @@ async fn opposite_orders_do_not_deadlock(fixture: Fixture) {
     let one = fixture.node().await;
     let two = fixture.node().await;
     let checkers = [ExclusionChecker::default(), ExclusionChecker::default()];
+
     let rounds = |multi: MultiLock| {
         let checkers = checkers.clone();
         spawn(async move {
@@ -69,11 +70,13 @@ async fn opposite_orders_do_not_deadlock(fixture: Fixture) {
             }
         })
     };
+
     let tasks =
         [rounds(multi_lock_of(&one, &["left", "right"])), rounds(multi_lock_of(&two, &["right", "left"]))];
     for task in tasks {
         joined("no deadlock", task).await;
     }
+
     assert_eq!(checkers.map(|checker| checker.hold_count()), [2 * ROUNDS; 2]);
     fixture.wait_until_empty().await;
 }
@@ -82,11 +85,13 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
     const ROUNDS: usize = 20;
     const NAMES: [&str; 4] = ["a", "b", "c", "d"];
     let checkers: [ExclusionChecker; 4] = Default::default();
+
     let mut tasks = Vec::new();
     for (left, name) in NAMES.into_iter().enumerate() {
         let right = (left + 1) % NAMES.len();
         let multi = multi_lock_of(&fixture.node().await, &[name, NAMES[right]]);
         let checkers = [left, right].map(|at| (NAMES[at], checkers[at].clone()));
+
         tasks.push(spawn(async move {
             for _ in 0..ROUNDS {
                 let entered = checkers.clone();
@@ -101,6 +106,7 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
             }
         }));
     }
+
     for task in tasks {
         joined("no deadlock", task).await;
     }
@@ -120,6 +126,7 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
         .member("a", node.mutex("z"))
         .member("b", node.mutex("w"))
         .member("a", node.mutex("y"));
+
     let guard = multi.lock().await.expect("locked");
     let members = guard.members();
     let order: Vec<_> = members.iter().map(|m| (m.label(), m.namespace(), m.name())).collect();
@@ -129,10 +136,12 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
         order,
         [("a", here, "y"), ("a", here, "z"), ("a", there, "y"), ("b", here, "w"), ("b", here, "x")]
     );
+
     assert_eq!(guard.member_fencing_token("b", "x"), members[4].fencing_token());
     for (label, name) in [("a", "x"), ("c", "x"), ("a", "y")] {
         assert_eq!(guard.member_fencing_token(label, name), None, "{label} {name} is unknown or ambiguous");
     }
+
     guard.release().await.expect("released");
     let again = multi.try_lock().await.expect("free");
     assert!(
@@ -146,6 +155,7 @@ async fn all_or_nothing(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let multi = multi_lock_of(&node, &["a", "b", "c"]);
+
     for busy in ["a", "b", "c"] {
         let held = other.mutex(busy).lock().await.expect("locked");
         assert!(is_busy(multi.try_lock().await), "{busy} is busy");
@@ -155,12 +165,14 @@ async fn all_or_nothing(fixture: Fixture) {
         if busy == "c" {
             assert_timed_out(multi.try_lock_for(SHORT_TIMEOUT).await);
         }
+
         for name in ["a", "b", "c"].into_iter().filter(|name| *name != busy) {
             drop(soon("given back in the background", other.mutex(name).lock()).await.expect("locked"));
         }
         held.release().await.expect("released");
         fixture.wait_until_empty().await;
     }
+
     let guard = multi.try_lock().await.expect("free");
     drop(guard);
     fixture.wait_until_empty().await;
@@ -190,6 +202,7 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
     let observer = fixture.observer().await;
     let first = other.mutex("a").lock().await.expect("locked");
     let second = other.mutex("b").lock().await.expect("locked");
+
     let start = Instant::now();
     let multi = multi_lock_of(&node, &["a", "b"]);
     let waiting = spawn(async move { multi.try_lock_for(SHORT_TIMEOUT).await });
@@ -197,10 +210,12 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
     first.release().await.expect("released");
     assert_timed_out(joined("the time runs out", waiting).await);
     assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
+
     observer.wait_for_len("a", 0).await;
     observer.wait_for_len("b", 1).await;
     second.release().await.expect("released");
     fixture.wait_until_empty().await;
+
     // Each of two waits is shorter than the timeout, but their sum is longer. A timeout per member
     // would grant the lock. On a busy machine, the grant of `b` may overtake the timer, but no time
     // is left for the free member `c`.
@@ -211,11 +226,13 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
             guard.expect("locked").release().await.expect("released");
         }
     };
+
     let multi = multi_lock_of(&node, &["a", "b", "c"]);
     // `join!` polls in order, so the deadline is set before the first sleep begins.
     let (outcome, ()) = futures::join!(multi.try_lock_for(SHORT_TIMEOUT), release_slowly);
     assert_timed_out(outcome);
     fixture.wait_until_empty().await;
+
     let guard = multi_lock_of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("free");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -227,8 +244,10 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     let multi = multi_lock_of(&node, &["a", "b", "c"]);
     let same = multi_lock_of(&other, &["c", "b", "a"]);
     let pace = Duration::from_micros(200);
+
     let probe = || acquire_and_release("the next is granted", same.lock());
     fixture.drop_acquisition_at_every_poll(pace, async || multi.lock().await.expect("locked"), probe).await;
+
     // Another node holds the last member.
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let held = other.mutex("c").lock().await.expect("locked");
@@ -238,6 +257,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
         probe().await;
     }
     fixture.wait_until_empty().await;
+
     // `try_lock` finds the last member busy. Also drop it while it releases the earlier members.
     let held = other.mutex("c").lock().await.expect("locked");
     for polls in poll_counts() {
@@ -252,6 +272,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
         }
     }
     held.release().await.expect("released");
+
     // A release continues after its future is dropped.
     for polls in 1..20 {
         let guard = multi.lock().await.expect("locked");
@@ -273,31 +294,38 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     let one = fixture.node().await;
     let two = fixture.node().await;
     let other = fixture.node().await;
+
     let guard = two_node_lock(&one, &two).lock().await.expect("locked");
     let held = guard.held();
     let lost = guard.lost();
     let stop = guard.cancellation_token();
     assert!(guard.is_held() && !stop.is_cancelled());
+
     fixture.expire(&two).await;
     let loss = soon("the loss is reported", lost).await.reason();
     let losses: Vec<_> = held.members().iter().map(|member| member.loss_reason()).collect();
     assert_eq!(losses, [None, Some(loss)]);
     assert_lost_with_session(loss);
+
     assert!(!guard.is_held() && !held.is_held());
     soon("the work is asked to stop", stop.cancelled()).await;
     assert!(held.member("one", "a").expect("a member").is_held(), "the remaining member is still held");
     assert!(is_busy(other.mutex("a").try_lock().await));
+
     let worked = guard.run_ignoring_stop(async { panic!("no work is begun after a loss") }).await;
     let error = worked.expect_err("lost");
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(loss)));
     assert!(error.to_string().contains("member \"two\""), "{error}");
+
     let error = guard.release().await.expect_err("a member was lost");
     assert_eq!((error.loss_reason(), error.name()), (Some(loss), Some("b")), "{error}");
     assert!(error.detail().starts_with("member \"two\"") && !error.detail().contains("\"one\""), "{error}");
     assert_eq!(soon("the first loss is kept", held.lost()).await, loss);
+
     let next = other.mutex("a").try_lock().await.expect("the remaining member was released");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
+
     // Without a loss, the reason is `Released`.
     let guard = soon("the next sessions", two_node_lock(&one, &two).lock()).await.expect("locked");
     let held = guard.held();
@@ -312,6 +340,7 @@ async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
     let one = fixture.node().await;
     let two = fixture.node().await;
     let multi = two_node_lock(&one, &two);
+
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = spawn(async move {
         let work = |held| async move {
@@ -322,11 +351,13 @@ async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
     });
     let held: CompositeHeld = soon("the work begins", beginning).await.expect("begun");
     assert!(held.is_held());
+
     fixture.expire(&one).await;
     let error = joined("the work is dropped", working).await.expect_err("lost");
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("a")), "{error}");
     assert!(error.to_string().contains("member \"one\""), "{error}");
     fixture.wait_until_empty().await;
+
     let sum =
         soon("a new session opens", two_node_lock(&one, &two).with(|_| async { 1 + 1 })).await.expect("done");
     assert_eq!(sum, 2);
@@ -339,27 +370,33 @@ async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let last = other.mutex("c").lock().await.expect("locked");
     let multi = MultiLock::new()
         .member("service", node.mutex("a"))
         .member("service", loser.mutex("b"))
         .member("service", node.mutex("b2"))
         .member("service", node.mutex("c"));
+
     let waiting = spawn(async move { multi.lock().await });
     observer.wait_for_len("c", 2).await;
     let behind = spawn_lock(other.mutex("b"));
     observer.wait_for_len("b", 2).await;
+
     fixture.expire(&loser).await;
     let between = granted("the lost member is granted to the next waiter", behind).await;
     observer.wait_for_len("b", 2).await;
+
     // Members before the lost member stay held. Later members were released.
     observer.wait_for_len("a", 1).await;
     observer.wait_for_len("c", 1).await;
     acquire_and_release("free", other.mutex("b2").lock()).await;
+
     last.release().await.expect("released");
     assert!(!waiting.is_finished(), "no guard without the lost member");
     let between_token = between.fencing_token();
     between.release().await.expect("released");
+
     let guard = granted("all are held", waiting).await;
     assert!(guard.is_held());
     assert!(
@@ -387,6 +424,7 @@ async fn bad_sets_are_refused(fixture: Fixture) {
     let node = fixture.node().await;
     let again = fixture.node().await;
     let sibling = fixture.connect(node.to_builder()).await;
+
     let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),
@@ -396,6 +434,7 @@ async fn bad_sets_are_refused(fixture: Fixture) {
         (twice("other", sibling.mutex("one")), ErrorKind::InvalidArgument, "named twice, also as member"),
         (twice("z", node.mutex("\0")), ErrorKind::InvalidName, "member \"z\""),
     ];
+
     for (multi, kind, says) in bad {
         let errors = [
             multi.lock().await.expect_err(says),
@@ -408,6 +447,7 @@ async fn bad_sets_are_refused(fixture: Fixture) {
             assert!(error.to_string().contains(says), "{error}");
         }
     }
+
     assert!(fixture.list_keys().await.is_empty(), "no request was sent");
     assert!(!is_busy(twice("service", node.mutex("two")).try_lock().await));
     fixture.wait_until_empty().await;

@@ -177,6 +177,7 @@ fn run_until(
     let stop = CancellationToken::new();
     let shutdown = stop.clone().cancelled_owned();
     let tracker = tracker.clone();
+
     let task = spawn(async move {
         let work = move |item: OwnedItem| {
             let tracker = tracker.clone();
@@ -191,6 +192,7 @@ fn run_until(
         };
         partition.grace(Duration::MAX).settling_time(Duration::ZERO).run(shutdown, work).await
     });
+
     PartitionTask { stop, task }
 }
 
@@ -201,22 +203,27 @@ async fn every_item_has_one_owner(fixture: Fixture) {
     let second = fixture.node().await;
     let third = fixture.node().await;
     let tracker = OwnershipTracker::default();
+
     let a = run(&first, "a", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a"]).await;
     let b = run(&second, "b", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
+
     let mut killable = fixture.killable_node().await;
     let dying = run(&killable.coordinator, "dying", ITEMS, &tracker);
     // During the rebalancing, `c` joins and `a` leaves.
     let c = run(&third, "c", ITEMS, &tracker);
     a.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["b", "c", "dying"]).await;
+
     killable.kill();
     assert_fails(joined("the run fails", dying.task).await, ErrorKind::DriverGone);
     tracker.wait_until_divided(ITEMS, &["b", "c"]).await;
+
     // Two runs of one process are two members.
     let d = run(&third, "d", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["b", "c", "d"]).await;
+
     for run in [b, c, d] {
         run.stop().await.expect("stopped");
     }
@@ -317,20 +324,24 @@ async fn a_handover_waits_for_the_work(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let tracker = OwnershipTracker::default();
+
     let (allow, allowed) = watch::channel(false);
     let partition = node.group("one").partition(items(ITEMS)).expect("valid names").value("slow");
     let slow = run_until(partition, "slow", &tracker, allowed);
     tracker.wait_until_divided(ITEMS, &["slow"]).await;
     let before = tracker.current_owners();
+
     let quick = run(&other, "quick", ITEMS, &tracker);
     // The new member waits for its share of the items.
     let waited_for = wait_for_contended_item(&fixture, ITEMS).await;
     sleep(fixture.service.ttl() / 4).await;
     assert_eq!(tracker.current_owners(), before, "{waited_for} does not move while its work runs");
+
     allow.send_replace(true);
     tracker.wait_until_divided(ITEMS, &["slow", "quick"]).await;
     let moved = |now: &BTreeMap<String, &str>| now.get(&waited_for) == Some(&"quick") && now.len() == ITEMS;
     tracker.wait_for_owners("the new member gets the item", moved).await;
+
     slow.stop().await.expect("stopped");
     tracker.wait_until_divided(ITEMS, &["quick"]).await;
     quick.stop().await.expect("stopped");
@@ -356,22 +367,27 @@ async fn items_can_be_added_and_removed_during_a_run(fixture: Fixture) {
         let what = format!("the items are {expected:?}");
         tracker.wait_for_owners(&what, |now| now.keys().eq(expected)).await;
     };
+
     are(&["", "a", "b/c"]).await;
     partition.set_items(["a", "d", "d"]).expect("valid names");
     are(&["a", "d"]).await;
+
     for bad in ["\n", &"x".repeat(253)] {
         assert_fails(partition.set_items(["e", bad]), ErrorKind::InvalidName);
         assert_fails(node.group("one").partition([bad]), ErrorKind::InvalidName);
     }
     are(&["a", "d"]).await;
+
     let nothing: [&str; 0] = [];
     partition.set_items(nothing).expect("valid names");
     are(&[]).await;
     partition.set_items(["a"]).expect("valid names");
     are(&["a"]).await;
+
     running.abort();
     are(&[]).await;
     fixture.wait_until_empty().await;
+
     let bad = node.group("\n").partition(nothing).expect("no item is refused");
     assert_fails(bad.run(pending::<()>(), |_| pending()).await, ErrorKind::InvalidName);
 }
@@ -400,6 +416,7 @@ async fn a_visitor_restarts_no_work(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let (begun, mut times) = watch::channel(0);
     let (stop, stopped) = oneshot::channel::<()>();
     let partition = node.group("one").partition(["a"]).expect("valid names");
@@ -411,6 +428,7 @@ async fn a_visitor_restarts_no_work(fixture: Fixture) {
         partition.run(async { stopped.await.expect("the case stops it") }, work).await
     });
     soon("the work begins", times.wait_for(|times| *times == 1)).await.expect("the run is alive");
+
     // Each change of the group makes the run check its items again.
     for _ in 0..3 {
         let member = other.group("one").join("b").await.expect("joined");
@@ -420,6 +438,7 @@ async fn a_visitor_restarts_no_work(fixture: Fixture) {
     }
     observer.wait_for_len_of(KeyKind::Partition, "one/a", 1).await;
     assert_eq!(*times.borrow(), 1);
+
     stop.send(()).expect("the run is alive");
     joined("the run ends", running).await.expect("stopped");
     fixture.wait_until_empty().await;
@@ -447,16 +466,20 @@ async fn a_shutdown_ends_the_run(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let tracker = OwnershipTracker::default();
+
     let a = run(&node, "a", ITEMS, &tracker);
     let b = run(&other, "b", ITEMS, &tracker);
     tracker.wait_for_owners("all are owned", |now| now.len() == ITEMS).await;
+
     node.shutdown(TEST_TIMEOUT).await.expect("the work ends when asked to stop");
     joined("the run ends", a.task).await.expect("a shutdown is no error");
     tracker.wait_until_divided(ITEMS, &["b"]).await;
+
     // Drop the run together with its work.
     b.task.abort();
     tracker.wait_for_owners("no item has an owner", BTreeMap::is_empty).await;
     fixture.wait_until_empty().await;
+
     // A run that is stopped before its start does not join the group.
     let partition = other.group("one").partition(["a"]).expect("valid names");
     partition.run(ready(()), |_| pending()).await.expect("stopped");

@@ -64,6 +64,7 @@ async fn dropped_shares_release_with_the_last(fixture: Fixture) {
 async fn the_last_concurrent_share_release_frees_the_lock(fixture: Fixture) {
     const SHARES: usize = 8;
     let mutex = fixture.node().await.mutex("one");
+
     for _ in 0..20 {
         let shared = soon("the round before has ended", mutex.lock()).await.expect("locked").share();
         let start = Arc::new(tokio::sync::Barrier::new(SHARES + 1));
@@ -77,6 +78,7 @@ async fn the_last_concurrent_share_release_frees_the_lock(fixture: Fixture) {
                 })
             })
             .collect();
+
         // Drop before the tasks start. Otherwise this share could be the last.
         drop(shared);
         start.wait().await;
@@ -129,10 +131,12 @@ async fn guards_of_all_kinds_are_shared(fixture: Fixture) {
         let Ok(guard) = shared.try_unwrap() else { panic!("alone") };
         guard.release().await.expect("released");
     }
+
     let node = fixture.node().await;
     let lock = node.rw_lock("one");
     pass_around(lock.read().await.expect("locked").share()).await;
     pass_around(lock.write().await.expect("locked").share()).await;
+
     let multi = MultiLock::new().member("a", node.mutex("one")).member("a", node.mutex("two"));
     let shared = multi.lock().await.expect("locked").share();
     assert_eq!(shared.members().len(), 2);

@@ -105,6 +105,7 @@ impl Crowd {
             }
         });
         wait_until("the load begins", async || cache.loads.load(SeqCst) == 1).await;
+
         let (mut nodes, counters): (Vec<_>, Vec<_>) =
             join_all((0..nodes).map(|_| fixture.counting_node())).await.into_iter().unzip();
         nodes.push(first.clone());
@@ -117,6 +118,7 @@ impl Crowd {
             }
         });
         wait_until("all coordinators wait", async || counters.iter().all(|calls| calls.waiting() == 1)).await;
+
         Self { cache, finish, loader, waiters, counters }
     }
 }

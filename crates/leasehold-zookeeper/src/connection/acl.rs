@@ -31,6 +31,7 @@ impl NearestNode {
         loop {
             let reply = client.get_acl(path).await;
             on_reply();
+
             let (acl, stat) = match reply {
                 Ok((acl, stat)) => (Some(acl), Some(stat)),
                 Err(Error::NoNode) if path != "/" => {
@@ -50,6 +51,7 @@ impl NearestNode {
                 path = parent(path);
                 continue;
             }
+
             // Without the right `admin`, the server replaces each digest by an `x`.
             let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
             let is_hidden = acl.as_ref().is_none_or(|acl| acl.iter().any(is_masked));
@@ -113,6 +115,7 @@ impl AclPolicy {
             Sharing::With(_) => (vec![AuthId::anyone()], true),
             Sharing::WithEverybody => (vec![AuthId::anyone()], false),
         };
+
         let default: Vec<_> = ids.into_iter().map(|id| Acl::new(Permission::ALL, id)).collect();
         Self {
             has_login,
@@ -173,6 +176,7 @@ impl AclPolicy {
             }
             None => self.widest(above),
         };
+
         Self { nodes, ancestors, is_public: world.is_some(), ..self.clone() }
     }
 

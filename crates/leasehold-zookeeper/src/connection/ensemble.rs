@@ -121,6 +121,7 @@ impl Ensemble {
             Some(Login { method: AuthMethod::Sasl, user, .. }) => Client::connector()
                 .with_sasl(zookeeper_client::SaslOptions::digest_md5(user.clone(), password)),
         };
+
         Ok(ClientSettings {
             // The core repeats a failed round over the servers, unless the cause is permanent.
             connector: connector.with_fail_eagerly(),
@@ -149,12 +150,14 @@ impl Ensemble {
         };
         let mut silent: FuturesUnordered<_> = self.endpoints.known().into_iter().map(&probe).collect();
         let mut any_answers = false;
+
         let is_slow = |host| self.endpoints.lookup_time(host) >= ATTEMPT_DELAY;
         let is_dns_slow = !self.has_tls() && self.endpoints.hosts().iter().any(is_slow);
 
         loop {
             let has_better_entry = any_answers && (is_dns_slow || !silent.is_empty());
             let delay = if has_better_entry { ATTEMPT_DELAY } else { RACE_DELAY };
+
             tokio::select! {
                 biased;
                 Some(connected) = clients.next() => match connected {
@@ -226,6 +229,7 @@ impl Ensemble {
             Some(names) => names.iter().map(|name| format!("{name}:{}", host.port())).collect(),
             None => (0..servers_of(host)).map(|index| format!("zk-{index}.{host}")).collect(),
         };
+
         let (scheme, risk) = if self.has_tls() {
             ("zookeepers", "when its server stops answering")
         } else {
@@ -253,6 +257,7 @@ fn count_servers<'a>(endpoints: impl Iterator<Item = &'a Endpoint>) -> usize {
 fn member_names(config: &str) -> Option<Vec<&str>> {
     let members = config.lines().filter_map(|line| line.strip_prefix("server.")?.split(['=', ':']).nth(1));
     let names: Vec<_> = members.collect();
+
     let is_address = |name: &&str| name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
     if names.is_empty() || names.iter().any(is_address) {
         return None;
@@ -294,6 +299,7 @@ impl ClientSettings {
             }
             entries.extend(direct);
         }
+
         self.connect_string(&entries)
     }
 
@@ -369,6 +375,7 @@ impl ClientSettings {
             Server::Address(_) | Server::Name(_) => Duration::ZERO,
         };
         let fastest = self.servers.iter().map(lookup_time).min().unwrap_or_default();
+
         let limit = silence_timeout(ttl);
         if fastest < limit { Ok(()) } else { Err(slow_lookup_error(limit)) }
     }
@@ -393,6 +400,7 @@ impl ClientSettings {
     pub(crate) fn connector(&self, ttl: Duration) -> Connector {
         let connector =
             self.connector.clone().with_session_timeout(ttl).with_connection_timeout(silence_timeout(ttl));
+
         #[cfg(feature = "tls")]
         if let Some(certificates) = &self.certificates {
             return connector.with_tls(certificates.options());
@@ -461,6 +469,7 @@ mod tests {
         let two = ZooKeeperConfig::new(["10.0.0.1:1", "[::1]"]).root("/c");
         assert_eq!(connect_string(two).await, "10.0.0.1:1,[::1]:2181/c");
         assert_eq!(connect_string(ZooKeeperConfig::new(["[::1]:1"])).await, "[::1]:1,[::1]:1,[::1]:1");
+
         let resolver =
             Resolver::new(async |_| Ok(vec![([10, 0, 0, 1], 1).into(), ([10, 0, 0, 2], 1).into()]));
         let name = ZooKeeperConfig::new(["svc"]).resolver(resolver);

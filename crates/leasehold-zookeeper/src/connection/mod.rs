@@ -192,10 +192,12 @@ impl Connection {
         let client = self.client.lock().take();
         let left = self.attempts.close();
         self.closing.cancel();
+
         let Some(client) = client else { return };
         let ended = self.closed.clone().drop_guard();
         // Without a runtime, the entries stay until the ZooKeeper session ends.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+
         match &self.ownership {
             ClientOwnership::Owned(dialer) => {
                 let end = extra_client::close_session(client, (**dialer).clone());
@@ -240,6 +242,7 @@ pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
     if client.state() == SessionState::SyncConnected {
         return Ok(());
     }
+
     let mut states = client.state_watcher();
     loop {
         match states.peek_state() {
@@ -385,6 +388,7 @@ impl Request<'_> {
                 is_new
             });
         }
+
         let is_empty = node.path != path || node.stat.is_some_and(|stat| stat.num_children == 0);
         Ok(ForeignDirectory { acl: acl.in_foreign_directory(path, &node), is_empty })
     }

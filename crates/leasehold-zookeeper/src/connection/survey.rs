@@ -41,6 +41,7 @@ pub(crate) async fn granted_ttl(settings: &ClientSettings, server: &Server, ttl:
         if let Some(client) = opened {
             return client.session_timeout();
         }
+
         sleep(backoff.next_delay()).await;
     }
 }

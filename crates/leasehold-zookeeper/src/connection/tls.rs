@@ -40,6 +40,7 @@ impl SessionCertificates {
 impl TlsSettings {
     pub(crate) fn new(tls: &Tls, hosts: &[Host]) -> Result<Self, BackendError> {
         let tls_client = TlsClient::new(tls, &[])?;
+
         if tls.expected_server_name().is_some() {
             return Err(invalid(
                 "a TLS server name is not supported: ZooKeeper's client verifies servers by their hosts alone"
@@ -49,6 +50,7 @@ impl TlsSettings {
         if tls.is_pinned() {
             return Err(invalid("ZooKeeper's client cannot pin a certificate; use tls_ca".into()));
         }
+
         // The client panics if a host is not a valid TLS name.
         hosts.iter().try_for_each(|host| tls_client.check_host(host.name()))?;
         Ok(Self(tls_client))

@@ -34,6 +34,7 @@ pub(crate) async fn register_watch(
             () = connection.wait_shutdown() => return Err(session_lost()),
             registered = watch.register() => registered,
         };
+
         match registered {
             Ok(registered) => {
                 return Ok(WatchHandle { initial: registered.initial.clone(), registered, _watch: watch });
@@ -75,6 +76,7 @@ pub(crate) async fn wait_before_retry(
     if error::kind_of(&error, Idempotency::ReadOnly) != BackendErrorKind::Unavailable {
         return Err(error::backend_error(WHAT, Idempotency::ReadOnly, error));
     }
+
     let client = connection.client()?;
     let ready = async {
         // After a disconnection, the client's state changes before the request fails, so
@@ -84,6 +86,7 @@ pub(crate) async fn wait_before_retry(
         }
         wait_connected(&client).await
     };
+
     tokio::select! {
         biased;
         ready = ready => ready.map_err(|error| error::backend_error(WHAT, Idempotency::ReadOnly, error)),

@@ -212,6 +212,7 @@ impl Watches {
         // Several backends can have clones of the application's client. Only its id connects them.
         static BYTES_BY_CLIENT: LazyLock<Mutex<HashMap<i64, Arc<AtomicUsize>>>> =
             LazyLock::new(Mutex::default);
+
         let mut clients = BYTES_BY_CLIENT.lock();
         clients.retain(|_, bytes| Arc::strong_count(bytes) > 1);
         let bytes = clients.entry(client.session_id().0).or_default().clone();
@@ -243,6 +244,7 @@ impl Watches {
         {
             return shared.clone();
         }
+
         let reservation = Reservation::new(&self.bytes, path_bytes(client, path), kind.budget());
         let is_watched = reservation.is_some();
         let registered = register_watch(client.clone(), kind, path.to_owned(), is_watched).boxed().shared();

@@ -29,6 +29,7 @@ const WHAT: &str = "check of a server";
 pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
     let report = |endpoint| ServerProbe::new(ensemble, endpoint).server_report(limit);
     let mut reports = ensemble.endpoints.reports(limit, report).await;
+
     let is_standalone = |report: &ServerReport| report.role.as_deref() == Some("standalone");
     let has_ensemble = reports.iter().any(|report| report.role.is_some() && !is_standalone(report));
     if has_ensemble {
@@ -42,6 +43,7 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
     }
 
     check_digests(ensemble, &mut reports, limit).await;
+
     for report in &mut reports {
         let warning = version_warning(report);
         report.findings.extend(warning);
@@ -57,6 +59,7 @@ async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit:
     let supported = reports
         .iter_mut()
         .filter(|report| report.version.as_deref().is_some_and(|version| !is_too_old(version)));
+
     let checks = supported.map(|report| async move {
         let endpoint = endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint);
         let mismatches = match endpoint {
@@ -113,6 +116,7 @@ impl ServerProbe {
 
     async fn send_command(&self, command: &str) -> Result<String, BackendError> {
         let socket = TcpStream::connect(self.endpoint.address()).await.map_err(no_response_error)?;
+
         #[cfg(feature = "tls")]
         if let Some(tls_settings) = &self.tls_settings {
             let stream = tls_settings.connect(WHAT, &self.endpoint, socket).await?;
@@ -125,6 +129,7 @@ impl ServerProbe {
                 }
             });
         }
+
         match exchange(socket, command).await {
             // The server may close the connection before reading the command.
             Err(error)
@@ -144,6 +149,7 @@ fn no_response_error(why: impl fmt::Display) -> BackendError {
 async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str) -> io::Result<String> {
     stream.write_all(command.as_bytes()).await?;
     stream.flush().await?;
+
     let mut response = Vec::new();
     stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await?;
     Ok(String::from_utf8_lossy(&response).into_owned())
@@ -239,6 +245,7 @@ mod tests {
         let read = report(text);
         assert_eq!((read.version.as_deref(), read.role.as_deref()), (Some("3.8.0"), Some("follower")));
         assert!(read.findings.is_empty());
+
         let alone = report("This ZooKeeper instance is not currently serving requests\n");
         assert_eq!(alone.findings[0].severity, Severity::Problem);
         assert!(report("").findings[0].remedy.contains("maxClientCnxns"));

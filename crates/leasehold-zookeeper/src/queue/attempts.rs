@@ -145,6 +145,7 @@ impl AttemptTable {
         if let Some(record) = state.records.get(&attempt) {
             return Ok(record.attempt_lock.clone());
         }
+
         let record = AttemptRecord {
             directory: directory.clone(),
             attempt_lock: AttemptLock::default(),
@@ -159,6 +160,7 @@ impl AttemptTable {
             );
             return Err(BackendError::new(BackendErrorKind::SessionFull, message));
         }
+
         let attempt_lock = record.attempt_lock.clone();
         state.insert(attempt, record);
         Ok(attempt_lock)
@@ -176,6 +178,7 @@ impl AttemptTable {
     ) -> Result<T, BackendError> {
         let mut state = self.state.lock();
         state.check_may_create(attempt)?;
+
         if let Some(record) = state.records.get_mut(&attempt) {
             record.status = Some(CreateStatus::Unknown);
         }
@@ -196,6 +199,7 @@ impl AttemptTable {
     pub(crate) fn set_created(&self, name: NodeName, order: u64) -> Result<(), BackendError> {
         let mut state = self.state.lock();
         state.check_may_create(name.attempt)?;
+
         if let Some(record) = state.records.get_mut(&name.attempt) {
             record.status = Some(CreateStatus::Created { name, order });
         }
@@ -247,6 +251,7 @@ impl AttemptTable {
     pub(crate) fn close(&self) -> Vec<(Directory, AttemptId, CreateStatus)> {
         let mut state = self.state.lock();
         state.closed = true;
+
         let records = std::mem::take(&mut state.records);
         records
             .into_iter()
@@ -271,11 +276,14 @@ mod tests {
         let attempt = AttemptIds::new().unwrap().next();
         attempts.register(attempt, &directory(), 0).unwrap();
         assert_eq!(attempts.status(attempt), None);
+
         attempts.send_create(attempt, || ()).unwrap();
         assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown));
+
         let name = NodeName { attempt, mode: Mode::Exclusive, original_zxid: None, sequence: 7 };
         attempts.set_created(name, 99).unwrap();
         assert_eq!(attempts.status(attempt), Some(CreateStatus::Created { name, order: 99 }));
+
         assert_eq!(attempts.close().len(), 1);
         assert_eq!(attempts.send_create(attempt, || ()).unwrap_err().kind(), BackendErrorKind::SessionLost);
     }
@@ -287,15 +295,18 @@ mod tests {
         attempts.register(attempt, &directory(), 0).unwrap();
         attempts.send_create(attempt, || ()).unwrap();
         attempts.mark_withdrawn(attempt);
+
         let mut sent = false;
         assert_eq!(
             attempts.send_create(attempt, || sent = true).unwrap_err().kind(),
             BackendErrorKind::Withdrawn
         );
         assert!(!sent);
+
         let name = NodeName { attempt, mode: Mode::Exclusive, original_zxid: None, sequence: 7 };
         assert_eq!(attempts.set_created(name, 1).unwrap_err().kind(), BackendErrorKind::Withdrawn);
         assert_eq!(attempts.status(attempt), Some(CreateStatus::Unknown), "the withdrawal is pending");
+
         attempts.remove(attempt);
         assert_eq!(
             attempts.register(attempt, &directory(), 0).unwrap_err().kind(),
@@ -332,11 +343,14 @@ mod tests {
             .take_while(|id| attempts.register(*id, &directory(), 0).is_ok())
             .collect();
         assert!((2_500..3_000).contains(&opened.len()), "{}", opened.len());
+
         let error = attempts.register(ids.next(), &directory(), 0).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::SessionFull);
         assert!(attempts.register(opened[0], &directory(), 0).is_ok(), "already registered");
+
         attempts.remove(opened[0]);
         attempts.register(ids.next(), &directory(), 0).unwrap();
+
         opened[1..].iter().for_each(|id| attempts.remove(*id));
         assert_eq!(attempts.state.lock().bytes, directory().path.len() + NAME_BYTES);
     }

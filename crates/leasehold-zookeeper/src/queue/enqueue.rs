@@ -61,6 +61,7 @@ impl CreatedEntry {
         options: &CreateOptions<'_>,
     ) -> impl Future<Output = Result<Self, Error>> + Send + 'a {
         let created = client.create(prefix, value, options);
+
         async move {
             let (stat, sequence) = created.await?;
             Self::new(layout, &format!("{prefix}{sequence}"), stat.czxid, None)
@@ -92,6 +93,7 @@ impl CreatedEntry {
             writer.add_create(prefix, value, options)?;
             writer.add_set_data(directory, &[], None)
         });
+
         async move {
             let results = committed.await.map_err(|error| match error {
                 MultiWriteError::OperationFailed { index, source: Error::NoAuth }

@@ -118,6 +118,7 @@ impl<'a> Handoff<'a> {
             watch_retry::register_watch(connection, WatchKind::Data, &path),
             self.wait_for_entries_ahead()
         )?;
+
         let is_first =
             ahead == Ahead::Gone && own_watch.registered.is_pending() && self.place.continuity.is_unbroken();
         Ok(if is_first { WaitOutcome::First } else { WaitOutcome::ReadAgain })
@@ -128,6 +129,7 @@ impl<'a> Handoff<'a> {
         let ZooKeeperQueue { connection, reader, .. } = self.queue;
         let changed = |entry: Contender| entry_changed(connection, reader, entry.attempt, entry.mode, None);
         let mut predecessor_changed = pin!(changed(self.predecessor));
+
         while let Some(two_ahead) = self.place.two_ahead {
             tokio::select! {
                 biased;

@@ -69,6 +69,7 @@ impl Children {
         // Creations no longer update `pzxid`, so include the newest creation.
         let newest = created.values().copied().max().unwrap_or(0);
         let revision = as_unsigned(self.pzxid.max(newest));
+
         let placed: Vec<_> = self
             .names
             .into_iter()
@@ -114,6 +115,7 @@ impl Listing {
         let mut names: Vec<_> = placed.into_iter().collect();
         names.sort_by_key(sort_key);
         names.dedup_by_key(|name| sort_key(name));
+
         // If an attempt has two nodes, the earlier node wins, because it is collected last.
         let contender = |&(name, position): &(NodeName, u64)| Contender {
             attempt: name.attempt,
@@ -122,6 +124,7 @@ impl Listing {
         };
         let mut contenders: Contenders = names.iter().rev().map(contender).collect();
         contenders.set_revision(revision);
+
         Self { contenders, names, created, foreign_node: None, continuity: None }
     }
 
@@ -131,6 +134,7 @@ impl Listing {
     /// `Corrupt`, with the name of the foreign node.
     pub(crate) fn check_no_foreign_node(&self, directory: &Directory) -> Result<(), BackendError> {
         let Some(foreign_node) = &self.foreign_node else { return Ok(()) };
+
         let Directory { path, layout } = directory;
         let message =
             format!("{path} contains {foreign_node:?}, which does not fit {}", layout.display_name());
@@ -196,11 +200,13 @@ mod tests {
         let names = [name(a, 10), name(b, 9), name(c, i32::MAX - 1)];
         let children = children(&names, 77);
         assert!(!children.is_saturated());
+
         let listing = children.by_sequence();
         assert_eq!(order_of(&listing), [b, a, c]);
         assert_eq!(listing.revision(), 77);
         assert_eq!(listing.name_of(a), Some(names[0]));
         assert_eq!(listing.ahead_of(c).len(), 2);
+
         let twice = self::children(&[name(a, 3), name(b, 2), name(a, 1)], 77).by_sequence();
         assert_eq!((order_of(&twice), twice.name_of(a)), (vec![a, b], Some(name(a, 1))));
     }
@@ -229,6 +235,7 @@ mod tests {
                 names.push(name);
                 in_pipeline = if runs >> i & 1 == 1 { in_pipeline + 1 } else { 0 };
             }
+
             let expected: Vec<_> = names.iter().map(|name| name.attempt).collect();
             // Every window of the queue, as holders leave at the front.
             let gone = runs as usize % 16;
@@ -250,6 +257,7 @@ mod tests {
         let replaced = NodeName { mode: Mode::Shared, original_zxid: Some(10), ..name(a, i32::MAX) };
         let listed = children(&[replaced, name(b, i32::MAX)], 30);
         assert!(listed.is_saturated());
+
         let listing = listed.by_creation([(replaced, 30), (name(b, i32::MAX), 20)].into());
         assert_eq!(order_of(&listing), [a, b]);
         assert_eq!((order(&replaced, 30), order(&name(b, i32::MAX), 20)), (10, 20));

@@ -120,6 +120,7 @@ impl ZooKeeperQueue {
             let Some(stamp) = self.observer().source().stamp_of(*attempt, *version) else { return Ok(()) };
             *version = stamp;
         }
+
         self.observer().changed(target).await
     }
 
@@ -174,12 +175,14 @@ impl ZooKeeperQueue {
         let nodes = loop {
             let listing = self.list(request).await?;
             let names: Vec<_> = listing.names().collect();
+
             let reads: Vec<_> =
                 names.chunks(ENTRIES_PER_READ).map(|names| self.read_entries(request, names)).collect();
             let nodes: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_concat().await?;
             if nodes.iter().all(|node| matches!(node, NodeRead::Found(_))) {
                 break nodes;
             }
+
             // A node disappeared during the reads. Skip deleted entries, but retry for replaced
             // nodes.
             let current = self.list(request).await?;
@@ -290,6 +293,7 @@ impl Queue for ZooKeeperQueue {
         const WHAT: &str = "entering the queue";
         BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
         let request = self.connection.request(WHAT)?;
+
         // An earlier call may have created the entry, so start as indeterminate.
         let may_exist = self.connection.attempts.status(entry.attempt).is_some();
         request.set_indeterminate(may_exist);
@@ -304,6 +308,7 @@ impl Queue for ZooKeeperQueue {
         if scope == QueueScope::Observed {
             return request.run(self.observer().handle().visit_contenders(visit)).await;
         }
+
         let listing = request.run(request.read(self.reader.list_shared())).await?;
         listing.check_no_foreign_node(&self.directory)?;
         visit(&listing.contenders);
@@ -316,6 +321,7 @@ impl Queue for ZooKeeperQueue {
         {
             return handoff.wait().await;
         }
+
         match target {
             _ if scope == QueueScope::Observed => self.wait_observed(target).await?,
             WatchTarget::Entry { attempt, mode, version } => {

@@ -126,6 +126,7 @@ impl Nodes {
     fn apply(&mut self, event: EventType, name: NodeName, modes_change: bool) -> Effect {
         let was_changed = self.last_changed.take() == Some(name);
         let known = self.by_attempt.get(&name.attempt).copied();
+
         match (event, known) {
             (_, Some(known)) if known.name != name => Effect::NeedsListing,
             (EventType::NodeCreated, None) if self.is_saturated || name.is_sequence_saturated() => {
@@ -263,6 +264,7 @@ impl Observer {
             let Some(arrived) = next_event(watcher).now_or_never() else { break };
             event = arrived?;
         }
+
         Some(if needs_listing { WatchEvent::Resync } else { WatchEvent::Changed(changes) })
     }
 
@@ -275,6 +277,7 @@ impl Observer {
             nodes.watch = PersistentWatch::Doubtful;
             return Effect::NeedsListing;
         }
+
         let directory = self.reader.directory();
         let Some((parent, child)) = event.path.rsplit_once('/') else { return Effect::Ignored };
         if *parent != *directory.path {
@@ -308,6 +311,7 @@ impl ReplicaSource for Observer {
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
         let client = self.connection.client()?;
         let directory = self.reader.directory();
+
         // The first watcher gets the events, so the second is dropped.
         let needs_watch = self.nodes.lock().begin_listing();
         let added = if needs_watch {
@@ -318,6 +322,7 @@ impl ReplicaSource for Observer {
         let (_, listing) = try_join!(added, self.reader.list(&client))
             .map_err(|error| error::backend_error("watching the queue", Idempotency::ReadOnly, error))?;
         listing.check_no_foreign_node(directory)?;
+
         let mut nodes = self.nodes.lock();
         let before = std::mem::take(&mut nodes.by_attempt);
         for (name, Contender { attempt, position, .. }) in listing.names().zip(listing.contenders.iter()) {
@@ -329,6 +334,7 @@ impl ReplicaSource for Observer {
                 nodes.put(name, position);
             }
         }
+
         nodes.listed_revision = listing.revision();
         nodes.is_saturated = listing.names().any(|name| name.is_sequence_saturated());
         Ok(QueueSnapshot {

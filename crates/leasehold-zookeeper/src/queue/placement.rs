@@ -167,10 +167,12 @@ impl ZooKeeperQueue {
             self.discard_node(request, &name).await?;
             return Err(error);
         }
+
         if entry.only_if_free && !listing.ahead_of(entry.attempt).admits(entry.mode) {
             self.discard_node(request, &name).await?;
             return Ok(EnqueueOutcome::Busy);
         }
+
         Ok(EnqueueOutcome::Placed { order, contenders: Some(listing.contenders.clone()) })
     }
 
@@ -183,6 +185,7 @@ impl ZooKeeperQueue {
             );
             return Err(BackendError::new(BackendErrorKind::Unsupported, message));
         }
+
         listing.check_no_foreign_node(&self.directory)
     }
 
@@ -208,11 +211,13 @@ impl ZooKeeperQueue {
         if status == CreateStatus::Unknown {
             request.read(CatchUp::Quorum.send(client, &self.directory.path)).await?;
         }
+
         let listing = self.list(request).await?;
         let Some(name) = listing.name_of(attempt) else {
             self.connection.attempts.clear_status(attempt);
             return Ok(None);
         };
+
         let path = self.path_of(&name);
         let Some(stat) = request.read(client.check_stat(&path)).await? else {
             self.connection.attempts.clear_status(attempt);
@@ -242,6 +247,7 @@ impl ZooKeeperQueue {
         let layout = self.directory.layout;
         let prefix = self.path_prefix(entry)?;
         let options = CreateMode::EphemeralSequential.with_acls(self.acl().for_nodes());
+
         loop {
             let can_count = self.reader.can_count();
             // The client gets all requests here, before they are polled.
@@ -361,6 +367,7 @@ impl ZooKeeperQueue {
             // Concurrent enqueues share this listing.
             self.reader.list_shared().await
         };
+
         Ok(PlacedEntry { name: created.name, order, listing: listing.ok(), is_new_name: false })
     }
 

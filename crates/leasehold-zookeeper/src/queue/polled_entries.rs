@@ -86,6 +86,7 @@ async fn poll(connection: Arc<Connection>) {
             connection.polled_entries.waits.lock().pending.extend(remaining);
         }
     };
+
     connection.closing.run_until_cancelled(rounds).await;
 }
 
@@ -94,6 +95,7 @@ impl PolledEntries {
     fn take(&self) -> Option<Vec<Wait>> {
         let mut waits = self.waits.lock();
         waits.pending.retain(|wait| !wait.wake.is_closed());
+
         waits.task_running = !waits.pending.is_empty();
         if !waits.task_running {
             return None;

@@ -90,6 +90,7 @@ impl QueueReader {
     pub(crate) fn list<'a>(&'a self, client: &'a Client) -> impl Future<Output = ListResult> + Send + 'a {
         let continuity = Continuity::from_now(client);
         let mut reply = client.get_children(&self.directory.path);
+
         async move {
             let mut created = HashMap::new();
             let mut listed_before: Option<HashSet<AttemptId>> = None;
@@ -102,18 +103,22 @@ impl QueueReader {
                 if let Some(listed) = &listed_before {
                     children.names.retain(|name| listed.contains(&name.attempt));
                 }
+
                 if !children.is_saturated() {
                     break children.by_sequence();
                 }
+
                 created = self.creation_zxids(client, &children, &created).await?;
                 if children.names.iter().all(|name| created.contains_key(name)) {
                     break children.by_creation(created);
                 }
+
                 // Skipping the deleted node would hide earlier changes, such as its replacement.
                 // Newer entries are left out, so the loop also ends in a busy queue.
                 listed_before = Some(children.names.iter().map(|name| name.attempt).collect());
                 reply = client.get_children(&self.directory.path);
             };
+
             if listed_before.is_some() {
                 // A wait for the queue must find the entries that were left out.
                 listing.contenders.set_revision(listing.revision().saturating_sub(1));
@@ -136,6 +141,7 @@ impl QueueReader {
         let last = self.last_listing().unwrap_or_default();
         let mut created = HashMap::with_capacity(children.names.len());
         let mut unknown = Vec::new();
+
         for name in &children.names {
             let known_zxid = known.get(name).copied().or_else(|| last.creation_zxid(name));
             if let Some(zxid) = known_zxid {
@@ -144,6 +150,7 @@ impl QueueReader {
                 unknown.push(self.read_creation_zxid(client, *name));
             }
         }
+
         let asked: Vec<_> = stream::iter(unknown).buffer_unordered(MAX_IN_FLIGHT).try_collect().await?;
         created.extend(asked.into_iter().flatten());
         Ok(created)
@@ -170,6 +177,7 @@ impl QueueReader {
                 tokio::spawn(self.clone().serve_readers());
             }
         }
+
         // The task drops the sender only if the session has ended.
         answered.await.unwrap_or(Err(Error::ClientClosed))
     }
@@ -182,6 +190,7 @@ impl QueueReader {
                 () = self.connection.wait_shutdown() => continue,
                 answer = self.list(&client) => answer,
             };
+
             for waiter in waiting {
                 // The caller may have cancelled.
                 let _ = waiter.send(answer.clone());
@@ -192,6 +201,7 @@ impl QueueReader {
     fn take_readers(&self) -> Option<Vec<oneshot::Sender<ListResult>>> {
         let mut pending = self.pending.lock();
         pending.waiting.retain(|waiter| !waiter.is_closed());
+
         pending.task_running = !pending.waiting.is_empty();
         if !pending.task_running {
             return None;

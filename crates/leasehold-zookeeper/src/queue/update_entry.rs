@@ -31,6 +31,7 @@ pub(crate) async fn update_entry(
         );
         return Err(BackendError::new(BackendErrorKind::Unsupported, message));
     }
+
     let mut found = queue.locate_entry(request, change.attempt).await?;
     while let Some(name) = found {
         match update_node(queue, request, change, &name).await? {
@@ -131,6 +132,7 @@ async fn replace_node(
     let new = NodeName { mode: change.mode, original_zxid: Some(origin), ..*name };
     let old_path = queue.path_of(name);
     let new_path = queue.path_of(&new);
+
     let committed = commit(request.client(), |writer| {
         // Makes watchers see a change instead of a deletion.
         writer.add_set_data(&old_path, &[], data_version)?;

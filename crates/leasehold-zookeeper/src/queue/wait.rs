@@ -143,6 +143,7 @@ pub(crate) async fn list_with_retry(
             () = connection.wait_shutdown() => return Err(session_lost()),
             outcome = reader.list_shared() => outcome,
         };
+
         match outcome {
             Ok(listing) => return Ok(listing),
             Err(error) => watch_retry::wait_before_retry(connection, error, &mut backoff).await?,

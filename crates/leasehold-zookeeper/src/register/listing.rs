@@ -51,12 +51,15 @@ impl RegisterListing<'_> {
             let (_, names) = futures::try_join!(synced, top)?;
             return Ok(self.registers(&names).collect());
         }
+
         let start = &self.after.as_bytes()[..self.after.len().min(SHARD_DIGITS)];
         let mut candidates = shards().skip_while(|shard| shard.as_bytes() < start);
         let Some(first) = candidates.next() else { return Ok(Vec::new()) };
+
         let (_, mut existing, names) = futures::try_join!(synced, top, self.shard(&first))?;
         existing.sort_unstable();
         let mut unread = candidates.filter(|shard| existing.binary_search(shard).is_ok());
+
         let mut found: Vec<_> = self.registers(&names).collect();
         let mut listed_shards = 1_usize;
         let mut listed_names = names.len();
@@ -75,6 +78,7 @@ impl RegisterListing<'_> {
             }
             listed_shards += batch.len();
         }
+
         Ok(found)
     }
 

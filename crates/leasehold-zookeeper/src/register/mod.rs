@@ -89,6 +89,7 @@ impl Registers {
     ) -> Result<RegisterWriteOutcome, BackendError> {
         const WHAT: &str = "writing a register";
         BackendError::check_size(WHAT, &write.value, MAX_VALUE_BYTES)?;
+
         let request = self.connection.persistent_request(WHAT)?;
         let node = RegisterNode::of(register);
         let writer = RegisterWriter { registers: self, request: &request, node, write: &write };
@@ -101,6 +102,7 @@ impl Registers {
         version: u64,
     ) -> Result<DeleteOutcome, BackendError> {
         check_deletable(register)?;
+
         let request = self.connection.persistent_request("deleting a register")?;
         let node = RegisterNode::of(register);
         request.run(self.delete_within(&request, &node, version)).await
@@ -173,6 +175,7 @@ impl Registers {
                 _ => return Ok(None),
             },
         };
+
         // The data version is −1 after 2³² − 1 writes, and the server reads −1 as "any version".
         if stamp.data_version == ANY_VERSION {
             let message = format!("the data version of {path} has run out; write once without a condition");
@@ -204,12 +207,14 @@ impl Registers {
     ) -> impl Future<Output = Result<Option<Stamp>, BackendError>> + Send + 'a {
         let caught_up = catch_up.send(request.client(), path);
         let listed = request.client().get_children(path);
+
         async move {
             request.read(caught_up).await?;
             let (children, stat) = match listed.await {
                 Err(Error::NoNode) => return Ok(None),
                 listed => listed.map_err(|error| request.read_error(error))?,
             };
+
             let stamp = Stamp::of_listing(&children, &stat);
             self.stamps.insert(path, stamp);
             Ok(Some(stamp))

@@ -61,12 +61,14 @@ impl StampCache {
 
     fn with_stamps<T>(&self, action: impl FnOnce(&mut HashMap<String, Stamp>) -> T) -> T {
         let (stamps, states) = &mut *self.0.lock();
+
         // After a reconnection the server may run on a backup, and repeat its data versions. An
         // exhausted task budget would hide the change of state.
         let new_state = tokio::task::unconstrained(states.changed()).now_or_never();
         if new_state.is_some() {
             stamps.clear();
         }
+
         action(stamps)
     }
 }

@@ -86,6 +86,7 @@ impl RegisterWriter<'_> {
             },
             None => WriteMode::Set { expected: None },
         };
+
         let mut stale_path = None;
         loop {
             let holder = match &self.write.if_held {
@@ -157,12 +158,14 @@ impl RegisterWriter<'_> {
                 Err(Error::NoNode) => return Ok(None),
                 children => children.map_err(|error| self.request.read_error(error))?,
             };
+
             let mut names = children.iter().filter_map(|child| directory.layout.parse_entry(child));
             let Some(name) = names.find(|name| name.attempt == held.attempt) else { return Ok(None) };
             let path = directory.path_of(&name);
             if stale_path.as_ref() == Some(&path) {
                 return Ok(None);
             }
+
             match self.request.read(client.check_stat(&path)).await? {
                 Some(stat) if held.matches(order(&name, stat.czxid), name.mode) => return Ok(Some(path)),
                 Some(_) => return Ok(None),
@@ -188,6 +191,7 @@ impl RegisterWriter<'_> {
             }
             mode.stamp(&reply?)
         });
+
         match written.await {
             Ok(stamp) => {
                 self.registers.stamps.insert(&self.node.path, stamp);
@@ -206,6 +210,7 @@ impl RegisterWriter<'_> {
         let connection = &self.registers.connection;
         let path = &self.node.path;
         let value = &self.write.value;
+
         match mode {
             WriteMode::Create { marker } => {
                 let acl = connection.acl.for_register(path);

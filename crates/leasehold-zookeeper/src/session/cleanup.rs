@@ -35,6 +35,7 @@ pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, At
                 Err(error) if !error::is_definite(&error) => unexpected = 0,
                 _ => break,
             }
+
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }

@@ -40,6 +40,7 @@ impl Dialer {
 
     async fn connect(&self, session: SessionInfo, on_drop: OnDrop) -> Result<Client, Error> {
         self.settings.refresh_certificates().await;
+
         let connector = self.settings.connector(self.ttl).with_session(session);
         let connector = match on_drop {
             OnDrop::KeepSession => connector.with_detached(),
@@ -134,6 +135,7 @@ impl SessionCloser {
 async fn drop_and_wait_terminated(client: Arc<Client>) -> SessionState {
     let mut states = client.state_watcher();
     drop(client);
+
     let mut state = states.state();
     while !state.is_terminated() {
         state = states.changed().await;

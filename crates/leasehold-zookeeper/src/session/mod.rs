@@ -99,12 +99,14 @@ impl Session for ZooKeeperSession {
         let CreateStatus::Created { mut name, order } = self.connection.attempts.status(held.attempt)? else {
             return None;
         };
+
         // The table misses a downgrade if the reply was lost. If the table is ahead instead, no
         // node ever has the new name.
         if name.mode != held.mode {
             name.mode = held.mode;
             name.original_zxid = Some(order.try_into().ok()?);
         }
+
         let root = self.connection.root.clone();
         let path = Directory::of(&held.queue).path_of(&name);
         Some(HoldCondition::ZooKeeper(ZooKeeperCondition::new(root, path)))

@@ -29,6 +29,7 @@ pub(crate) struct Setup {
 impl Setup {
     pub(crate) async fn read_only(client: &Client, namespace: &Namespace) -> Result<Self, BackendError> {
         let nearest = find_namespace(client, namespace).await?;
+
         // With the format version of a private namespace, a reader can look at foreign paths.
         let format = format!("/{}", KeyPath::format_version(namespace));
         if nearest.stat.is_none() {
@@ -71,6 +72,7 @@ impl Setup {
         let granted = client.session_timeout();
         let begun = Instant::now();
         let survey = PendingSurvey::start(settings, options.ttl);
+
         // A certificate can be a login too.
         let mut is_logged_in = config.login.is_some();
         if !is_logged_in && ensemble.has_tls() {
@@ -80,6 +82,7 @@ impl Setup {
         let acl = AclPolicy::new(&config.sharing, is_logged_in);
         let (acl, warning) = create_namespace(client, namespace, &acl).await?;
         let node = create_session_node(client, namespace, &acl).await?;
+
         // The nodes took at least two round trips, and a login takes up to six. No renewal counts
         // until the session is open.
         let usual_time = SURVEY_TIME.min(granted / 8);
@@ -112,6 +115,7 @@ async fn find_namespace(client: &Client, namespace: &Namespace) -> Result<Neares
     // Older servers do not know this request, nor persistent watches.
     let (probed, found) =
         futures::join!(client.list_ephemerals(&path), NearestNode::find(client, &path, || ()));
+
     probed.map_err(probe_error)?;
     found.map_err(|error| if error == Error::NoNode { missing_root_error(client) } else { open_error(error) })
 }
@@ -142,11 +146,13 @@ async fn create_namespace(
     let path = format!("/{}", namespace.as_str());
     let nearest = find_namespace(client, namespace).await?;
     let acl = acl.in_namespace(&nearest);
+
     let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
     // Create only missing nodes: the user may lack permission higher up.
     for end in ends.filter(|end| *end > nearest.path.len()) {
         let (data, node_acl) =
             if end < path.len() { acl.for_ancestors() } else { (&[][..], acl.for_nodes()) };
+
         match client.create(&path[..end], data, &CreateMode::Persistent.with_acls(node_acl)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => {
@@ -159,6 +165,7 @@ async fn create_namespace(
             }
         }
     }
+
     let warning = acl.warning(&nearest);
     Ok((acl, warning))
 }
@@ -172,6 +179,7 @@ async fn create_session_node(
 ) -> Result<String, BackendError> {
     let directory = format!("/{}/!sessions", namespace.as_str());
     let path = format!("{directory}/{:x}", client.session_id().0);
+
     let error = loop {
         match client.create(&path, &[], &CreateMode::Ephemeral.with_acls(acl.for_nodes())).await {
             Ok(_) => return Ok(path),
@@ -179,11 +187,13 @@ async fn create_session_node(
             Err(Error::NoNode) => {}
             Err(error) => break error,
         }
+
         match client.create(&directory, &[], &CreateMode::Container.with_acls(acl.for_nodes())).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => break error,
         }
     };
+
     let remedy = format!(
         "this user needs the right to create nodes below {}; if leasehold created them for another user or password, \
          that user can share them with the URL option share",

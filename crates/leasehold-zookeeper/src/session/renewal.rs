@@ -84,16 +84,19 @@ pub(crate) async fn keep_renewed(
         }
         _ => interval,
     };
+
     let mut renewals = RenewalTracker::new(window, opened_at, ttl);
     let mut survey = FuturesUnordered::new();
     let mut probe = FuturesUnordered::new();
     let mut known_cause: Option<BackendError> = None;
     let mut states = connection.states();
     let mut state = states.state();
+
     let mut sync: Renewal<()> = None;
     let mut sync_at = Instant::now();
     let mut touch: Renewal<Duration> = None;
     let mut touch_at = Instant::now() + longest_quiet(state);
+
     loop {
         match state {
             SessionState::SyncConnected | SessionState::Disconnected | SessionState::ConnectedReadOnly => {}
@@ -106,6 +109,7 @@ pub(crate) async fn keep_renewed(
                 return;
             }
         }
+
         tokio::select! {
             biased;
             () = connection.wait_shutdown() => return,
@@ -116,6 +120,7 @@ pub(crate) async fn keep_renewed(
             changed = states.changed() => {
                 state = changed;
                 touch_at = Instant::now() + longest_quiet(state);
+
                 if state == SessionState::SyncConnected {
                     sync = None;
                     sync_at = Instant::now();
@@ -123,6 +128,7 @@ pub(crate) async fn keep_renewed(
                     survey.clear();
                     probe.clear();
                     known_cause = None;
+
                     if let Some(Dialer { settings, .. }) = connection.dialer() {
                         for server in &settings.servers {
                             survey.push(granted_ttl(settings, server, ttl));
@@ -140,6 +146,7 @@ pub(crate) async fn keep_renewed(
             (sent_at, outcome) = wait_response(&mut sync) => {
                 sync = None;
                 sync_at = Instant::now() + interval;
+
                 if outcome.is_ok() {
                     renewals.client_contact = sent_at;
                     let round_trip = connection.liveness.clock().now().saturating_since(sent_at);
@@ -147,6 +154,7 @@ pub(crate) async fn keep_renewed(
                     touch = None;
                     touch_at = Instant::now() + longest_quiet(state);
                 }
+
                 renewals.handle_response(&connection, outcome, |window, now| window.on_synced(sent_at, now));
             }
             (sent_at, outcome) = wait_response(&mut touch) => {
@@ -156,6 +164,7 @@ pub(crate) async fn keep_renewed(
                     connection.shut_down(LossReason::SessionEnded);
                     return;
                 }
+
                 let has_failed = outcome.is_err();
                 if has_failed && probe.is_empty() && let Some(dialer) = connection.dialer() {
                     probe.push(dialer.clone().find_cause().boxed());
@@ -166,6 +175,7 @@ pub(crate) async fn keep_renewed(
                 }
                 let outcome = outcome.map(drop);
                 renewals.handle_response(&connection, outcome, |window, now| window.on_connected(sent_at, now));
+
                 if has_failed && known_cause.is_some() {
                     connection.liveness.mark_suspect(known_cause.as_ref());
                 }
@@ -243,6 +253,7 @@ impl RenewalTracker {
                 BackendError::new(kind, "a server now grants a shorter TTL").with_remedy(kind, remedy);
             return connection.liveness.mark_suspect(Some(&error));
         }
+
         if let Err(error) = outcome {
             return connection.liveness.mark_suspect(Some(&renewal_error(error)));
         }
@@ -260,6 +271,7 @@ impl RenewalTracker {
         if let Some(proven) = proven {
             self.renewed_at = self.renewed_at.max(proven.min(latest));
         }
+
         // Even without a newer proof, the reply shows that the session is not suspect.
         connection.liveness.record_renewal(self.renewed_at, self.ttl);
     }
@@ -278,6 +290,7 @@ pub(crate) async fn prove_alive(
     loop {
         let sent_at = clock.now();
         client.sync("/").await?;
+
         match window.on_synced(sent_at, clock.now()) {
             Some(proven) => return Ok((proven, window)),
             None => tokio::time::sleep(interval(client.session_timeout(), tick)).await,

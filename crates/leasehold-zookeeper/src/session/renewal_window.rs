@@ -74,6 +74,7 @@ impl RenewalWindow {
         if is_spaced {
             self.candidates.push_back(Candidate { sent_at, provable_from });
         }
+
         self.proven
     }
 }

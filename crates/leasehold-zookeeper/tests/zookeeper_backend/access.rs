@@ -98,14 +98,17 @@ async fn below_a_root() {
     let outside = observer(&endpoint).await;
     let open_to_all = CreateMode::Persistent.with_acls(Acls::anyone_all());
     outside.mkdir("/apps/ours", &open_to_all).await.unwrap();
+
     let config = ZooKeeperConfig::new([&endpoint]).root("/apps/ours").tick(TICK);
     let session = ZooKeeperBackend::new(config).unwrap().open_session(options(&ns)).await.unwrap();
+
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
     let x = ids.next();
     enqueue_exclusive(&*queue, x).await;
     assert_eq!(outside.list_children(&format!("/apps/ours/{path}")).await.unwrap().len(), 1);
     withdraw(&*queue, x).await;
+
     let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let version = written(session.write(&record, write("v")).await);
     assert_eq!(outside.get_data(&format!("/apps/ours{}", node_of(&record))).await.unwrap().0, b"v");

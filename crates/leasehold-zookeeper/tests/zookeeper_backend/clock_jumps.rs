@@ -30,22 +30,27 @@ async fn clock_jumps_do_not_affect_expiry() {
     let clock = WallClock::start();
     let server = ZooKeeperServer::start(ServerOptions::default().wall_clock(&clock)).await;
     let jump = i64::try_from(JUMP.as_millis()).unwrap();
+
     for (name, set, by) in [("a", ClockOffset::Forward(JUMP), jump), ("b", ClockOffset::Back(JUMP), -jump)] {
         clock.set(ClockOffset::Zero);
         let proxy = Proxy::start(&server.endpoint()).await;
         let holding = coordinator(&proxy.endpoint()).await;
         let waiting = coordinator(&server.endpoint()).await;
+
         let first = holding.mutex(name).lock().await.unwrap();
         let lock = waiting.mutex(name);
         let mut next = Box::pin(lock.lock());
         assert!(stays_pending(&mut next).await);
+
         let right = i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
         clock.set(set);
         // Verify that the server uses this clock.
         let reported = time_of(&server).await - right - by;
         assert!((0..60_000).contains(&reported), "{reported} ms off");
+
         let waited = tokio::time::timeout(SHORT_TTL * 2, &mut next).await;
         assert!(waited.is_err() && first.held().is_held(), "the clock jump ended the hold");
+
         proxy.black_hole();
         // The jump must not delay the expiry by an hour.
         let next = soon(assert_lost_before(first.lost(), next)).await.unwrap();

@@ -65,12 +65,14 @@ async fn directory_without_write_permission_is_listed() {
     let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
     let path = lock(&ns, "a");
+
     let acl = [Acl::new(Permission::READ | Permission::CREATE | Permission::DELETE, AuthId::anyone())];
     let kept = CreateMode::Persistent.with_acls(Acls::new(&acl));
     let observer = observer(&server.endpoint()).await;
     let parent = format!("/{path}").rsplit_once('/').unwrap().0.to_owned();
     observer.mkdir(&parent, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     observer.create(&format!("/{path}"), b"theirs", &kept).await.unwrap();
+
     let queue = session.queue(&path);
     let x = ids.next();
     let y = ids.next();
@@ -80,6 +82,7 @@ async fn directory_without_write_permission_is_listed() {
     assert_eq!(attempts(&*queue).await, [x, y]);
     withdraw(&*queue, x).await;
     withdraw(&*queue, y).await;
+
     let before = received(&server).await;
     for _ in 0..ROUNDS {
         let attempt = enqueue(&*queue, &ids).await;
@@ -87,6 +90,7 @@ async fn directory_without_write_permission_is_listed() {
     }
     let requests = received(&server).await - before;
     assert!((3 * ROUNDS..3 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
+
     let (data, _) = observer.get_data(&format!("/{path}")).await.unwrap();
     assert_eq!(data, b"theirs");
 }

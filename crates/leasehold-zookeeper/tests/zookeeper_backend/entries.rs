@@ -67,9 +67,11 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     let b = open(&server.endpoint(), &ns).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let x = ids.next();
     let version = enqueue_exclusive(&*qa, x).await;
     attempts(&*qb).await;
+
     let target = |version| WatchTarget::Entry { attempt: x, mode: Mode::Exclusive, version };
     let mut gone = Box::pin(qb.wait(QueueScope::Whole, target(None)));
     let mut again = Box::pin(qb.wait(QueueScope::Whole, target(None)));
@@ -78,20 +80,24 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
         stays_pending(&mut gone).await && stays_pending(&mut again).await && stays_pending(&mut value).await
     );
     assert_eq!(watches(&server).await, 1, "waiters share a watch");
+
     let change = UpdateEntry { attempt: x, mode: Mode::Exclusive, value: "new".into(), if_version: None };
     let newer = updated(qa.update_entry(change).await.unwrap());
     soon(value).await.unwrap();
     soon(qb.wait(QueueScope::Whole, target(Some(version)))).await.unwrap();
     assert!(newer > version);
+
     let mut value = Box::pin(qb.wait(QueueScope::Whole, target(Some(newer))));
     assert!(
         stays_pending(&mut value).await && stays_pending(&mut gone).await,
         "a value change does not wake a watch without a version"
     );
+
     drop((value, again));
     withdraw(&*qa, x).await;
     soon(gone).await.unwrap();
     soon(qb.wait(QueueScope::Whole, target(None))).await.unwrap();
+
     // Dropping a wait removes its watch.
     let y = enqueue(&*qa, &ids).await;
     attempts(&*qb).await;
@@ -111,21 +117,25 @@ async fn queue_changes_are_reported() {
     let b = open(&server.endpoint(), &ns).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let (none, absent) = read_queue(&*qb).await;
     assert!(none.is_empty());
     let mut changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: absent }));
     assert!(stays_pending(&mut changed).await);
     let x = enqueue(&*qa, &ids).await;
     soon(changed).await.unwrap();
+
     let (_, one) = read_queue(&*qb).await;
     let mut changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: one }));
     assert!(stays_pending(&mut changed).await);
     let change = |mode| UpdateEntry { attempt: x, mode, value: Bytes::new(), if_version: None };
     qa.update_entry(change(Mode::Exclusive)).await.unwrap();
     assert!(stays_pending(&mut changed).await, "a value changes no membership");
+
     qa.update_entry(change(Mode::Shared)).await.unwrap();
     soon(changed).await.unwrap();
     soon(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: one })).await.unwrap();
+
     let (_, two) = read_queue(&*qb).await;
     let changed = qb.wait(QueueScope::Whole, WatchTarget::Queue { revision: two });
     withdraw(&*qa, x).await;
@@ -142,28 +152,34 @@ async fn a_change_of_mode_keeps_place_and_order() {
     let b = open(&server.endpoint(), &ns).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let x = ids.next();
     let y = ids.next();
     let first = enqueue_exclusive(&*qa, x).await;
     let second = enqueue_exclusive(&*qa, y).await;
     attempts(&*qb).await;
+
     let change =
         |mode, value, if_version| UpdateEntry { attempt: x, mode, value: Bytes::from(value), if_version };
     let mut waiting = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut waiting).await);
     let version = updated(qa.update_entry(change(Mode::Shared, "s", Some(first))).await.unwrap());
     soon(waiting).await.unwrap();
+
     let mut seen = None;
     qb.view(QueueScope::Whole, &mut |contenders| seen = contenders.get(x)).await.unwrap();
     assert_eq!(seen.map(|contender| contender.mode), Some(Mode::Shared), "replaced, not departed");
+
     for (queue, mode) in [(&qb, Mode::Shared), (&qa, Mode::Exclusive)] {
         let stale = queue.update_entry(change(mode, "t", Some(first))).await;
         assert_eq!(stale.unwrap(), UpdateEntryOutcome::VersionDiffers);
     }
+
     // Another session may change the value, but not the mode.
     let refused = qb.update_entry(change(Mode::Exclusive, "t", None)).await;
     assert_eq!(kind(refused), BackendErrorKind::Unsupported);
     let newer = updated(qb.update_entry(change(Mode::Shared, "u", Some(version))).await.unwrap());
+
     let permits = Mode::Permits { count: 2, limit: 3, granted: false };
     qa.update_entry(change(permits, "v", Some(newer))).await.unwrap();
     let entries = qb.entries().await.unwrap();
@@ -172,6 +188,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
         [(x, first, permits, "v".into()), (y, second, Mode::Exclusive, "value".into())]
     );
     assert!(first < version && version < newer && newer < entries[0].version);
+
     assert_eq!(enqueue_exclusive(&*qa, x).await, first, "an enqueue finds the renamed entry");
     assert_eq!(withdraw(&*qb, x).await, WithdrawOutcome::Removed);
     assert_eq!(kind(qa.update_entry(change(Mode::Shared, "w", None)).await), BackendErrorKind::NoEntry);
@@ -186,6 +203,7 @@ async fn foreign_nodes_are_left_alone() {
     let session = open(&server.endpoint(), &ns).await;
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
+
     let outside = observer(&server.endpoint()).await;
     let directory = format!("/{path}");
     let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
@@ -194,6 +212,7 @@ async fn foreign_nodes_are_left_alone() {
         outside.create(&format!("{directory}/{foreign}"), b"", &persistent).await.unwrap();
     }
     assert_eq!(session.queues(KeyKind::Mutex, "").await.unwrap(), Vec::<KeyPath>::new());
+
     let x = ids.next();
     placed(queue.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap());
     assert_eq!(attempts(&*queue).await, [x]);
@@ -211,12 +230,14 @@ async fn a_reaped_directory_is_made_again_and_orders_rise() {
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
     let outside = observer(&server.endpoint()).await;
+
     let mut last = 0;
     for _ in 0..3 {
         let x = ids.next();
         let order = enqueue_exclusive(&*queue, x).await;
         assert!(order > last);
         last = order;
+
         let revision = read_queue(&*queue).await.1;
         withdraw(&*queue, x).await;
         let (stat, watcher) = outside.check_and_watch_stat(&format!("/{path}")).await.unwrap();

@@ -28,12 +28,14 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
     let b = open(&server.endpoint(), &ns).await;
+
     for path in lock_in_each_layout(&ns, "a") {
         let proxy = Proxy::start(&server.endpoint()).await;
         let a = open(&proxy.endpoint(), &ns).await;
         let qa = a.queue(&path);
         let qb = b.queue(&path);
         create_directory(&*qa, &ids).await;
+
         let x = ids.next();
         // After a listing, the enqueue is a single request in every layout.
         read_queue(&*qa).await;
@@ -43,12 +45,14 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
             proxy.heal();
         });
         assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
+
         let y = ids.next();
         let behind = enqueue_exclusive(&*qb, y).await;
         let order = enqueue_exclusive(&*qa, x).await;
         assert!(order < behind, "the place was kept");
         assert_eq!(attempts(&*qb).await, [x, y]);
         assert_eq!(qb.entries().await.unwrap()[0].order, order);
+
         assert_eq!(withdraw(&*qa, x).await, WithdrawOutcome::Removed);
         withdraw(&*qb, y).await;
     }
@@ -66,12 +70,14 @@ async fn a_withdrawn_creation_cannot_land_late() {
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
     create_directory(&*qa, &ids).await;
+
     for give_up in [false, true] {
         let x = ids.next();
         proxy.hold_requests();
         let mut enqueue = Box::pin(qa.enqueue(entry(x)));
         assert!(stays_pending(&mut enqueue).await);
         proxy.wait_until(|counts| counts.held_bytes > 0).await;
+
         if give_up {
             drop(enqueue);
         } else {
@@ -80,6 +86,7 @@ async fn a_withdrawn_creation_cannot_land_late() {
             proxy.close_clients();
             assert_eq!(kind(soon(enqueue).await), BackendErrorKind::Indeterminate);
         }
+
         let withdrawal = qa.withdraw(x, EnqueueStatus::Unknown);
         let late = async {
             if give_up {
@@ -89,6 +96,7 @@ async fn a_withdrawn_creation_cannot_land_late() {
         let (withdrawn, ()) = futures::join!(soon(withdrawal), late);
         let expected = if give_up { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound };
         assert_eq!(withdrawn.unwrap(), expected);
+
         proxy.release();
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert_eq!(attempts(&*qb).await, []);
@@ -126,6 +134,7 @@ async fn dropped_at_every_poll() {
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
     let session = open(&server.endpoint(), &ns).await;
+
     for (only_if_free, layout) in [false, true].into_iter().flat_map(|free| [(free, 0), (free, 1), (free, 2)])
     {
         for polls in poll_counts() {
@@ -134,6 +143,7 @@ async fn dropped_at_every_poll() {
             let x = ids.next();
             let new = leasehold_core::backend::NewEntry { only_if_free, ..entry(x) };
             let outcome = poll_times(queue.enqueue(new), polls, Duration::from_millis(20)).await;
+
             queue.withdraw(x, EnqueueStatus::Unknown).await.unwrap();
             assert_eq!(attempts(&*queue).await, []);
             if outcome.is_some() {
@@ -152,11 +162,13 @@ async fn a_thousand_waiters() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
+
     // All waiters enqueue at once, so each request's timeout includes the backlog.
     let max_wait = Duration::from_secs(300);
     let options = SessionOptions { request_timeout: max_wait, ..options(&ns) };
     let session = backend(&server.endpoint()).open_session(options).await.unwrap();
     let path = lock(&ns, "a");
+
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     let contenders = (0..WAITERS).map(|_| {
         let queue = session.queue(&path);
@@ -177,6 +189,7 @@ async fn a_thousand_waiters() {
     });
     let contenders: Vec<_> = contenders.collect();
     drop(granted);
+
     // Stop at the first failure, since later waiters would hang.
     timeout(max_wait, try_join_all(contenders)).await.expect("no waiter hangs").unwrap();
     let mut orders = Vec::new();
@@ -184,6 +197,7 @@ async fn a_thousand_waiters() {
         orders.push(order);
     }
     assert!(orders.is_sorted() && orders.len() == WAITERS);
+
     assert!(session.liveness().is_alive());
     assert_eq!(watches(&server).await, 0);
     let connections =
@@ -203,10 +217,12 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
     create_directory(&*qa, &ids).await;
+
     let x = ids.next();
     // Lose the reply to an ordinary enqueue, so that the try finds its node behind a holder.
     enqueue_exclusive(&*qb, ids.next()).await;
     let revision = read_queue(&*qb).await.1;
+
     proxy.drop_replies();
     let (outcome, _) = futures::join!(qa.enqueue(entry(x)), async {
         soon(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision })).await.unwrap();
@@ -214,6 +230,7 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
         proxy.heal();
     });
     assert_eq!(kind(outcome), BackendErrorKind::Indeterminate);
+
     assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy));
     assert_eq!(attempts(&*qb).await.len(), 1);
 }

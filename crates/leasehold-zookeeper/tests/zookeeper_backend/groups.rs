@@ -24,11 +24,13 @@ async fn a_watcher_of_many_members_needs_few_requests() {
         async |endpoint: String| patient_builder(backend(&endpoint)).ttl(TTL).connect().await.unwrap();
     let group = connect(server.endpoint()).await.group("a");
     let watcher = connect(proxy.endpoint()).await;
+
     let _members = join_all((0..MEMBERS).map(async |_| group.join("value").await.unwrap())).await;
     let mut stream = watcher.group("a").watch().unwrap();
     let mut wait_for =
         async |count| soon(async { while stream.next().await.unwrap().len() != count {} }).await;
     wait_for(MEMBERS).await;
+
     // A member that publishes a value and then leaves causes no listing of the names.
     until(async || {
         let joiner = group.join("value").await.unwrap();
@@ -40,6 +42,7 @@ async fn a_watcher_of_many_members_needs_few_requests() {
         proxy.counts().reply_bytes - before < 20 * MEMBERS
     })
     .await;
+
     // The members' own session watches its entries meanwhile.
     until(async || {
         let before = received(&server).await;
@@ -74,6 +77,7 @@ async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
     const ITEMS: usize = 450;
     let builder = patient_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
     let builder = builder.request_timeout(Duration::from_secs(30));
+
     let alerts = watch::Sender::new(0);
     let owned = watch::Sender::new(0);
     let raised = alerts.clone();
@@ -82,6 +86,7 @@ async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
     };
     let first = builder.clone().alerts(Alerts::new(hook)).connect().await.unwrap();
     let second = builder.connect().await.unwrap();
+
     let observe = async {
         until(async || *alerts.borrow() > 0 && *owned.borrow() > ITEMS / 2).await;
         assert!(*owned.borrow() < ITEMS && !first.status().borrow().is_healthy());
@@ -91,6 +96,7 @@ async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
             () = run_partition(&second, ITEMS, &owned) => unreachable!("the second run has ended"),
         }
     };
+
     tokio::select! {
         () = observe => {}
         () = run_partition(&first, ITEMS, &owned) => unreachable!("the first run has ended"),

@@ -185,6 +185,7 @@ async fn new_directories_of_another_client_are_as_open_as_their_tree() {
         let node = connect(user, &format!("/{}?root=/{options}", namespace().as_str())).await.unwrap();
         node.at(ClientLayout::Kazoo, path).mutex().unwrap().lock().await.unwrap().release().await.unwrap();
     };
+
     for (entry, options, is_open) in [
         (world(no_admin), "", true),
         (world(Permission::ALL), "&share=ip:10.0.0.1", true),
@@ -193,6 +194,7 @@ async fn new_directories_of_another_client_are_as_open_as_their_tree() {
     ] {
         let path = node_with(&[ops.clone(), entry]).await;
         lock_at("app", options, &format!("{path}/locks/x")).await;
+
         let next = format!("{path}/locks/y");
         if is_open {
             lock_at("second", "", &next).await;
@@ -258,6 +260,7 @@ async fn servers_that_differ_are_found_by_every_session() {
     for endpoint in &mixed {
         open(endpoint, &namespace()).await;
     }
+
     let builder =
         |hosts| patient_builder(ZooKeeperBackend::new(ZooKeeperConfig::new(hosts)).unwrap()).ttl(TTL);
     // Each client picks a server at random.
@@ -268,6 +271,7 @@ async fn servers_that_differ_are_found_by_every_session() {
         let refused = builder(mixed.clone()).connect().await.unwrap_err();
         assert!(refused.to_string().contains("different ensembles"), "{refused}");
     }
+
     let reports = builder(mixed).server_reports().await.unwrap();
     assert_eq!(reports[3].findings[0].severity, Severity::Problem);
 }

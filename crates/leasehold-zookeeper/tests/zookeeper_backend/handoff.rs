@@ -56,16 +56,19 @@ impl<const AHEAD: usize> Scenario<AHEAD> {
         let sessions = [open(&proxy.endpoint(), ns).await, open(&endpoint, ns).await];
         let own = sessions[0].queue(path);
         let other = sessions[1].queue(path);
+
         let ahead = [(); AHEAD].map(|()| ids.next());
         for attempt in ahead {
             enqueue_exclusive(&*other, attempt).await;
         }
+
         let waiter = enqueue(&*own, &ids).await;
         let wait =
             tokio::spawn(
                 async move { own.wait(QueueScope::Own(waiter), entry_target(ahead[AHEAD - 1])).await },
             );
         wait_for_watches(&sessions[0].id(), watches).await;
+
         Self {
             proxy,
             other,
@@ -170,6 +173,7 @@ async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
     let waiter = coordinator([endpoint], &ns).await;
     let queue = session.queue(&lock(&ns, "a"));
     let mutex = waiter.mutex("a");
+
     for round in 0..1_000 {
         let holder = enqueue(&*queue, &ids).await;
         let (guard, removed) = join!(soon(mutex.lock()), async {
@@ -178,6 +182,7 @@ async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
                     break entry;
                 }
             };
+
             sleep(Duration::from_millis(round % 3)).await;
             withdraw(&*queue, removed.attempt).await;
             let third = enqueue(&*queue, &ids).await;
@@ -185,6 +190,7 @@ async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
             withdraw(&*queue, third).await;
             removed
         });
+
         let guard = guard.unwrap();
         assert!(guard.fencing_token().order() > removed.order, "round {round}");
         guard.release().await.unwrap();
@@ -306,8 +312,10 @@ async fn an_ensemble_under_attack_has_one_holder() {
     let nodes = join_all((0..5).map(|_| coordinator(proxies.iter().map(Proxy::endpoint), &ns))).await;
     let operator = observer(&cluster.endpoints().join(",")).await;
     let queue = lock(&ns, "a");
+
     let grants = Mutex::new(Grants::default());
     let is_over = AtomicBool::new(false);
+
     let contend = async |node: &Coordinator| {
         for timeout in [TTL, TTL, Duration::from_millis(10)].into_iter().cycle() {
             if is_over.load(Ordering::Relaxed) {
@@ -322,12 +330,14 @@ async fn an_ensemble_under_attack_has_one_holder() {
             tokio::task::yield_now().await;
         }
     };
+
     let more_grants = async || {
         let wanted = grants.lock().unwrap().count + 50;
         while grants.lock().unwrap().count < wanted {
             sleep(Duration::from_millis(5)).await;
         }
     };
+
     let attack = async {
         for _ in 0..5 {
             for proxy in proxies.iter().cycle().take(6) {
@@ -337,14 +347,17 @@ async fn an_ensemble_under_attack_has_one_holder() {
                 sleep(Duration::from_millis(30)).await;
                 proxy.heal();
             }
+
             soon(more_grants()).await;
             let leader = cluster.node(cluster.leader().await);
             leader.kill().await;
             leader.restart().await;
         }
+
         soon(more_grants()).await;
         is_over.store(true, Ordering::Relaxed);
     };
+
     // Two of the sessions have a second contender.
     let contenders = join_all(nodes.iter().cycle().take(7).map(&contend));
     if let Err(panic) = AssertUnwindSafe(future::join(attack, contenders)).catch_unwind().await {

@@ -26,9 +26,11 @@ async fn a_session_outlives_its_ttl_many_times() {
     let ttl = SHORT_TTL;
     let session = open_with(&server.endpoint(), SessionOptions { ttl, ..options(&ns) }).await;
     assert_eq!(session.ttl(), ttl);
+
     let queue = session.queue(&lock(&ns, "a"));
     let x = ids.next();
     enqueue_exclusive(&*queue, x).await;
+
     // Skip the initial deadline, which counts from the leader's commit of the session.
     tokio::time::sleep(TICK * 2).await;
     let began = Instant::now();
@@ -42,6 +44,7 @@ async fn a_session_outlives_its_ttl_many_times() {
         assert!(left < ttl - TICK, "the deadline must lag by a tick: {left:?}");
         most = most.max(left);
     }
+
     // A renewal guarantees the TTL minus a tick, a round trip and the margin. Check the best
     // renewal, since a busy machine delays most.
     assert!(most > ttl - TICK - ttl / 5, "{most:?}");
@@ -57,14 +60,17 @@ async fn closing_a_session_deletes_its_entries() {
     let b = open(&server.endpoint(), &ns).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let x = enqueue(&*qa, &ids).await;
     let mut waiting = Box::pin(qa.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut waiting).await);
+
     a.close().await;
     assert_eq!(attempts(&*qb).await, []);
     assert_eq!(kind(soon(waiting).await), BackendErrorKind::SessionLost);
     assert_eq!(a.liveness().current(), Liveness::Lost(LossReason::ShutDown));
     assert_eq!(kind(qa.enqueue(entry(ids.next())).await), BackendErrorKind::SessionLost);
+
     // Dropping a session does the same in the background.
     let c = open(&server.endpoint(), &ns).await;
     let y = enqueue(&*c.queue(&lock(&ns, "a")), &ids).await;
@@ -106,6 +112,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         let b = open(&server.endpoint(), &ns).await;
         let qa = a.queue(&lock(&ns, "a"));
         let qb = b.queue(&lock(&ns, "a"));
+
         let x = enqueue(&*qa, &ids).await;
         attempts(&*qb).await;
         let given_away = tokio::spawn({
@@ -117,12 +124,14 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
             }
         });
         tokio::time::sleep(TICK * 3).await;
+
         let mut states = a.liveness().subscribe();
         if silently {
             proxy.black_hole()
         } else {
             proxy.cut()
         }
+
         let suspect = soon(states.wait_for(|state| matches!(state, Liveness::Suspect { .. })));
         let Liveness::Suspect { until } = *suspect.await.unwrap() else {
             unreachable!("`wait_for` matched this state")
@@ -130,6 +139,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         assert_eq!(soon(a.liveness().lost()).await, LossReason::DeadlinePassed);
         assert!(a.liveness().clock().now() >= until, "the session was lost before its deadline");
         assert!(until < soon(given_away).await.unwrap());
+
         proxy.heal();
         let outcome = soon(qa.wait(QueueScope::Whole, entry_target(x))).await;
         assert_eq!(kind(outcome), BackendErrorKind::SessionLost, "the loss is permanent");
@@ -184,10 +194,12 @@ async fn a_restart_while_waiting() {
     let b = open(&server.endpoint(), &ns).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let x = ids.next();
     let y = ids.next();
     enqueue_exclusive(&*qa, x).await;
     enqueue_exclusive(&*qb, y).await;
+
     let revision = read_queue(&*qb).await.1;
     let mut entry_changed = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
     let mut queue_changed = Box::pin(qb.wait(QueueScope::Whole, WatchTarget::Queue { revision }));
@@ -195,13 +207,16 @@ async fn a_restart_while_waiting() {
     let mut register_changed = Box::pin(b.register_changed(&register, 0));
     assert!(stays_pending(&mut entry_changed).await && stays_pending(&mut queue_changed).await);
     assert!(stays_pending(&mut register_changed).await);
+
     server.kill().await;
     assert!(stays_pending(&mut entry_changed).await);
     server.restart().await;
+
     let outcome = soon(retry_transient(async || a.write(&register, write("x")).await)).await;
     written(Ok(outcome));
     soon(register_changed).await.unwrap();
     assert!(stays_pending(&mut entry_changed).await);
+
     withdraw(&*qa, x).await;
     soon(entry_changed).await.unwrap();
     soon(queue_changed).await.unwrap();
@@ -226,15 +241,18 @@ async fn a_leader_is_killed() {
     let b = open_at(cluster.endpoints(), &ns, TTL).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let x = ids.next();
     let y = ids.next();
     let first = enqueue_exclusive(&*qa, x).await;
     let second = enqueue_exclusive(&*qb, y).await;
     let mut gone = Box::pin(qb.wait(QueueScope::Whole, entry_target(x)));
     assert!(stays_pending(&mut gone).await);
+
     cluster.node(cluster.leader().await).kill().await;
     soon(retry_transient(async || qa.withdraw(x, EnqueueStatus::Confirmed).await)).await;
     soon(gone).await.unwrap();
+
     let z = ids.next();
     let third = soon(enqueue_exclusive(&*qa, z)).await;
     assert!(first < second && second < third, "orders rise across leaders");
@@ -256,6 +274,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     let b = open_at(vec![far], &ns, TTL).await;
     let qa = a.queue(&lock(&ns, "a"));
     let qb = b.queue(&lock(&ns, "a"));
+
     let x = enqueue(&*qa, &ids).await;
     // The far follower may lag.
     soon(async {
@@ -264,12 +283,14 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
         }
     })
     .await;
+
     let mut given_away = Box::pin(async {
         while attempts(&*qb).await.contains(&x) {
             qb.wait(QueueScope::Whole, entry_target(x)).await.unwrap();
         }
     });
     assert!(stays_pending(&mut given_away).await);
+
     cluster.node(leader).kill().await;
     proxy.cut();
     soon(assert_lost_before(a.liveness().lost(), given_away)).await;
@@ -283,9 +304,11 @@ async fn follower_without_leader_cannot_renew_a_session() {
     let leader = cluster.leader().await;
     let follower = cluster.endpoints().swap_remove((leader + 1) % 3);
     let session = open_at(vec![follower], &namespace(), SHORT_TTL).await;
+
     // Otherwise the two followers could elect a new leader just before the deadline.
     cluster.node((leader + 2) % 3).pause();
     cluster.node(leader).pause();
+
     let liveness = session.liveness();
     let mut states = session.liveness().subscribe();
     let provable = liveness.clock().now() + SHORT_TTL;

@@ -33,17 +33,20 @@ async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
     let coordinator = connect(&server).await;
     let other = connect(&server).await;
     let mut guards: Vec<_> = take(&coordinator, 600).await.into_iter().map(Result::unwrap).collect();
+
     // Let the holders start watching their entries, as far as the limit allows.
     sleep(Duration::from_secs(2)).await;
     server.restart().await;
     let again = async { while coordinator.mutex("again").try_lock().await.is_err() {} };
     soon(again).await;
     assert!(guards.iter().all(|guard| guard.held().is_held()));
+
     // The last lock's holder and waiter are still notified.
     let last = guards.pop().unwrap();
     let mutex = other.mutex(last.name());
     assert_eq!(other.admin().ask_to_release(Recipe::Mutex, last.name(), "a test").await.unwrap(), 1);
     assert_eq!(soon(last.asked_to_release()).await, "a test");
+
     let (next, released) = soon(async { tokio::join!(mutex.lock(), last.release()) }).await;
     released.unwrap();
     next.unwrap().release().await.unwrap();
@@ -55,14 +58,17 @@ async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
 async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_harm() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let coordinator = connect(&server).await;
+
     let taken = take(&coordinator, 1_000).await;
     let refused: Vec<_> = taken.iter().filter_map(|taken| taken.as_ref().err()).collect();
     assert!((100..400).contains(&refused.len()), "{} refused", refused.len());
     let error = refused[0];
     assert!(refused.iter().all(|error| error.kind() == ErrorKind::TooLarge), "{error}");
     assert!(error.to_string().contains("coordinator.to_builder().connect()"), "{error}");
+
     let more = coordinator.to_builder().connect().await.unwrap();
     more.mutex("more").lock().await.unwrap().release().await.unwrap();
+
     // The locks are still held, so the session ends a TTL later, in a single log record with all
     // its entries.
     coordinator.shutdown(Duration::ZERO).await.unwrap_err();
@@ -72,6 +78,7 @@ async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_ha
         }
     })
     .await;
+
     drop(taken);
     server.kill().await;
     soon(server.restart()).await;

@@ -48,14 +48,17 @@ async fn a_known_version_needs_a_single_transaction() {
     let session = open(&server.endpoint(), &ns).await;
     let other = open(&server.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
+
     let mut version = written(session.write(&register, write("v", Some(0))).await);
     let chained = async || version = written(session.write(&register, write("v", Some(version))).await);
     assert_eq!(requests_per_call(&server, chained).await, 1);
+
     let foreign = async || {
         let version = written(other.write(&register, write("v", None)).await);
         written(session.write(&register, write("v", Some(version))).await);
     };
     assert_eq!(requests_per_call(&server, foreign).await, 1 + 2 + 1);
+
     let read_first = async || {
         let version = session.read(&register).await.unwrap().unwrap().version;
         assert_eq!(session.delete(&register, version).await.unwrap(), DeleteOutcome::Deleted);
@@ -69,6 +72,7 @@ async fn a_known_version_needs_a_single_transaction() {
 async fn a_page_of_records_reads_few_shards() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
+
     // A `sync` and the list of shards, then a shard per record, or a single shard.
     for (count, max_requests, max_bytes) in [(20, 2 + 1 + 8, 2_000), (25_600, 2 + 1, 8_000)] {
         let ns = namespace();
@@ -76,6 +80,7 @@ async fn a_page_of_records_reads_few_shards() {
         let records: Vec<_> = (0..count).map(record).collect();
         fill(&server, &records).await;
         let session = open(&proxy.endpoint(), &ns).await;
+
         let mut starts = records.iter().cycle();
         let before = proxy.counts().reply_bytes;
         let requests = requests_per_call(&server, async || {
@@ -83,6 +88,7 @@ async fn a_page_of_records_reads_few_shards() {
         });
         let requests = requests.await;
         let bytes = (proxy.counts().reply_bytes - before) as u64 / ROUNDS;
+
         assert!(
             requests <= max_requests && bytes <= max_bytes,
             "{count}: {requests} requests, {bytes} bytes"

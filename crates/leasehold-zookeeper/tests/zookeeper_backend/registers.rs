@@ -28,18 +28,21 @@ async fn only_while_held() {
     let qa = a.queue(&path);
     let qb = b.queue(&path);
     let x = ids.next();
+
     let under = |entry: &HeldEntry, value, if_version| RegisterWrite {
         if_held: Some(entry.clone()),
         ..write(value, if_version)
     };
     let mut entry = HeldEntry { queue: path.clone(), attempt: x, order: 1, mode: Mode::Exclusive };
     assert_eq!(a.write(&register, under(&entry, "1", None)).await.unwrap(), RegisterWriteOutcome::NotHeld);
+
     enqueue_exclusive(&*qa, x).await;
     entry.order = qa.entry(x).await.unwrap().unwrap().order;
     let held = |value, if_version| under(&entry, value, if_version);
     let first = written(a.write(&register, held("1", None)).await);
     assert_eq!(a.write(&register, held("2", Some(0))).await.unwrap(), RegisterWriteOutcome::VersionDiffers);
     written(b.write(&register, held("2", Some(first))).await);
+
     // A mode change replaces the holder's node.
     let change = UpdateEntry { attempt: x, mode: Mode::Shared, value: Bytes::new(), if_version: None };
     qa.update_entry(change).await.unwrap();
@@ -48,6 +51,7 @@ async fn only_while_held() {
     written(a.write(&register, held("3", None)).await);
     let last = written(b.write(&register, held("4", None)).await);
     a.read(&register).await.unwrap();
+
     // `b` withdraws the entry, so only the server can reject `a`'s write.
     withdraw(&*qb, x).await;
     assert_eq!(a.write(&register, held("5", Some(last))).await.unwrap(), RegisterWriteOutcome::NotHeld);
@@ -62,17 +66,21 @@ async fn register_changes_are_reported() {
     let a = open(&server.endpoint(), &ns).await;
     let b = open(&server.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Barrier, "r").unwrap();
+
     let mut created = Box::pin(b.register_changed(&register, 0));
     assert!(stays_pending(&mut created).await);
     let first = written(a.write(&register, write("x", None)).await);
     soon(created).await.unwrap();
     soon(b.register_changed(&register, 0)).await.unwrap();
+
     let mut changed = Box::pin(b.register_changed(&register, first));
     assert!(stays_pending(&mut changed).await);
     let second = written(a.write(&register, write("x", None)).await);
     soon(changed).await.unwrap();
+
     let mut deleted = Box::pin(b.register_changed(&register, second));
     assert!(stays_pending(&mut deleted).await);
+
     // Delete the register like `deleteall`.
     let client = observer(&server.endpoint()).await;
     let node = node_of(&register);
@@ -93,16 +101,19 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
     let writer = open(&cluster.node(leader).endpoint(), &ns).await;
     let reader = open(&lagging.endpoint(), &ns).await;
     let register = KeyPath::new(&ns, KeyKind::Register, "r").unwrap();
+
     for round in 0..30_u8 {
         lagging.pause();
         let write =
             RegisterWrite { value: Bytes::copy_from_slice(&[round]), if_version: None, if_held: None };
         let written = writer.write(&register, write).await.unwrap();
+
         let reading = tokio::spawn({
             let reader = reader.clone();
             let register = register.clone();
             async move { reader.read(&register).await }
         });
+
         // Let the read reach the paused server.
         tokio::time::sleep(Duration::from_millis(20)).await;
         lagging.resume();
@@ -110,6 +121,7 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
         assert_eq!(seen.value, [round][..]);
         assert_eq!(written, RegisterWriteOutcome::Written { version: seen.version });
     }
+
     // The reader has no stamp of these versions, and must not trust its server either.
     let record = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     for _ in 0..10 {
@@ -160,9 +172,11 @@ async fn foreign_nodes_are_not_listed() {
     let session = open(&server.endpoint(), &ns).await;
     let client = observer(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+
     for kind in [KeyKind::Register, KeyKind::Once] {
         let register = KeyPath::new(&ns, kind, "r").unwrap();
         written(session.write(&register, write("v", None)).await);
+
         let misplaced = KeyPath::new(&ns, KeyKind::Once, "misplaced").unwrap();
         let misplaced = misplaced.last_segment();
         let shard = if misplaced.starts_with("00") { "01" } else { "00" };
@@ -172,6 +186,7 @@ async fn foreign_nodes_are_not_listed() {
         for node in ["a b", "%zz", "锁", misplaced, &outside].into_iter().chain(in_shard) {
             client.mkdir(&format!("/{}/!{}/{node}", ns.as_str(), kind.segment()), &options).await.unwrap();
         }
+
         assert_eq!(session.registers(kind, "", "", 100).await.unwrap(), [register]);
     }
 }

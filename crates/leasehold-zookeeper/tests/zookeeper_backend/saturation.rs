@@ -39,6 +39,7 @@ async fn a_distant_reader_can_list_a_busy_queue() {
     let distant = far.queue(&path);
     let holder = enqueue(&*busy, &ids).await;
     let mut last = enqueue(&*busy, &ids).await;
+
     proxy.delay(Duration::from_millis(200));
     let churn = async {
         loop {
@@ -62,6 +63,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     let b = open(&server.endpoint(), &ns).await;
     let qa = a.queue(&path);
     let qb = b.queue(&path);
+
     let mut expected = Vec::new();
     let mut orders = Vec::new();
     for _ in 0..6 {
@@ -69,9 +71,11 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
         orders.push(enqueue_exclusive(&*qa, x).await);
         expected.push(x);
     }
+
     let children = observer(&server.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
     let stuck = children.iter().filter(|child| child.ends_with(&i32::MAX.to_string())).count();
     assert!(stuck > 1, "the counter is not stuck: {children:?}");
+
     // Concurrent creations get negative sequence numbers. The queue sorts them by `order`.
     let crowd: Vec<_> = (0..20).map(|_| ids.next()).collect();
     let crowd_orders = join_all(crowd.iter().map(|x| enqueue_exclusive(&*qa, *x))).await;
@@ -79,6 +83,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     crowd.sort();
     expected.extend(crowd.iter().map(|(_, x)| *x));
     orders.extend(crowd.iter().map(|(order, _)| *order));
+
     assert_eq!(attempts(&*qa).await, expected);
     assert_eq!(attempts(&*qb).await, expected);
     assert!(orders.is_sorted());
@@ -105,6 +110,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     qa.update_entry(change).await.unwrap();
     assert_eq!(attempts(&*qb).await, expected);
     assert_eq!(qb.entries().await.unwrap()[1].order, orders[1]);
+
     for x in &expected {
         withdraw(&*qa, *x).await;
     }

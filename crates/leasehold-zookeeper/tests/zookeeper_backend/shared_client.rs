@@ -23,10 +23,12 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
     let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
     let own_node = format!("/own-{}", ids.next());
     client.create(&own_node, b"", &ephemeral).await.unwrap();
+
     let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
     assert_eq!(session.ttl(), TTL);
     assert_eq!(session.id(), client.session_id().to_string());
+
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
     let x = ids.next();
@@ -34,6 +36,7 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
     enqueue_exclusive(&*queue, x).await;
     enqueue_exclusive(&*queue, y).await;
     withdraw(&*queue, y).await;
+
     session.close().await;
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::ShutDown));
     assert_eq!(client.list_children(&format!("/{path}")).await.unwrap(), Vec::<String>::new());
@@ -55,6 +58,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let client = Client::connector().with_session_timeout(TTL).connect(&endpoint).await.unwrap();
+
     let directory = |layout| format!("/app-{}/{layout}", ns.as_str());
     let mutexes_of_a_new_coordinator = async || {
         let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
@@ -63,6 +67,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
             |layout| (node.at(layout, directory(layout)).mutex().unwrap(), node.admin().layout(layout));
         [(node.mutex("a"), node.admin()), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
     };
+
     let first = mutexes_of_a_new_coordinator().await;
     let second = mutexes_of_a_new_coordinator().await;
     let mut queues = Vec::new();
@@ -72,6 +77,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
         until_listed(admin.clone(), first.name(), 2).await;
         queues.push((guard, waiting));
     }
+
     // The application also contends by itself, with a node in kazoo's format.
     let kazoo = directory(ClientLayout::Kazoo);
     let own_node = format!("{kazoo}/0f8fad5bd9cb469fa16570867728950e__lock__");
@@ -79,6 +85,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
         .create(&own_node, b"", &CreateMode::EphemeralSequential.with_acls(Acls::anyone_all()))
         .await
         .unwrap();
+
     let last_changes = async || {
         let mut zxids = Vec::new();
         for path in [&format!("/{}", lock(&ns, "a")), &directory(ClientLayout::Curator), &kazoo] {
@@ -90,6 +97,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
     // An entry without an owner would be removed within this time.
     tokio::time::sleep(TTL).await;
     assert_eq!(last_changes().await, before, "no node is removed or created");
+
     for (guard, waiting) in queues {
         guard.release().await.unwrap();
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();
@@ -114,6 +122,7 @@ async fn access_is_that_of_the_clients_user() {
     let session = backend.open_session(options(&ns)).await.unwrap();
     let path = lock(&ns, "a");
     enqueue_exclusive(&*session.queue(&path), ids.next()).await;
+
     // A session over a supplied client creates only queue nodes, so opening may succeed.
     let stranger = Client::connector().connect(&endpoint).await.unwrap();
     let stranger = ZooKeeperBackend::from_client(stranger).tick(TICK);
@@ -122,6 +131,7 @@ async fn access_is_that_of_the_clients_user() {
         // Since 3.8.4, `exists` requires read permission on the node.
         Err(error) => return assert_eq!(error.kind(), BackendErrorKind::PermissionDenied, "{error}"),
     };
+
     let elsewhere = stranger.queue(&lock(&ns, "b"));
     let theirs = stranger.queue(&path);
     assert_eq!(kind(theirs.view(QueueScope::Whole, &mut |_| {}).await), BackendErrorKind::PermissionDenied);
@@ -173,6 +183,7 @@ async fn sessions_share_the_watch_budget_of_the_client() {
     let ids = AttemptIds::new().unwrap();
     let proxy = Proxy::start(&endpoint).await;
     let client = Client::connector().with_session_timeout(TTL).connect(&proxy.endpoint()).await.unwrap();
+
     let mut sessions = Vec::new();
     let mut waits = tokio::task::JoinSet::new();
     for _ in 0..2 {
@@ -185,6 +196,7 @@ async fn sessions_share_the_watch_budget_of_the_client() {
         }
         sessions.push(session);
     }
+
     proxy.cut();
     proxy.heal();
     let queue = sessions[0].queue(&lock(&ns, "other"));

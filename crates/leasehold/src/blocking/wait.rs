@@ -41,6 +41,7 @@ use tokio::sync::oneshot;
 pub fn wait<F: Future>(future: F) -> F::Output {
     let parker = Parker::new();
     let mut future = pin!(future);
+
     loop {
         if let Poll::Ready(output) = parker.poll(future.as_mut()) {
             return output;
@@ -77,6 +78,7 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     // A timeout that overflows the clock never expires.
     let deadline = Instant::now().checked_add(timeout);
     let mut timed_out = false;
+
     loop {
         if let Poll::Ready(output) = parker.poll(future.as_mut()) {
             return Some(output);
@@ -84,6 +86,7 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
         if timed_out {
             return None;
         }
+
         match deadline {
             Some(deadline) => timed_out = parker.park_until(deadline),
             None => parker.park(),
@@ -112,6 +115,7 @@ impl Parker {
     #[track_caller]
     fn new() -> Self {
         panic_in_async_code();
+
         let thread_waker = Arc::new(ThreadWaker { thread: thread::current(), woken: AtomicBool::new(false) });
         Self { waker: Waker::from(thread_waker.clone()), thread_waker }
     }
@@ -140,6 +144,7 @@ impl Parker {
             if woken || remaining.is_zero() {
                 return remaining.is_zero();
             }
+
             thread::park_timeout(remaining);
         }
     }
@@ -187,6 +192,7 @@ mod tests {
                 thread::park();
                 Poll::Pending
             });
+
             let output = match timeout {
                 None => Some(wait(future)),
                 Some(timeout) => wait_for(future, timeout),
@@ -200,6 +206,7 @@ mod tests {
         for round in 0..1000 {
             let (sender, receiver) = oneshot::channel();
             let sending = thread::spawn(move || sender.send(round));
+
             match round % 2 {
                 0 => assert_eq!(wait(receiver), Ok(round)),
                 _ => assert_eq!(wait_for(receiver, Duration::MAX), Some(Ok(round))),
@@ -216,6 +223,7 @@ mod tests {
                 Poll::<()>::Pending
             })
         };
+
         for timeout in [Duration::ZERO, Duration::from_millis(30)] {
             let start = Instant::now();
             assert_eq!(wait_for(pending::<()>(), timeout), None);

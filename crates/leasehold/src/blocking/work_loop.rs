@@ -28,6 +28,7 @@ pub(super) fn wait_for_loop(
             let _stop_the_loop = stop.drop_guard_ref();
             wait(stop.run_until_cancelled(shutdown));
         });
+
         let _stop_the_thread = stop.drop_guard_ref();
         wait(running)
     })

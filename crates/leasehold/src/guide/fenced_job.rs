@@ -37,6 +37,7 @@ async fn main() -> Result<(), BoxError> {
 async fn lead(held: Held) -> Result<(), BoxError> {
     let token = held.fencing_token();
     println!("{}: leads, with token {token}", process::id());
+
     // Raise the fence first, so that the database rejects all earlier leaders.
     let mut last_due = touch(token)?;
     while let Some(last) = last_due {
@@ -44,12 +45,14 @@ async fn lead(held: Held) -> Result<(), BoxError> {
         // The very first run and missed runs start immediately.
         let due = if last == 0 { now } else { last + EVERY };
         held.unless_stopped(sleep(Duration::from_secs(due.saturating_sub(now)))).await?;
+
         // Do the work here. If this process is killed, the next leader repeats the run.
         last_due = record(token, due)?;
         if last_due.is_some() {
             println!("{}: completed the run due at {due}", process::id());
         }
     }
+
     println!("{}: rejected by the fence: there is a newer leader", process::id());
     Err("the token is stale".into())
 }
@@ -78,10 +81,12 @@ fn sql(statements: &str) -> Result<Option<u64>, BoxError> {
     let database = env::var("DATABASE")?;
     let mut sqlite = Command::new("sqlite3");
     sqlite.args(["-bail", "-cmd", ".timeout 5000", &database, statements]);
+
     let done = sqlite.output()?;
     if !done.status.success() {
         return Err(String::from_utf8_lossy(&done.stderr).into());
     }
+
     let output = String::from_utf8(done.stdout)?;
     match output.trim() {
         "" => Ok(None),

@@ -26,17 +26,20 @@ async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
     let task = tokio::spawn(async move {
         let mut log = String::new();
         let text = String::from("x");
+
         node.mutex("a").with(async |held| append(&mut log, held.name()).await).await?;
         node.mutex("a").cohort(CohortConfig::default()).with(async |_| append(&mut log, &text).await).await?;
         node.rw_lock("a").with_read(async |_| append(&mut log, &text).await).await?;
         node.rw_lock("a").with_write(async |_| append(&mut log, &text).await).await?;
         node.semaphore("a", 1).with(async |_| append(&mut log, &text).await).await?;
+
         let once = node.once("a");
         once.run(async |_| {
             append(&mut log, &text).await;
             Ok::<_, Error>("done")
         })
         .await??;
+
         assert_eq!(log, "axxxxx");
         Ok(())
     });
@@ -49,11 +52,13 @@ async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), 
     let task = tokio::spawn(async move {
         let mut log = String::new();
         let mut calls = 0;
+
         let moved = async move |_| {
             append(&mut log, "moved").await;
             Ok::<_, Error>(log)
         };
         assert_eq!(node.once("moved").run(moved).await??.result(), "moved");
+
         let counted = |_| {
             calls += 1;
             Some("value".into())
@@ -121,10 +126,12 @@ async fn election() -> Result<(MemoryService, Election), Error> {
 #[tokio::test(start_paused = true)]
 async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
     let (service, election) = election().await?;
+
     #[async_trait::async_trait]
     trait Service {
         async fn run(&self, election: &Election) -> Result<u32, Error>;
     }
+
     #[async_trait::async_trait]
     impl Service for MemoryService {
         async fn run(&self, election: &Election) -> Result<u32, Error> {
@@ -140,6 +147,7 @@ async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
             Ok(state.into_inner().1)
         }
     }
+
     assert_eq!(service.run(&election).await?, 2);
     Ok(())
 }
@@ -224,16 +232,19 @@ async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Res
         let mut log = String::new();
         let same_cache = cache.clone();
         let counter = node.counter(key);
+
         let lookup = async move || Ok::<_, Error>(same_cache.lock().await.parse().ok());
         let load = async move |held: leasehold::Held| {
             append(&mut log, held.name()).await;
             append(&mut *cache.lock().await, &counter.add(7).await?.to_string()).await;
             Ok(7)
         };
+
         assert_eq!(flight.get_or_load(lookup.clone(), load).await??, 7);
         let again = flight.try_get_or_load_for(std::time::Duration::ZERO, lookup, async |_| Ok(0));
         again.await?
     }
+
     let node = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move { handler(&node, Arc::default(), "c").await });
     assert_eq!(task.await.unwrap()?, 7);
@@ -278,9 +289,11 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
         });
         task.await.unwrap()
     }
+
     async fn through_guard<G: Guard<Target = Held>>(guard: G) -> Result<String, Error> {
         tokio::spawn(guard.with(async |held| held.name().to_owned())).await.unwrap()
     }
+
     let node = leasehold::connect("memory://closures").await?;
     assert_eq!(through_lock(&node.rw_lock("e")).await?, "xx");
     assert_eq!(through_lock(&MultiLock::new().member("a", node.mutex("e"))).await?, "xx");
@@ -293,15 +306,18 @@ async fn a_generic_function_with_borrowing_work_can_be_spawned() -> Result<(), E
     async fn through_lock<L: Lock>(lock: &L, log: &mut String, text: &str) -> Result<(), Error> {
         lock.with(async |held| held.run_ignoring_stop(append(log, text)).await).await?
     }
+
     async fn through_guard<G: Guard>(guard: G, log: &mut String, text: &str) -> Result<(), Error> {
         guard.with(async |_| append(log, text).await).await
     }
+
     async fn forward<L: Lock, W>(lock: &L, work: impl FnOnce(L::Hold) -> W + Send) -> Result<W::Output, Error>
     where
         W: Future<Output: Send> + Send,
     {
         lock.with(work).await
     }
+
     let mutex = leasehold::connect("memory://closures").await?.mutex("f");
     let task = tokio::spawn(async move {
         let mut log = String::new();

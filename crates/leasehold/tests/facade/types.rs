@@ -144,6 +144,7 @@ fn blocking_types_have_the_same_bounds() {
     plain::<blocking::Schedule>();
     plain::<blocking::SingleFlight>();
     plain::<blocking::Admin>();
+
     owned::<blocking::MutexGuard>();
     owned::<blocking::CohortMutexGuard>();
     owned::<blocking::RwLockReadGuard>();
@@ -268,12 +269,14 @@ fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once:
     send(&barrier.is_set());
     send(&barrier.wait());
     send(&barrier.wait_for(Duration::ZERO));
+
     send(&latch.count());
     send(&latch.count_down());
     send(&latch.wait());
     send(&latch.wait_for(Duration::ZERO));
     send(&latch.reset());
     send(&latch.delete());
+
     send(&once.run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.try_run(|_held| async { Ok::<_, Error>("x") }));
     send(&once.completion());

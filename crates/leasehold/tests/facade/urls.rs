@@ -60,6 +60,7 @@ fn redis_refuses_invalid_urls_and_hides_passwords() {
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{url}");
         assert!(!error.to_string().contains("secret"), "{error}");
     }
+
     for url in [
         "redis://a",
         "redis://:secret@[::1]:7/team/prod?accept_eviction=true",

@@ -27,6 +27,7 @@ async fn many_waiters_share_reports_that_name_the_holder_at_growing_intervals() 
     let holder = HolderInfo::new("web-1", 7).with_purpose("import");
     let remote = node.to_builder().holder(holder).connect().await.unwrap();
     let guard = remote.mutex("a").lock().await.unwrap();
+
     let mut tasks = JoinSet::new();
     for _ in 0..100 {
         let mutex = node.mutex("a");
@@ -35,12 +36,14 @@ async fn many_waiters_share_reports_that_name_the_holder_at_growing_intervals() 
     }
     run_until_idle().await;
     assert_eq!(gauges(&test_service), [100.0, 91.0]);
+
     sleep(SECOND * 10_000).await;
     let reports = test_service.trace.events(WARNING);
     let waited: Vec<_> = reports.iter().map(|report| report.seconds("waited").round() as u32).collect();
     assert_eq!(waited, [10, 20, 40, 80, 160, 320, 640, 1_280, 2_560, 5_120, 8_720]);
     let fields = ["lock", "waiters", "holder_host", "holder_pid", "holder_purpose", "own_process"];
     assert_eq!(fields.map(|field| &*reports[4].fields[field]), ["a", "100", "web-1", "7", "import", "false"]);
+
     drop(guard);
     tasks.join_all().await;
     assert_eq!(gauges(&test_service), [0.0, 0.0]);
@@ -70,6 +73,7 @@ async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
     let test_service = TestService::new();
     let node = test_service.node().await;
     let remote = test_service.node().await;
+
     let session = node.status().borrow().session.clone();
     let reads = Arc::new(AtomicU64::new(0));
     let counted = reads.clone();
@@ -80,10 +84,12 @@ async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
         );
         Fault::None
     });
+
     let _guard = remote.mutex("a").lock().await.unwrap();
     let _leadership = remote.election("b").campaign().await.unwrap();
     assert!(is_busy(node.mutex("a").try_lock_for(SECOND * 9).await));
     assert_eq!(reads.load(Ordering::Relaxed), 2, "only the comparisons, three times per TTL");
+
     assert!(is_busy(node.election("b").try_campaign_for(SECOND * 15).await));
     assert_eq!(test_service.trace.event("standing by").fields["lock"], "b");
     assert!(test_service.trace.events(WARNING).is_empty());

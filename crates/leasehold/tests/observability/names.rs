@@ -36,6 +36,7 @@ pub(crate) fn check(trace: &Trace, series: &[String]) {
             }
         }
     }
+
     for event in trace.all_events() {
         let message = &event.fields["message"];
         let row = row_of(message);
@@ -44,6 +45,7 @@ pub(crate) fn check(trace: &Trace, series: &[String]) {
         }
         assert!(row.contains(&event.level.to_string().to_lowercase()), "the level of {message:?}");
     }
+
     for span in trace.all_spans().iter().filter(|span| span.name != "work") {
         assert_in_row(span.name, span.name);
         span.fields.keys().for_each(|field| assert_in_row(span.name, field));

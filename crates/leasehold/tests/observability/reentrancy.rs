@@ -55,11 +55,13 @@ fn a_subscriber_can_read_a_multi_lock_while_its_loss_is_reported() {
                 let lock = MultiLock::new().member("a", node.mutex("x")).member("b", node.mutex("y"));
                 let guard = lock.lock().await.unwrap();
                 hold.set(guard.held()).unwrap();
+
                 // A pause of the process: the clock moves, and no task runs.
                 poll_once(tokio::time::advance(Duration::from_secs(3600)));
                 assert!(is_lost(&guard));
             });
         });
+
         assert_eq!(states.recv_timeout(Duration::from_secs(60)), Ok(false), "the subscriber is deadlocked");
         reading.join().unwrap();
     }

@@ -38,15 +38,18 @@ async fn suspect_and_recovered_by_a_late_renewal() {
     let test_service = TestService::new();
     let backend = test_service.service.backend();
     let _node = test_service.connect(backend.clone()).await;
+
     // Some time after a renewal.
     tokio::time::sleep(TTL * 3 + Duration::from_secs(1)).await;
     assert!(test_service.trace.events("renewal late").is_empty(), "no renewal is late yet");
+
     backend.cut();
     run_until_idle().await;
     let suspect = test_service.trace.event("session suspect");
     assert_eq!(suspect.level, Level::WARN);
     let remaining = suspect.seconds("remaining");
     assert!(remaining > 0.0 && remaining < TTL.as_secs_f64(), "{suspect:?}");
+
     tokio::time::sleep(Duration::from_secs_f64(remaining) - Duration::from_secs(2)).await;
     backend.heal();
     run_until_idle().await;
@@ -54,6 +57,7 @@ async fn suspect_and_recovered_by_a_late_renewal() {
     assert_eq!(late.level, Level::WARN);
     assert!(late.seconds("remaining") < TTL.as_secs_f64() / 4.0, "{late:?}");
     assert!(test_service.trace.event("session recovered").seconds("remaining") > TTL.as_secs_f64() / 2.0);
+
     assert_eq!(test_service.metrics.value(r#"leasehold_late_renewals_total{backend="memory"}"#), 1.0);
     assert_eq!((changes(&test_service, "suspect"), changes(&test_service, "recovered")), (1.0, 1.0));
     assert_eq!(changes(&test_service, "lost"), 0.0);

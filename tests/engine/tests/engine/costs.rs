@@ -71,6 +71,7 @@ async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
     fn follow(stream: impl Stream<Item: Send> + Send + 'static) {
         tokio::spawn(stream.for_each(async |_| ()));
     }
+
     let (service, [node, other]) = service_with_nodes().await;
     let leader = other.election("a").campaign().await.unwrap();
     let member = other.group("a").join("").await.unwrap();
@@ -80,9 +81,11 @@ async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
         follow(node.election("a").watch().unwrap());
     }
     sleep(secs(1)).await;
+
     let calls = disturb(&service, &node, |_| Fault::None);
     sleep(secs(60)).await;
     let idle = calls.swap(0, Ordering::SeqCst);
+
     other.register("a").write("new").await.unwrap();
     leader.set_value("new").await.unwrap();
     member.set_value("new").await.unwrap();
@@ -143,6 +146,7 @@ async fn updaters_that_hang_or_are_dropped_delay_the_others_once() {
 async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
     let (service, [node]) = service_with_nodes().await;
     let unrelated = node.mutex("unrelated").lock().await.unwrap();
+
     let free_at = std::sync::Mutex::new(Instant::now());
     let enqueues = Arc::new(AtomicU64::new(0));
     let counted = enqueues.clone();
@@ -150,15 +154,18 @@ async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
         if !matches!(call.operation, Operation::Enqueue | Operation::Withdraw | Operation::Renew) {
             return Fault::None;
         }
+
         counted.fetch_add(u64::from(call.operation == Operation::Enqueue), Ordering::SeqCst);
         let mut free_at = free_at.lock().unwrap();
         *free_at = Instant::now().max(*free_at) + millis(40);
         Fault::Delay(*free_at - Instant::now())
     });
+
     let guards = join_all((0..600).map(async |index| node.mutex(format!("{index}")).lock().await.unwrap()));
     let guards = timeout(secs(30), guards).await.expect("the service is never idle");
     assert_eq!(enqueues.load(Ordering::SeqCst), 600);
     assert!(guards.iter().all(|guard| guard.is_held()));
+
     join_all(guards.into_iter().map(async |guard| guard.release().await.unwrap())).await;
     assert!(unrelated.is_held());
 }

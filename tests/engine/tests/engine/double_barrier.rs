@@ -156,6 +156,7 @@ async fn run_party(
     let barrier = node.double_barrier("one", parties);
     for _ in 0..12 {
         sleep(random.millis(200)).await;
+
         // Always use a timeout: this may be the last remaining party.
         let max_wait = if random.below(6) == 0 { random.millis(1_500) } else { TTL * 3 };
         let entering = timeout(max_wait, barrier.enter());
@@ -168,6 +169,7 @@ async fn run_party(
         } else {
             entering.await
         };
+
         let Ok(entered) = entered else { continue };
         let inside = match entered {
             Ok(inside) => inside,
@@ -179,8 +181,10 @@ async fn run_party(
         if !inside.is_held() {
             continue;
         }
+
         history.let_in(&inside, parties);
         sleep(random.millis(100)).await;
+
         let round = inside.round();
         match random.below(8) {
             0 => drop(inside),
@@ -188,6 +192,7 @@ async fn run_party(
                 if choice == 1 {
                     expire(&service, &node);
                 }
+
                 history.leaves(round);
                 let leaving = inside.leave();
                 let left = if choice == 2 {
@@ -195,6 +200,7 @@ async fn run_party(
                 } else {
                     Some(timeout(LIMIT, leaving).await.expect("no party hangs"))
                 };
+
                 match left {
                     None => {}
                     Some(Ok(())) => history.out(round, parties),
@@ -223,6 +229,7 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
         let history = History::default();
         let service = MemoryService::with_tokio_time();
         let parties = 2 + random.below(2) as u32;
+
         let mut muddling = Vec::new();
         let crowd = parties + random.below(3) as u32;
         for _ in 0..crowd {
@@ -230,10 +237,12 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
             let party = run_party(service.clone(), node, random.clone(), history.clone(), parties);
             muddling.push(tokio::spawn(party));
         }
+
         inject_randomly(&service, random.clone(), 120);
         finish(muddling).await;
         service.clear_on_call();
         assert_no_leftovers(&service).await;
+
         let mut passing = Vec::new();
         for _ in 0..parties {
             let barrier = node(&service).await.double_barrier("one", parties);

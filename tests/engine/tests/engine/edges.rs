@@ -83,6 +83,7 @@ async fn token_belongs_to_the_granted_entry() {
 async fn timeout_covers_an_unanswered_removal() {
     let (service, [holder, waiter]) = service_with_nodes().await;
     let held = holder.mutex("one").lock().await.unwrap();
+
     for max_wait in [Some(secs(3)), None] {
         inject(&service, Operation::Withdraw, Fault::LoseRequest);
         let start = Instant::now();
@@ -90,9 +91,11 @@ async fn timeout_covers_an_unanswered_removal() {
             let mutex = waiter.mutex("one");
             async move { mutex.try_lock_for(max_wait.unwrap_or(Duration::MAX)).await }
         });
+
         sleep(secs(1)).await;
         remove_entry(&service, 1);
         sleep(secs(1)).await;
+
         if max_wait.is_some() {
             assert!(is_busy(waiting.await.unwrap()));
             assert_about(start.elapsed(), secs(3));
@@ -105,10 +108,12 @@ async fn timeout_covers_an_unanswered_removal() {
             assert_about(start.elapsed(), secs(2));
             stopping.await.unwrap().unwrap_err();
         }
+
         service.clear_on_call();
         sleep(secs(3)).await;
         assert_eq!(entries(&service), 1);
     }
+
     assert!(held.is_held());
 }
 
@@ -177,6 +182,7 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
     let service = MemoryService::with_tokio_time();
     // Prevent a grant during the caller's first poll.
     inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
+
     for recipe in 0..6 {
         let backend = service.backend();
         let node = builder_for(backend.clone()).connect().await.unwrap();
@@ -185,11 +191,13 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
             begun.fetch_add(1, Ordering::SeqCst);
             std::future::ready(())
         };
+
         let mutex = node.mutex("a");
         let rw = node.rw_lock("b");
         let semaphore = node.semaphore("c", 1);
         let election = node.election("d");
         let multi = MultiLock::new().member("e", node.mutex("e"));
+
         let stop = std::future::pending::<()>;
         let mut working: Pin<Box<dyn Future<Output = Option<ErrorKind>>>> = match recipe {
             0 => Box::pin(async { mutex.with(|_| count()).await.err().map(|error| error.kind()) }),
@@ -208,11 +216,13 @@ async fn work_is_not_begun_under_a_lock_that_is_lost() {
                     .map(|error| error.kind())
             }),
         };
+
         assert!(poll!(working.as_mut()).is_pending());
         // The future is not polled, so the driver takes over and completes the acquisition.
         sleep(millis(200)).await;
         backend.cut();
         sleep(TTL).await;
+
         let polled = poll!(working.as_mut());
         assert_eq!(begun.load(Ordering::SeqCst), 0, "recipe {recipe}");
         match recipe {
@@ -249,6 +259,7 @@ async fn a_release_by_force_ends_with_its_coordinator() {
 async fn a_duration_to_the_end_of_the_clock_means_no_limit() {
     let service = MemoryService::with_tokio_time();
     let node = builder_for(service.backend()).connect().await.unwrap();
+
     let now = tokio::time::Instant::now();
     let mut time = Duration::ZERO;
     let mut step = Duration::MAX;
@@ -258,8 +269,10 @@ async fn a_duration_to_the_end_of_the_clock_means_no_limit() {
             None => step /= 2,
         }
     }
+
     let mutex = node.mutex("one").max_hold(time);
     let guard = mutex.try_lock_for(time).await.unwrap();
+
     let releasing = async {
         sleep(secs(1)).await;
         guard.release().await.unwrap();
@@ -290,10 +303,12 @@ async fn huge_durations_mean_no_limit() {
     let service = MemoryService::with_tokio_time();
     let forever = builder_for(service.backend()).ttl(secs(366 * 24 * 3600)).request_timeout(Duration::MAX);
     let forever = forever.connect_timeout(Duration::MAX).connect().await.unwrap();
+
     let mutex = forever.mutex("one");
     let guard = mutex.try_lock_for(Duration::MAX).await.unwrap();
     assert_eq!(forever.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.unwrap(), 1);
     assert_eq!(forever.admin().contenders(Recipe::Mutex, "one").await.unwrap().len(), 1);
+
     let admin = forever.admin().grace(Duration::MAX);
     let releasing = async {
         guard.asked_to_release().await;
@@ -302,6 +317,7 @@ async fn huge_durations_mean_no_limit() {
     };
     let (released, ()) = tokio::join!(admin.force_release(Recipe::Mutex, "one", "a test"), releasing);
     assert_eq!(released.unwrap(), Released::ByHolder);
+
     let semaphore = forever.semaphore("two", 1);
     let permit = semaphore.acquire().await.unwrap();
     let waiting: Vec<_> = (0..3)
@@ -311,11 +327,13 @@ async fn huge_durations_mean_no_limit() {
         })
         .collect();
     sleep(secs(100)).await;
+
     permit.release().await.unwrap();
     for waiter in waiting {
         let done: Result<(), leasehold::Error> = waiter.await.unwrap();
         done.unwrap();
     }
+
     forever.shutdown(Duration::MAX).await.unwrap();
     assert!(service.is_empty());
 }

@@ -21,6 +21,7 @@ async fn leader_leaving_between_two_reads_is_no_error() {
             tokio::spawn(async move { next.election("one").value("second").campaign().await.unwrap() })
         });
         sleep(secs(1)).await;
+
         let session = session_of(&reader);
         let reads = AtomicU64::new(0);
         service.on_call(move |call| match call.operation {
@@ -29,12 +30,15 @@ async fn leader_leaving_between_two_reads_is_no_error() {
             }
             _ => Fault::None,
         });
+
         let election = reader.election("one");
         let reading = tokio::spawn(async move { election.leader().await });
         sleep(millis(500)).await;
         leads.release().await.unwrap();
+
         let seen = reading.await.unwrap().unwrap();
         assert_eq!(seen.map(|leader| leader.value().to_vec()), followed.then(|| b"second".to_vec()));
+
         if let Some(standing) = standing {
             standing.await.unwrap().release().await.unwrap();
         }
@@ -66,14 +70,17 @@ fn a_paused_leader_and_its_successor_never_both_lead() {
     let running = runtime();
     let service = MemoryService::new();
     let connect = async |ttl| builder_for(service.backend()).ttl(ttl).connect().await.unwrap();
+
     let first = paused.block_on(connect(secs(1))).election("one");
     let leader = first.clone();
     paused.spawn(async move { leader.lead(pending::<()>(), |_| pending()).await });
     paused.block_on(first.wait_until_leader()).unwrap();
+
     running.block_on(async {
         let second = connect(secs(60)).await.election("one");
         let _leadership = second.campaign().await.unwrap();
         assert!(second.is_leader() && !first.is_leader());
+
         let mut waiting = Box::pin(first.wait_until_leader());
         assert!(futures::poll!(&mut waiting).is_pending());
         paused.shutdown_background();

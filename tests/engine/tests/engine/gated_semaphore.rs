@@ -50,6 +50,7 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
     let held = Arc::new(AtomicUsize::new(0));
     let most = Arc::new(AtomicUsize::new(0));
     let granted = Arc::new(AtomicUsize::new(0));
+
     let mut tasks = JoinSet::new();
     for session in 0..3 {
         let node = node(&service).await;
@@ -58,6 +59,7 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
             let held = held.clone();
             let most = most.clone();
             let granted = granted.clone();
+
             tasks.spawn(async move {
                 for turn in 0..40 {
                     // Acquisitions wait without limit, time out or are dropped.
@@ -68,6 +70,7 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
                         3 => timeout(max_wait, semaphore.acquire()).await.ok().map(Result::unwrap),
                         _ => semaphore.try_acquire().await.optional().unwrap(),
                     };
+
                     if let Some(permit) = permit {
                         assert!(permit.is_held());
                         most.fetch_max(held.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
@@ -82,9 +85,11 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
             });
         }
     }
+
     timeout(Duration::from_secs(600), tasks.join_all()).await.expect("no task hangs");
     assert_eq!(most.load(Ordering::SeqCst), LIMIT as usize);
     assert!(granted.load(Ordering::SeqCst) >= 240);
+
     wait_until_idle().await;
     assert_eq!(entries(&service, LIMIT), (0, 0));
 }
@@ -95,6 +100,7 @@ async fn cancellation_at_any_poll_leaves_no_entry() {
     let holder = node(&service).await;
     let node = node(&service).await;
     let semaphore = semaphore(&node, 1);
+
     // First with a free permit, then behind a temporary holder.
     let permit = drop_at_every_poll(
         millis(50),
@@ -106,6 +112,7 @@ async fn cancellation_at_any_poll_leaves_no_entry() {
     )
     .await;
     permit.unwrap().release().await.unwrap();
+
     let theirs = self::semaphore(&holder, 1);
     let permit = drop_at_every_poll(
         millis(50),
@@ -135,11 +142,13 @@ async fn one_timeout_covers_both_steps() {
     let first = node(&service).await;
     let second = node(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
+
     let max_wait = millis(1234);
     // Time out first at the head of the queue, then behind another waiter.
     for in_line in [false, true] {
         let waiting = in_line.then(|| waiting(&first));
         wait_until_idle().await;
+
         let start = Instant::now();
         let semaphore = semaphore(&second, 1);
         assert!(is_busy(semaphore.try_acquire_for(max_wait).await));
@@ -147,15 +156,18 @@ async fn one_timeout_covers_both_steps() {
         assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
         wait_until_idle().await;
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
+
         let start = Instant::now();
         assert!(is_busy(semaphore.try_acquire().await));
         assert!(start.elapsed() < millis(5), "a try does not wait");
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
+
         if let Some(waiting) = waiting {
             waiting.abort();
         }
         wait_until_idle().await;
     }
+
     assert!(held.is_held());
 }
 
@@ -167,9 +179,11 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
     let second = node(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
     let expire = |node: &Coordinator| assert!(service.expire_session(session_of(node).unwrap()));
+
     let mut one = waiting(&first);
     let mut two = waiting(&second);
     sleep(millis(100)).await;
+
     // `first` loses its session while waiting for a permit, then while waiting for the gate lock.
     expire(&first);
     sleep(TTL).await;
@@ -177,10 +191,12 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
     sleep(TTL).await;
     assert_eq!(entries(&service, 1), (2, 1));
     assert!(held.is_held() && !one.is_finished());
+
     held.release().await.unwrap();
     let permit = (&mut two).await.unwrap();
     wait_until_idle().await;
     assert!(!one.is_finished());
+
     // A holder loses its session, and the permit passes to the next waiter.
     expire(&second);
     assert!(!permit.is_held() || permit.lost().await == leasehold::LossReason::SessionEnded);
@@ -198,6 +214,7 @@ async fn every_request_may_go_wrong_once() {
             let holder = node(&service).await;
             let node = node(&service).await;
             let held = semaphore(&holder, 1).acquire().await.unwrap();
+
             let calls = Arc::new(AtomicUsize::new(0));
             let session = session_of(&node).unwrap();
             service.on_call({
@@ -211,12 +228,15 @@ async fn every_request_may_go_wrong_once() {
                     Fault::None
                 }
             });
+
             let waiting = waiting(&node);
             sleep(millis(5_000)).await;
             assert!(!waiting.is_finished());
+
             held.release().await.unwrap();
             let permit = timeout(TTL * 3, waiting).await.expect("the waiter is granted").unwrap();
             assert!(permit.is_held());
+
             let _ = permit.release().await;
             sleep(TTL).await;
             assert_eq!(entries(&service, 1), (0, 0), "fault {kind} at {at}");
@@ -231,6 +251,7 @@ async fn refusal_and_shutdown_are_reported_in_either_step() {
     let first = node(&service).await;
     let second = node(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
+
     let waiting = |node: &Coordinator| {
         let semaphore = semaphore(node, 1);
         tokio::spawn(async move { semaphore.acquire().await.map(drop).unwrap_err() })
@@ -239,6 +260,7 @@ async fn refusal_and_shutdown_are_reported_in_either_step() {
     let two = waiting(&second);
     wait_until_idle().await;
     assert_eq!(entries(&service, 1), (2, 1));
+
     let start = Instant::now();
     tokio::join!(first.shutdown(TTL), second.shutdown(TTL)).0.unwrap();
     for closed in [one, two] {
@@ -255,6 +277,7 @@ async fn refusal_and_shutdown_are_reported_in_either_step() {
         Operation::Enqueue if !enqueues.fetch_add(1, Ordering::SeqCst).is_multiple_of(3) => Fault::Deny,
         _ => Fault::None,
     });
+
     // The second step is refused, and then the first.
     for _ in 0..2 {
         let error = semaphore(&node, 1).acquire().await.map(drop).unwrap_err();

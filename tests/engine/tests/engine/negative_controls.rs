@@ -204,6 +204,7 @@ async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes
     let fixture = Fixture::new(seed, checks);
     let a = fixture.client("a").await;
     let b = fixture.client("b").await;
+
     for _ in 0..fixture.rng.below(4) {
         let hold = b.lock().await;
         let version = fixture.resource.read(&b, &hold).unwrap();
@@ -211,11 +212,13 @@ async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes
         fixture.resource.write(&b, &hold, version);
         b.release(&hold).await;
     }
+
     let old = a.lock().await;
     let seen_by_a = fixture.resource.read(&a, &old).unwrap();
     fixture.sleep_randomly().await;
     fixture.recorder.record(EventKind::Paused { whom: "a".into() });
     a.backend.cut();
+
     let new = b.lock().await;
     fixture.sleep_randomly().await;
     let seen_by_b = fixture.resource.read(&b, &new).unwrap();
@@ -223,10 +226,12 @@ async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes
         fixture.resource.write(&b, &new, seen_by_b);
     }
     fixture.sleep_randomly().await;
+
     fixture.recorder.record(EventKind::Resumed { whom: "a".into() });
     fixture.resource.write(&a, &old, seen_by_a);
     a.lost(&old);
     fixture.sleep_randomly().await;
+
     if !b_writes_first {
         fixture.resource.write(&b, &new, seen_by_b);
     }
@@ -271,17 +276,20 @@ async fn with_sequence_numbers_as_tokens() {
     for seed in 0..RUNS {
         let fixture = Fixture::new(seed, FenceChecks::Everything);
         let clients = [fixture.client("a").await, fixture.client("b").await];
+
         let mut sequence = 0;
         for reaped in [false, true] {
             if reaped {
                 fixture.service.remove_queue(&fixture.path);
                 sequence = 0;
             }
+
             for round in 0..2 + fixture.rng.below(4) {
                 let client = &clients[(round % 2) as usize];
                 let op = client.invoke_acquire();
                 let hold = Hold { token: FencingToken::new(0, sequence, 0), ..client.enqueue(op).await };
                 sequence += 1;
+
                 client.wait(&hold, GrantCondition::First).await;
                 if let Some(version) = fixture.resource.read(client, &hold) {
                     fixture.resource.write(client, &hold, version);
@@ -290,6 +298,7 @@ async fn with_sequence_numbers_as_tokens() {
                 client.release(&hold).await;
             }
         }
+
         fixture.assert_exactly(seed, &[ViolationKind::TokenNotRising, ViolationKind::TokenReused]);
     }
 }
@@ -300,6 +309,7 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
     let a = fixture.client("a").await;
     let b = fixture.client("b").await;
     let c = fixture.client("c").await;
+
     let created = |lock, entry, order| EventKind::EntryCreated {
         lock,
         entry,
@@ -307,6 +317,7 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
         position: order,
         mode: Mode::Exclusive,
     };
+
     let mut tenures = Vec::new();
     for client in [&a, &b, &c] {
         let hold = client.enqueue(client.invoke_acquire()).await;
@@ -315,6 +326,7 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
         tenures.push(hold);
     }
     a.wait(&tenures[0], GrantCondition::First).await;
+
     let waiting = async {
         if rule == GrantCondition::First {
             // Like the library, check the waiter's own entry. Without the entry, the library gives
@@ -327,6 +339,7 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
             b.wait(&tenures[1], rule).await;
         }
     };
+
     let first = 1 + fixture.rng.below(100);
     let second = 100 + fixture.rng.below(100);
     let administration = async {
@@ -335,6 +348,7 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
         let removed = |lock, entry, _| EventKind::EntryRemoved { lock, entry, why: RemovalCause::Forced };
         fixture.entry(&tenures[1], 0, removed);
         sleep(Duration::from_millis(second)).await;
+
         let withdrawn =
             |lock, entry, _| EventKind::EntryRemoved { lock, entry, why: RemovalCause::Withdrawn };
         let op = a.recorder.invoke(Call::Release { hold: tenures[0].op });
@@ -342,11 +356,13 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
         a.session.queue(&a.path).withdraw(tenures[0].attempt, EnqueueStatus::Confirmed).await.unwrap();
         a.recorder.ok(op, Outcome::Done);
     };
+
     // C checks shortly after B, so that every run has the same order and the same violations.
     let patient = async {
         sleep(Duration::from_millis(first + second + 5)).await;
         c.wait(&tenures[2], GrantCondition::First).await;
     };
+
     tokio::join!(waiting, patient, administration);
     fixture
 }
@@ -368,20 +384,24 @@ async fn with_two_enqueues_in_one_transaction() {
         let fixture = Fixture::new(seed, FenceChecks::Everything);
         let a = fixture.client("a").await;
         let b = fixture.client("b").await;
+
         let asked_a = a.invoke_acquire();
         let asked_b = b.invoke_acquire();
         let first = a.enqueue(asked_a).await;
         let second = Hold { token: first.token, ..b.enqueue(asked_b).await };
         a.wait(&first, GrantCondition::First).await;
         b.granted(second.op, second.token);
+
         let seen_by_a = fixture.resource.read(&a, &first).unwrap();
         let seen_by_b = fixture.resource.read(&b, &second).unwrap();
         fixture.sleep_randomly().await;
         fixture.resource.write(&a, &first, seen_by_a);
         fixture.sleep_randomly().await;
         fixture.resource.write(&b, &second, seen_by_b);
+
         a.release(&first).await;
         b.release(&second).await;
+
         let expected = [
             ViolationKind::TokenReused,
             ViolationKind::TwoHolders,
@@ -403,12 +423,14 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
             let b = fixture.client("b").await;
             let until = |time: Duration| fixture.recorder.nanos(a.backend.clock().now() + time);
             let live = |until| EventKind::SessionLive { session: "a".into(), until };
+
             // As in the library, the local deadline passes before the TTL ends.
             a.recorder.record(live(until(TTL - GRACE)));
             let op = a.invoke_acquire();
             let hold = a.enqueue(op).await;
             a.recorder.ok(op, Outcome::Granted { token: hold.token, session: Some("a".into()) });
             a.backend.cut();
+
             let pings = async {
                 for _ in 0..4 {
                     sleep(TTL / 3).await;
@@ -419,17 +441,20 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
                 // The follower stops serving.
                 a.lost(&hold);
             };
+
             let loss = async {
                 if !believes_pings {
                     sleep(TTL - GRACE).await;
                     a.lost(&hold);
                 }
             };
+
             let next = async {
                 let hold = b.lock().await;
                 sleep(TTL).await;
                 b.release(&hold).await;
             };
+
             tokio::join!(pings, loss, next);
             fixture.sleep_randomly().await;
             fixture.assert_exactly(seed, if believes_pings { &[ViolationKind::TwoHolders] } else { &[] });

@@ -97,15 +97,18 @@ async fn a_shorter_retention_does_not_affect_existing_records() {
             node.once("billing").retention(DAY * 90).occurrence(day.to_string())
         })
     };
+
     for day in 0..30 {
         assert!(bill(day).await);
         sleep(DAY).await;
     }
+
     for manual in 0..30 {
         assert!(
             ran_in_new_process(&service, |node| node.once("billing").occurrence(format!("m{manual}"))).await
         );
     }
+
     for day in 0..30 {
         assert!(!bill(day).await, "day {day} was billed twice");
     }
@@ -147,8 +150,10 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
     let sound = node(&service).await;
     let wrong = HookedBackend::new(service.backend(), ahead);
     let wrong = builder_for(wrong).connect().await.unwrap();
+
     let today = sound.once("billing").occurrence("today").retention(DAY * 7);
     complete(&today, "").await;
+
     let run_ahead = async |times: u32| {
         for _ in 0..times {
             // Keep the namespace small, so that each sample has every record.
@@ -157,10 +162,12 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
         }
         today.completion().await.unwrap().is_some()
     };
+
     for round in 0..3 {
         assert!(run_ahead(9).await);
         complete(&sound.once("billing").occurrence(round.to_string()), "").await;
     }
+
     assert!(run_ahead(10).await);
     assert!(!run_ahead(1).await, "the time is confirmed");
 }
@@ -170,6 +177,7 @@ async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
     let ahead = Clock::tokio();
     sleep(DAY * 365).await;
     let service = MemoryService::with_tokio_time();
+
     let run_minutes = async |host: &str, clock: Clock| {
         let holder = HolderInfo::new(host, 7);
         let node =
@@ -178,15 +186,18 @@ async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
             complete(&node.once(host).occurrence(minute.to_string()).retention(secs(90)), "").await;
             sleep(secs(60)).await;
         }
+
         assert!(node.admin().stored(Stored::Record, host).await.unwrap().len() < 4, "own records expire");
         node.admin().stored(Stored::Record, "billing").await.unwrap().len()
     };
+
     assert!(
         ran_in_new_process(&service, |node| node.once("billing").occurrence("today").retention(DAY * 7))
             .await
     );
     assert_eq!(run_minutes("wrong", ahead).await, 1);
     assert_eq!(run_minutes("first", service.backend().clock()).await, 1);
+
     sleep(DAY * 8).await;
     assert_eq!(run_minutes("second", service.backend().clock()).await, 1, "no second host has confirmed");
     assert_eq!(run_minutes("first", service.backend().clock()).await, 0);
@@ -208,9 +219,11 @@ async fn an_expired_record_counts_as_absent_until_it_is_replaced_or_removed() {
     for is_removed_meanwhile in [false, true] {
         let (_service, [node, other]) = service_with_nodes().await;
         let [job, theirs] = [&node, &other].map(|node| node.once("a").occurrence("x").retention(secs(1)));
+
         complete(&job, "first").await;
         sleep(secs(1)).await;
         assert_eq!((job.completion().await.unwrap(), job.history().await.unwrap()), (None, Vec::new()));
+
         let work = async |_| {
             sleep(secs(1)).await;
             assert_eq!(theirs.delete().await.unwrap_err().kind(), ErrorKind::InUse);
@@ -220,6 +233,7 @@ async fn an_expired_record_counts_as_absent_until_it_is_replaced_or_removed() {
             }
             Ok::<_, Infallible>("second")
         };
+
         let job = job.retention(Duration::ZERO);
         let (ran, waited) = tokio::join!(job.run(work), theirs.wait());
         assert!(ran.unwrap().unwrap().ran_here());

@@ -103,6 +103,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
     for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::Contenders)] {
         let (service, [holder, node]) = service_with_nodes().await;
         let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
+
         let mutex = node.mutex("one");
         let mut locking: Pin<Box<dyn Future<Output = _> + Send>> =
             Box::pin(async move { mutex.lock().await.map(drop) });
@@ -110,6 +111,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
             assert!(poll!(locking.as_mut()).is_pending());
             sleep(millis(100)).await;
         }
+
         let caller = Arc::new(Mutex::new(None));
         let leaving = caller.clone();
         let session = session_of(&node);
@@ -124,6 +126,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
             }
             Fault::None
         });
+
         if contended {
             *caller.lock().unwrap() = Some(locking);
             held.unwrap().release().await.unwrap();
@@ -132,6 +135,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
             *caller.lock().unwrap() = Some(locking);
         }
         sleep(millis(200)).await;
+
         assert!(caller.lock().unwrap().is_none(), "cancelled at {moment}");
         assert_eq!(entries(&service), 0, "cancelled at {moment}");
         assert!(!is_busy(holder.mutex("one").try_lock().await));
@@ -226,6 +230,7 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let service = MemoryService::new();
     let builder = Coordinator::builder(service.backend()).ttl(millis(200)).runtime(driver.handle().clone());
+
     driver.block_on(async {
         let node = builder.connect().await.unwrap();
         let first = session_of(&node);
@@ -237,6 +242,7 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
             }
             _ => Fault::None,
         });
+
         let guard = node.mutex("one").lock().await.unwrap();
         assert!(guard.is_held(), "the lock was already lost when granted");
         assert_ne!(session_of(&node), first, "the grant belongs to a new session");

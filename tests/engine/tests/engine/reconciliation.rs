@@ -140,9 +140,11 @@ async fn a_watcher_sees_another_value_under_a_repeated_version() {
     let observer = deaf_node(&service).await;
     let leadership = candidate.election("one").value("first").campaign().await.unwrap();
     let backup = service.backup();
+
     leadership.set_value("forgotten").await.unwrap();
     let mut leaders = observer.election("one").watch().unwrap();
     assert_eq!(leaders.next().await.unwrap().unwrap().value(), "forgotten");
+
     // Hide the state between the restore and the next write.
     service.on_call({
         let session = session_of(&observer);
@@ -154,11 +156,13 @@ async fn a_watcher_sees_another_value_under_a_repeated_version() {
             }
         }
     });
+
     let path = KeyPath::new(&Namespace::default(), KeyKind::Election, "one").unwrap();
     let seen = service.entries(&path)[0].version;
     service.restore(&backup);
     sleep(millis(100)).await;
     leadership.set_value("second").await.unwrap();
+
     assert_eq!(service.entries(&path)[0].version, seen);
     assert_eq!(within(TTL, "the new value", leaders.next()).await.unwrap().unwrap().value(), "second");
 }

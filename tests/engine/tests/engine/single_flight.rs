@@ -117,14 +117,18 @@ async fn a_caller_dropped_at_any_poll_blocks_no_waiter() {
         for polls in 0.. {
             let (service, nodes) = service_with_nodes::<2>().await;
             let cache = Cache::new(millis(2), millis(30));
+
             let dropped = after(millis(delay), poll_times(cache.get(&nodes[0]), polls, millis(1)));
             let rest = [(5, first), (15, 0), (15, 0), (15, 1)];
             let rest = join_all(rest.map(|(delay, at)| after(millis(delay), cache.get(&nodes[at]))));
             let (dropped, rest) = timeout(secs(1), async { tokio::join!(dropped, rest) }).await.unwrap();
+
             let loads = cache.loads.load(SeqCst);
             assert!(loads <= 2 && rest.into_iter().all(|value| value.unwrap() == loads), "{polls} polls");
+
             wait_until_idle().await;
             assert_eq!(entries(&service), 0);
+
             if dropped.is_some() {
                 break;
             }
@@ -270,14 +274,17 @@ async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
         let lookups = Arc::new(AtomicU32::new(0));
         let flight = nodes[0].single_flight("one");
         let loading = nodes[at].single_flight("one");
+
         let load = async move |_| {
             after(millis(50), async { first_load }).await?;
             cache.load().await
         };
         let lookup = async move || if lookups.fetch_add(1, SeqCst) == 0 { Ok(None) } else { pending().await };
+
         let hanging = after(millis(10), flight.get_or_load(lookup, move |_| cache.load()));
         let waiters = after(millis(20), join_all((0..100).map(|_| cache.get(&nodes[0]))));
         let rest = async { tokio::join!(loading.get_or_load(move || cache.lookup(), load), waiters).1 };
+
         tokio::select! {
             _ = hanging => unreachable!(),
             values = timeout(secs(1), rest) => assert!(values.unwrap().into_iter().all(|value| value.unwrap() == 1)),

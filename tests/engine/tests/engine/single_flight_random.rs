@@ -68,10 +68,12 @@ impl Run {
         let in_closures = Cell::new(Duration::ZERO);
         let _call = Active::new(&self.calls);
         let missed = Cell::new(None);
+
         let spend = async |time: Duration| {
             in_closures.set(in_closures.get() + time + millis(1));
             sleep(time).await;
         };
+
         let max_lookup = if rng.chance(50) { 700 } else { 6 };
         let lookup = async || {
             let _lookup = Active::new(&self.lookups);
@@ -81,28 +83,34 @@ impl Run {
                 count(&self.causes);
                 return Err(());
             }
+
             if !is_hit {
                 missed.set(missed.take().or_else(|| Some(self.first_miss(process))));
             }
             Ok(is_hit.then_some(()))
         };
+
         let load = async |_| {
             let _load = Active::new(&self.loads);
             assert!(self.loads.get() == 1 && !process.has_value.get(), "seed {seed}: a second load");
+
             count(&self.causes);
             spend(rng.millis(if self.reach == 0 { 30 } else { 600 })).await;
             if rng.chance(self.failure_permille) {
                 count(&process.failed_loads);
                 return Err(());
             }
+
             process.has_value.set(self.reach > 0);
             self.processes.iter().filter(|_| self.reach > 1).for_each(|each| each.has_value.set(true));
             Ok(())
         };
+
         let limit = rng.pick(&[None, Some(Duration::ZERO), Some(SLACK + rng.millis(300))]);
         let flight = node.single_flight("one");
         let failed_before = process.failed_loads.get();
         let outcome = flight.get_or_load_in_place(limit, &lookup, load).await;
+
         match outcome {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::Busy => assert!(limit.is_some(), "seed {seed}"),
@@ -111,6 +119,7 @@ impl Run {
                 assert!(process.failed_loads.get() >= failed_before + 2, "seed {seed}");
             }
         }
+
         let waited = start.elapsed().saturating_sub(in_closures.get());
         assert!(limit.is_none_or(|limit| waited <= limit + SLACK), "seed {seed}: {waited:?} for {limit:?}");
     }
@@ -147,6 +156,7 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
         let reach = rng.pick(&[0, 1, 3, 3]);
         let failure_permille = rng.pick(&[0, 300, 800]);
         let run = Run { seed, reach, failure_permille, ..Run::default() };
+
         let (enqueued, enqueues) = std::sync::mpsc::channel();
         let delays = SeededRng::for_actor(seed, "service");
         service.on_call(move |call| {
@@ -155,6 +165,7 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
             }
             delays.pick(&[Fault::None, Fault::Delay(delays.millis(4)), Fault::DelayReply(delays.millis(4))])
         });
+
         let period = rng.pick(&[1, 100, 1500]);
         let calls = (0..rng.between(2, 120)).map(async |number| {
             let rng = SeededRng::for_purpose(seed, number);
@@ -165,12 +176,15 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
                 count(&run.causes);
             }
         });
+
         tokio::select! {
             calls = timeout(secs(60), join_all(calls)) => assert!(calls.is_ok(), "seed {seed}: a call hangs"),
             () = run.check_progress(&service) => {}
         }
+
         sleep(SLACK).await;
         assert_eq!(entries(&service), 0, "seed {seed}");
+
         // A hold costs each process a try, and at worst an entry in the queue.
         let enqueues = enqueues.try_iter().count();
         let limit = run.flights.get() + 6 * run.causes.get() + 6;

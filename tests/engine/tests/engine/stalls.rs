@@ -49,12 +49,15 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
         let _leadership = rival.election("one").campaign().await.unwrap();
         sleep(secs(1)).await;
         let context = format!("{kind}, {operation}, {fault:?}");
+
         let calls = inject(&service, operation, fault);
         let mut running = run_loop(&node, kind).boxed_local();
         assert!(timeout(secs(100), &mut running).await.is_err(), "{context}");
+
         let status = node.status().borrow();
         assert!(!status.is_healthy() && status.last_error.as_ref().unwrap().contains("one"), "{context}");
         assert!(calls.load(SeqCst) < 220, "{context}: {calls:?} calls");
+
         service.clear_on_call();
         assert!(timeout(TTL / 2, &mut running).await.is_err(), "{context}");
         assert!(node.status().borrow().is_healthy(), "{context}");

@@ -39,11 +39,13 @@ async fn timeout_does_not_restart() {
         let second = holder.mutex("two").lock().await.unwrap();
         let ahead = spawn_lock(holder.mutex("two"));
         wait_until_idle().await;
+
         let disturb = async {
             sleep(max_wait / 2).await;
             first.release().await.unwrap();
             ahead.abort();
         };
+
         let wait = async {
             let start = Instant::now();
             let one = waiter.mutex("one");
@@ -56,6 +58,7 @@ async fn timeout_does_not_restart() {
             }
             start.elapsed()
         };
+
         let ((), took) = tokio::join!(disturb, wait);
         assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
         second.release().await.unwrap();
@@ -87,16 +90,20 @@ async fn every_lost_reply_is_recovered() {
                 counted.fetch_max(call.nth, Ordering::SeqCst);
                 if call.nth == nth { disturb } else { Fault::None }
             });
+
             let guard = node.mutex("one").lock().await.unwrap();
             assert_eq!(entries(&service), 1, "{disturb:?} of call {nth}");
             guard.release().await.unwrap();
+
             // Wait past the late delivery, which must have no effect.
             sleep(secs(3)).await;
             assert!(service.entries(&path("one")).is_empty(), "{disturb:?} of call {nth}");
+
             let again = node.mutex("one").lock().await.unwrap();
             drop(again);
             node.shutdown(secs(1)).await.unwrap();
             assert!(service.is_empty(), "{disturb:?} of call {nth}");
+
             // Later calls are renewals, not part of the acquisition or release.
             if nth > 3 {
                 assert!(
@@ -126,8 +133,10 @@ async fn cancelled_at_every_call() {
             for nth in 1..=6 {
                 let (service, [holder, node]) = service_with_nodes().await;
                 let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
+
                 let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
                 disturb(&service, &node, only_at(nth, fault, move || reached.send(()).unwrap()));
+
                 let mutex = node.mutex("one");
                 let mut locking = tokio::spawn(async move { mutex.lock().await.map(drop) });
                 tokio::select! {
@@ -136,13 +145,16 @@ async fn cancelled_at_every_call() {
                     // The acquisition makes fewer calls and is waiting in the queue.
                     () = sleep(millis(500)) => locking.abort(),
                 }
+
                 service.clear_on_call();
                 sleep(secs(8)).await;
                 let left = entries(&service);
                 assert_eq!(left, usize::from(contended), "{fault:?} of call {nth}, contended: {contended}");
+
                 drop(held);
                 let next = holder.mutex("one").lock().await.unwrap();
                 next.release().await.unwrap();
+
                 node.shutdown(secs(1)).await.unwrap();
                 holder.shutdown(secs(1)).await.unwrap();
                 assert!(service.is_empty(), "{fault:?} of call {nth}, contended: {contended}");

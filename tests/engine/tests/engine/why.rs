@@ -45,6 +45,7 @@ async fn a_busy_system_has_cycles_but_no_deadlock() {
             }
         });
     }
+
     let mut cycles = 0;
     for _ in 0..100 {
         sleep(Duration::from_millis(333)).await;
@@ -52,6 +53,7 @@ async fn a_busy_system_has_cycles_but_no_deadlock() {
         assert!(chain.deadlock.is_empty(), "{chain:?}");
         cycles += usize::from(chain.links.iter().any(|link| link.is_repeated));
     }
+
     assert!(cycles > 50, "{cycles}");
 }
 

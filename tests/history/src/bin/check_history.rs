@@ -65,15 +65,18 @@ fn run(arguments: Arguments) -> Result<bool, String> {
     if arguments.without_order {
         checker = checker.without_order();
     }
+
     let events = read_files(&arguments.files).map_err(|error| match std::error::Error::source(&error) {
         Some(source) => format!("{error}: {source}"),
         None => error.to_string(),
     })?;
     let history = History::new(events);
+
     let report = checker.check(&history);
     println!("{report}");
     if let Some(path) = arguments.timeline {
         fs::write(&path, timeline(&history)).map_err(|error| format!("{}: {error}", path.display()))?;
     }
+
     Ok(report.is_sound())
 }

@@ -67,6 +67,7 @@ pub(super) fn resources(history: &History) -> BTreeMap<&str, ResourceHistory<'_>
         };
         let known = resources.entry(resource).or_default();
         known.tokens.push((operation.begin, token, shared));
+
         let did = match (&operation.call, &operation.completion) {
             (Call::Read { .. }, Completion::Done(Outcome::Value { version, value })) => {
                 AccessKind::Read { version: *version, value: *value }
@@ -87,6 +88,7 @@ pub(super) fn resources(history: &History) -> BTreeMap<&str, ResourceHistory<'_>
             // A read with a lost reply shows nothing.
             _ => continue,
         };
+
         let accepted = matches!(operation.completion, Completion::Done(_)).then_some(operation.end).flatten();
         let access = Access {
             process: &operation.process,
@@ -98,10 +100,12 @@ pub(super) fn resources(history: &History) -> BTreeMap<&str, ResourceHistory<'_>
         };
         known.accesses.push(access);
     }
+
     for (index, event) in history.events().iter().enumerate() {
         if let EventKind::Verdict { resource, version, value } = &event.kind {
             resources.entry(resource).or_default().verdicts.push((index, *version, *value));
         }
     }
+
     resources
 }

@@ -39,19 +39,23 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             Completion::Unknown(Some(error)) => (&operation.call, error, uncertainties(&operation.call)),
             _ => continue,
         };
+
         let also = input.checker.documented.iter().any(|(name, also)| *name == call.name() && also == error);
         if also || documented.iter().chain(GENERAL).any(|documented| documented == error) {
             continue;
         }
+
         let why = format!("{error} is not a documented error of {}", call.name());
         let events = [Some(operation.begin), operation.end].into_iter().flatten();
         violations.push(input.violation(ViolationKind::UndocumentedError, why, events));
     }
+
     for (index, event) in input.history.events().iter().enumerate() {
         if let EventKind::Panicked { message } = &event.kind {
             let why = format!("{} panicked: {message}", event.process);
             violations.push(input.violation(ViolationKind::Panicked, why, [index]));
         }
     }
+
     violations
 }

@@ -69,6 +69,7 @@ fn by_version<'a>(
             versions.entry(version).or_default().1.push(access);
         }
     }
+
     let mut marks = HighestTokens::default();
     let mut found = Vec::new();
     for (write, reads) in versions.values() {
@@ -81,6 +82,7 @@ fn by_version<'a>(
             }
         }
     }
+
     found
 }
 
@@ -90,12 +92,14 @@ fn needless_rejections(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
     let mut tokens = resource.tokens.iter().peekable();
     let mut rejections: Vec<_> = resource.rejections.iter().collect();
     rejections.sort_unstable_by_key(|rejection| rejection.end);
+
     let mut marks = HighestTokens::default();
     let mut violations = Vec::new();
     for rejection in rejections {
         while let Some((begin, token, shared)) = tokens.next_if(|(begin, ..)| *begin < rejection.end) {
             marks.raise(*token, *shared, *begin);
         }
+
         if marks.fenced_by(rejection.token, rejection.shared).is_none() {
             let why =
                 format!("{name:?} rejected {}, although no higher token had been sent", rejection.token);
@@ -103,5 +107,6 @@ fn needless_rejections(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
             violations.push(input.violation(ViolationKind::NeedlessRejection, why, events));
         }
     }
+
     violations
 }

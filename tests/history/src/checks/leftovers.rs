@@ -12,6 +12,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             let why = format!("left over: {}", left.join(", "));
             violations.push(input.violation(ViolationKind::LeftBehind, why, [index]));
         }
+
         let now = input.history.moment(index).later(input.checker.event_log_lag);
         for (name, queue) in input.queues {
             for entry in queue.entries.iter().filter(|entry| entry.created < index) {
@@ -25,5 +26,6 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             }
         }
     }
+
     violations
 }

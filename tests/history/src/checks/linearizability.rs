@@ -116,6 +116,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             read.insert((register, value));
         }
     }
+
     let mut registers: BTreeMap<&str, Vec<Pending<Operation>>> = BTreeMap::new();
     for operation in input.history.operations() {
         let (register, what) = match (&operation.call, &operation.completion) {
@@ -140,9 +141,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             ) => (register, Operation::Refused { if_version: *if_version }),
             _ => continue,
         };
+
         let end = if matches!(operation.completion, Completion::Unknown(_)) { None } else { operation.end };
         registers.entry(register).or_default().push(Pending { operation: what, begin: operation.begin, end });
     }
+
     let mut violations = Vec::new();
     for (name, operations) in registers {
         let (kind, place, why) = match linearizable(&Register, &operations, MAX_CONFIGURATIONS) {
@@ -154,9 +157,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                 (ViolationKind::Undecided, operation, "too many orders are possible here")
             }
         };
+
         let Pending { begin, end, .. } = operations[place];
         let why = format!("the register {name:?}: {why}");
         violations.push(input.violation(kind, why, end.into_iter().chain([begin])));
     }
+
     violations
 }

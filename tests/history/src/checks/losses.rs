@@ -51,6 +51,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     for ((process, session), observed) in &events_by_session {
         violations.extend(revived(input, process, session, observed));
     }
+
     violations
 }
 

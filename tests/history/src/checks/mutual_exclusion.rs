@@ -30,6 +30,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             .or_default()
             .extend(held_spans(input, hold).into_iter().map(|span| (span, hold)));
     }
+
     let mut violations = Vec::new();
     for (name, mut spans) in locks {
         spans.sort_unstable_by_key(|(span, _)| span.from);
@@ -40,6 +41,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             violations.extend(conflict(input, name, span.from, &holders));
         }
     }
+
     violations
 }
 
@@ -66,6 +68,7 @@ fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
     let history = input.history;
     let never = Moment { at: u64::MAX, index: usize::MAX };
     let end = hold.end(history).unwrap_or(never);
+
     let pauses = history
         .pauses(&hold.process)
         .iter()
@@ -79,6 +82,7 @@ fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
     });
     let mut excused: Vec<_> = pauses.chain(forced).collect();
     excused.sort_unstable_by_key(|span| span.from);
+
     let mut spans = Vec::new();
     let mut from = history.moment(hold.granted);
     for excuse in excused {
@@ -86,6 +90,7 @@ fn held_spans(input: &CheckInput<'_>, hold: &Hold) -> Vec<Span> {
         from = from.max(excuse.to);
     }
     spans.push(Span { from, to: end });
+
     spans.retain(|span| span.from < span.to);
     spans
 }

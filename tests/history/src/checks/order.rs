@@ -41,10 +41,12 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     if !input.checker.order {
         return Vec::new();
     }
+
     let mut holds: HashMap<&str, Vec<&Hold>> = HashMap::new();
     for hold in input.holds {
         holds.entry(&hold.lock).or_default().push(hold);
     }
+
     let mut violations = Vec::new();
     for (name, queue) in input.queues {
         let mut queries = Vec::new();
@@ -52,6 +54,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             let Some(entry) = queue.of_order(hold.token.order()) else { continue };
             let granted = input.history.moment(hold.granted).later(input.checker.event_log_lag);
             queries.push(OvertakeQuery { hold, entry, moment: granted, kind: ViolationKind::Overtaken });
+
             // An entry older than the request is shared by the turns of a cohort.
             if hold.only_if_free && input.checker.tries_are_atomic && entry.created > hold.requested {
                 let created = input.history.moment(entry.created);
@@ -63,9 +66,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                 });
             }
         }
+
         queries.sort_unstable_by_key(|query| query.moment);
         violations.extend(find_overtakes(input, name, queue, &queries));
     }
+
     violations
 }
 
@@ -83,6 +88,7 @@ fn find_overtakes(
             leaving.push(Reverse((input.history.moment(removed), entry.position, entry.created)));
         }
     }
+
     let mut violations = Vec::new();
     for query in queries {
         while let Some(Reverse((removed, position, created))) = leaving.peek().copied()
@@ -91,6 +97,7 @@ fn find_overtakes(
             leaving.pop();
             standing.remove(&(position, created));
         }
+
         let ahead: Vec<&EntryHistory> = standing
             .range(..(query.entry.position, 0))
             .map(|(_, entry)| *entry)
@@ -99,12 +106,14 @@ fn find_overtakes(
                 query.kind != ViolationKind::TryOvertook || !has_expired(input, entry, query.moment)
             })
             .collect();
+
         let modes = ahead.iter().map(|entry| entry.mode_at(query.moment));
         let modes: Vec<Mode> = modes.chain([query.hold.modes[0].1]).collect();
         // A conflict among the predecessors counts too: this entry must wait behind them.
         if !exclude_each_other(&modes) {
             continue;
         }
+
         let why = match query.kind {
             ViolationKind::TryOvertook => "that existed when the try created its entry",
             _ => "that was still in the queue",
@@ -115,6 +124,7 @@ fn find_overtakes(
         let own = [query.hold.requested, query.entry.created, query.hold.granted];
         violations.push(input.violation(query.kind, why, events.flatten().chain(own)));
     }
+
     violations
 }
 
@@ -151,9 +161,11 @@ pub(crate) fn entries(input: &CheckInput<'_>) -> Vec<Violation> {
             }
             _ => continue,
         };
+
         let why = format!("{:?} was granted to {} with an entry that {why}", hold.lock, hold.process);
         let events = event.into_iter().chain([hold.granted]);
         violations.push(input.violation(ViolationKind::GrantedWithoutEntry, why, events));
     }
+
     violations
 }

@@ -16,17 +16,20 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let history = input.history;
     let end = Moment { at: history.last_at(), index: usize::MAX };
     let calm = fault_free_spans(&history.disturbances(), end);
+
     let mut violations = Vec::new();
     for operation in history.operations() {
         let from = history.moment(operation.begin);
         let killed = history.killed(&operation.process);
         let ended = [operation.end, killed].into_iter().flatten().min();
         let to = ended.map_or(end, |index| history.moment(index));
+
         let first = calm.partition_point(|span| span.to <= from);
         let stuck = calm[first..]
             .iter()
             .take_while(|span| span.from < to)
             .find(|span| span.to.min(to).at.saturating_sub(span.from.max(from).at) > bound);
+
         if let Some(span) = stuck {
             let waited = span.to.min(to).at - span.from.max(from).at;
             let why = format!(
@@ -38,6 +41,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             violations.push(Violation::new(history, ViolationKind::Stuck, why, events));
         }
     }
+
     violations
 }
 

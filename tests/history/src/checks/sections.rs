@@ -38,9 +38,11 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             section.from = section.from.min(accepted);
             section.to = section.to.max(access.begin);
         }
+
         let mut sections: Vec<_> =
             sections.into_iter().filter(|(_, section)| section.from < section.to).collect();
         sections.sort_unstable_by_key(|(_, section)| section.from);
+
         let mut going_on: Vec<(_, Section<'_>)> = Vec::new();
         for (tenure, section) in sections {
             going_on.retain(|(_, earlier)| earlier.to > section.from);
@@ -48,6 +50,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                 if earlier.shared && section.shared || (*process, *token) == (tenure.0, tenure.1) {
                     continue;
                 }
+
                 let why = format!(
                     "{} with {token} and {} with {} accessed {name:?} at the same time",
                     earlier.process, section.process, tenure.1
@@ -58,5 +61,6 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             going_on.push((tenure, section));
         }
     }
+
     violations
 }

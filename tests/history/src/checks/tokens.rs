@@ -31,11 +31,13 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     for hold in input.holds {
         locks.entry(&hold.lock).or_default().push(hold);
     }
+
     let mut violations = Vec::new();
     for (name, holds) in &locks {
         violations.extend(reused(input, name, holds));
         violations.extend(not_rising(input, name, holds));
     }
+
     for (name, queue) in input.queues {
         let mut last: Option<(u64, usize)> = None;
         for entry in &queue.entries {
@@ -51,11 +53,13 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
                     format!("an entry of {name:?} has the order {} after one with {order}", entry.order);
                 violations.push(input.violation(kind, why, [created, entry.created]));
             }
+
             if last.is_none_or(|(order, _)| order < entry.order) {
                 last = Some((entry.order, entry.created));
             }
         }
     }
+
     violations
 }
 
@@ -79,6 +83,7 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
     let mut highest: Option<(_, usize)> = None;
     // Maps a grant to an earlier grant with a higher token.
     let mut found = BTreeMap::new();
+
     for hold in asked {
         while let Some(earlier) = returned.next_if(|earlier| earlier.granted < hold.requested) {
             highest = highest.max(Some((earlier.token, earlier.granted)));
@@ -90,6 +95,7 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
             found.insert(hold.granted, (granted, token, hold.token));
         }
     }
+
     let mut marks = HighestTokens::default();
     for hold in holds {
         let shared = hold.modes[0].1 != Mode::Exclusive;
@@ -104,6 +110,7 @@ fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violat
         }
         marks.raise(hold.token, shared, hold.granted);
     }
+
     found
         .into_iter()
         .map(|(granted, (earlier, higher, token))| {

@@ -48,6 +48,7 @@ pub(super) fn writes_by_version<'a>(
             violations.push(Violation::new(history, ViolationKind::WentBack, why, events));
         }
     }
+
     let mut unanswered = IndeterminateWrites::of(resource);
     let mut before = 0;
     for (version, (by, value)) in observed_versions(resource) {
@@ -55,17 +56,20 @@ pub(super) fn writes_by_version<'a>(
             if writes.contains_key(&missing) {
                 continue;
             }
+
             let value = value.filter(|_| missing == version);
             if let Some(access) = unanswered.take(missing, by, value) {
                 writes.insert(missing, access);
                 continue;
             }
+
             violations.push(unexplained(history, name, missing, by, value, &writes));
             // Further versions in this gap are missing for the same reason.
             break;
         }
         before = version;
     }
+
     (writes, violations)
 }
 
@@ -77,6 +81,7 @@ fn observed_versions(resource: &ResourceHistory<'_>) -> BTreeMap<u64, (usize, Op
         *first = event.min(*first);
         *known = known.or(value);
     };
+
     for access in &resource.accesses {
         match (access.kind, access.accepted) {
             (AccessKind::Read { version, value }, Some(accepted)) => see(version, accepted, Some(value)),
@@ -87,9 +92,11 @@ fn observed_versions(resource: &ResourceHistory<'_>) -> BTreeMap<u64, (usize, Op
             _ => {}
         }
     }
+
     for (event, version, value) in &resource.verdicts {
         see(*version, *event, Some(*value));
     }
+
     seen
 }
 
@@ -141,6 +148,7 @@ fn unexplained(
             |access| matches!(access.kind, AccessKind::Write { value: written, .. } if written == value),
         )
     });
+
     match again {
         Some(access) => {
             let why =
@@ -178,6 +186,7 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
         resource.accesses.iter().filter_map(|access| Some((access.accepted?, access.version()?))).collect();
     over.sort_unstable();
     let mut over = over.into_iter().peekable();
+
     let mut highest: Option<(u64, usize)> = None;
     let mut violations = Vec::new();
     let accesses = resource.accesses.iter().filter_map(|access| {
@@ -186,12 +195,14 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
         Some((access.begin, accepted, version))
     });
     let verdicts = resource.verdicts.iter().map(|(index, version, _)| (*index, *index, *version));
+
     for (begin, end, version) in accesses.chain(verdicts) {
         while let Some((index, version)) = over.next_if(|(index, _)| *index < begin) {
             if highest.is_none_or(|(highest, _)| highest < version) {
                 highest = Some((version, index));
             }
         }
+
         if let Some((highest, index)) = highest
             && version < highest
         {
@@ -200,6 +211,7 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
             violations.push(input.violation(ViolationKind::WentBack, why, [index, begin, end]));
         }
     }
+
     violations
 }
 
@@ -214,6 +226,7 @@ fn values(
         AccessKind::Read { version, value } => Some((access.accepted?, version, value)),
         AccessKind::Write { .. } => None,
     });
+
     let mut violations = Vec::new();
     for (index, version, value) in reads.chain(resource.verdicts.iter().copied()) {
         let Some(access) = writes.get(&version) else { continue };
@@ -225,8 +238,10 @@ fn values(
         } else {
             continue;
         };
+
         let events = [Some(index), Some(access.begin), access.accepted];
         violations.push(input.violation(ViolationKind::Unexplained, why, events.into_iter().flatten()));
     }
+
     violations
 }

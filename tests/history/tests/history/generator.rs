@@ -64,11 +64,13 @@ pub(crate) fn generate(seed: u64, usage: Workload, events: usize) -> Vec<Event> 
         values: Vec::new(),
         register: (0, String::new()),
     };
+
     while generator.script.events.len() < events {
         let worker = generator.rng.usize(0..NAMES.len());
         generator.renew();
         generator.step(worker);
     }
+
     generator.drain();
     generator.script.events
 }
@@ -114,6 +116,7 @@ impl Generator {
             Workload::ReadersAndWriters => *self.rng.choice([X, S, S].iter()).unwrap(),
             Workload::Permits => P,
         };
+
         if self.workers[worker].session == 0 {
             self.last_session += 1;
             let session = self.last_session;
@@ -122,12 +125,14 @@ impl Generator {
             self.workers[worker].session = session;
             self.workers[worker].until = until;
         }
+
         let only_if_free = self.rng.u8(0..4) == 0;
         let asked = self.script.invoke(name, Call::Acquire { lock: "L".into(), mode, only_if_free });
         if only_if_free && !self.fits_behind(mode, self.queue.len()) {
             self.script.ok(asked, Outcome::Busy);
             return;
         }
+
         self.last_order += self.rng.u64(1..4);
         let order = self.last_order;
         self.script.entry(order, mode);
@@ -189,6 +194,7 @@ impl Generator {
                     self.fence.check_exclusive(hold.token)
                 };
                 checked.expect("the holder is the newest");
+
                 let version = self.values.len() as u64;
                 self.script.read(hold, version, self.values.last().copied().unwrap_or(0));
                 self.workers[worker].stage = WorkerState::Holding { hold, order, seen: Some(version) };
@@ -197,6 +203,7 @@ impl Generator {
                 let Some(seen) = seen else { return };
                 let value = 10 * (seen + 1) + self.rng.u64(0..2);
                 let write = self.script.invoke_write(hold, seen, value);
+
                 let (applied, answered) = *self
                     .rng
                     .choice([(true, true), (true, true), (true, false), (false, false)].iter())
@@ -205,12 +212,14 @@ impl Generator {
                     self.fence.check_exclusive(hold.token).expect("the holder is the newest");
                     self.values.push(value);
                 }
+
                 let version = self.values.len() as u64;
                 if answered {
                     self.script.ok(write, Outcome::Written { version });
                 } else {
                     self.script.info(write, "Indeterminate");
                 }
+
                 let seen = answered.then_some(version);
                 self.workers[worker].stage = WorkerState::Holding { hold, order, seen };
             }
@@ -241,6 +250,7 @@ impl Generator {
         if matches!(self.workers[worker].stage, WorkerState::Paused { .. }) {
             return;
         }
+
         match self.workers[worker].register.take() {
             None => {
                 let register = "V".into();
@@ -256,6 +266,7 @@ impl Generator {
                         Call::RegisterWrite { register, value, if_version }
                     }
                 };
+
                 let asked = self.script.invoke(name, call.clone());
                 self.workers[worker].register = Some((asked, call, None));
             }

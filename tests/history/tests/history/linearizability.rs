@@ -59,6 +59,7 @@ fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
     let mut pending: Vec<Option<usize>> = vec![None; processes];
     let mut operations: Vec<Pending<Operation>> = Vec::new();
     let mut state = 0;
+
     for point in 0..rng.usize(4..32) {
         let process = &mut pending[rng.usize(0..processes)];
         if let Some(place) = process.take() {
@@ -71,6 +72,7 @@ fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
             }
             continue;
         }
+
         *process = Some(operations.len());
         // Mostly use the current state: with random values, a valid order is rare.
         let old = if rng.u8(0..8) > 0 { state } else { rng.u8(0..3) };
@@ -80,9 +82,11 @@ fn random(rng: &mut Rng) -> Vec<Pending<Operation>> {
             1 => Operation::Write(new),
             _ => Operation::CompareAndSet(old, new, rng.u8(0..8) > 0),
         };
+
         state = step(state, &operation).unwrap_or(state);
         operations.push(Pending { operation, begin: point, end: None });
     }
+
     // Only a write can be checked without its reply.
     operations.retain(|pending| pending.end.is_some() || matches!(pending.operation, Operation::Write(_)));
     operations

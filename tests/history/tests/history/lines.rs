@@ -46,6 +46,7 @@ fn files_of_several_processes_are_one_history() {
     let paths = ["a", "b"].map(|name| dir.path().join(name));
     let [a, b] =
         ["a", "b"].map(|name| Recorder::to_file(name, Clock::system(), &dir.path().join(name)).unwrap());
+
     let mut holder = a;
     let mut other = b;
     for order in 1..=20 {
@@ -56,10 +57,12 @@ fn files_of_several_processes_are_one_history() {
         holder.ok(release, Outcome::Done);
         std::mem::swap(&mut holder, &mut other);
     }
+
     let history = History::new(read_files(&paths).unwrap());
     let report = Checker::new().check(&history);
     report.assert_sound();
     assert_eq!((report.events, report.grants), (80, 20));
+
     assert!(matches!(read_files([dir.path().join("none")]), Err(ReadError::File { .. })));
 }
 

@@ -328,11 +328,13 @@ fn try_may_read_the_queue_after_creating_its_entry() {
         script.grant(b, 2);
         History::new(script.events)
     };
+
     let order = |checker: Checker, history: &History| {
         let violations = checker.check(history).violations.into_iter().map(|violation| violation.kind);
         violations.filter(|kind| matches!(kind, Overtaken | TryOvertook)).collect::<Vec<_>>()
     };
     let later = || Checker::new().without_atomic_tries();
+
     assert_eq!(order(Checker::new(), &tries(true)), [TryOvertook]);
     assert_eq!(order(later(), &tries(true)), []);
     assert_eq!(order(later(), &tries(false)), [Overtaken], "the predecessor is still queued");

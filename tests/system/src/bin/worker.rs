@@ -24,15 +24,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let worker: usize = worker.parse()?;
     let times: u64 = times.parse()?;
     let stall_at: Option<u64> = stall.first().map(|at| at.parse()).transpose()?;
+
     let register = FencedFile::open(Path::new(file));
     let coordinator = leasehold::connect(url).await?;
     println!("ready");
     commands().recv().await;
+
     let mutex = coordinator.mutex(lock);
     for round in 0..times {
         if round % 50 == 0 {
             println!("round {round}");
         }
+
         let stalls = stall_at == Some(round);
         let register = &register;
         mutex
@@ -47,6 +50,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             })
             .await??;
     }
+
     coordinator.shutdown(Duration::from_secs(10)).await?;
     println!("done");
     Ok(())

@@ -41,6 +41,7 @@ async fn an_existing_application_locks_with_its_own_provider() {
     );
     let kubernetes = KubernetesServer::over(&etcd).await;
     kubernetes.create_namespace("locks").await;
+
     let ca = files.ca_option();
     let database = format!(
         "postgres://leasehold@{}/postgres?sslmode=verify-full&{}",
@@ -54,6 +55,7 @@ async fn an_existing_application_locks_with_its_own_provider() {
         database.clone(),
         "kubernetes://locks?".into(),
     ];
+
     let mut application =
         Command::new(std::env::var("LEASEHOLD_APPLICATION").expect("the path of the example"));
     application
@@ -62,6 +64,7 @@ async fn an_existing_application_locks_with_its_own_provider() {
         .env("DATABASE_URL", database)
         .env("KUBECONFIG", kubernetes.kubeconfig("app"));
     let ended = soon(application.args(urls.map(|url| url + "&connect_timeout=60s")).output()).await.unwrap();
+
     let locks = String::from_utf8_lossy(&ended.stdout).matches("locked on").count();
     assert!(ended.status.success() && locks == 5, "{ended:?}");
 }

@@ -159,20 +159,24 @@ async fn the_common_name_of_a_certificate_is_a_user() {
 async fn auth_errors_are_distinguished_and_leave_nothing() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let at = server.endpoint();
+
     // Clients get their credentials before authentication is enabled.
     let early = connect(&format!("etcd://app:app-hunter2@{at}/prod")).await;
     early.shutdown(Duration::from_secs(5)).await.unwrap();
+
     let mut root = with_users(&server, &[("app", "prod")]).await;
     root.delete("prod/!format", None).await.unwrap();
     for wrong in ["app:wrong-hunter2@", "nobody:app-hunter2@", ""] {
         let error = refused(&format!("etcd://{wrong}{at}/prod")).await;
         assert_error(&error, ErrorKind::Unauthenticated, "etcd at");
     }
+
     let elsewhere = refused(&format!("etcd://app:app-hunter2@{at}/other")).await;
     assert_error(&elsewhere, ErrorKind::PermissionDenied, "permission denied");
     let longer = refused(&format!("etcd://app:app-hunter2@{at}/prod2")).await;
     assert_error(&longer, ErrorKind::PermissionDenied, "permission denied");
     assert_untouched(&mut root).await;
+
     let right = connect(&format!("etcd://app:app-hunter2@{at}/prod")).await;
     right.mutex("a").lock().await.unwrap().release().await.unwrap();
 }
@@ -210,6 +214,7 @@ async fn early_auth_token_expiry_loses_no_lock() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
     let _root = with_users(&server, &[("app", "prod")]).await;
     let coordinator = connect(&format!("etcd://app:app-hunter2@{}/prod?ttl=60s", server.endpoint())).await;
+
     let mut locked = Vec::new();
     for runs in [40, 60, 80, 100, 120, 140, 160, 180] {
         let mutex = coordinator.mutex(format!("lock {runs}"));
@@ -219,10 +224,12 @@ async fn early_auth_token_expiry_loses_no_lock() {
         tokio::time::sleep(Duration::from_millis(2_200)).await;
         server.resume();
     }
+
     let mut held = Vec::new();
     for locked in locked {
         held.push(soon(locked).await.unwrap().unwrap());
     }
+
     for guard in held {
         assert!(guard.is_held(), "{:?}", guard.held().lost().now_or_never());
         guard.release().await.unwrap();
@@ -258,10 +265,12 @@ async fn another_user_neither_reads_nor_releases_nor_forges() {
     let ours = connect(&format!("etcd://app:app-hunter2@{}/prod", server.endpoint())).await;
     let guard = ours.mutex("a").lock().await.unwrap();
     let mut eve = user(&server, "eve").await;
+
     let all = || GetOptions::new().with_prefix();
     let keys: Vec<_> =
         root.get("prod/", Some(all())).await.unwrap().kvs().iter().map(|kv| kv.key().to_vec()).collect();
     assert_eq!(keys.len(), 3, "the entry, the session's key and the format version");
+
     let denied = |what: &str, outcome: Result<(), etcd_client::Error>| {
         let error = outcome.map_err(|error| error.to_string()).expect_err(what);
         assert!(error.contains("permission denied"), "{what}: {error}");
@@ -272,10 +281,12 @@ async fn another_user_neither_reads_nor_releases_nor_forges() {
         denied("delete", eve.delete(key.clone(), None).await.map(drop));
         denied("overwrite", eve.put(key, "x", None).await.map(drop));
     }
+
     let session = i64::from_str_radix(&ours.status().borrow().session.clone().unwrap(), 16).unwrap();
     let their_lease = PutOptions::new().with_lease(session);
     denied("forge", eve.put("prod/locks/a/forged", "", Some(their_lease)).await.map(drop));
     denied("revoke", eve.lease_revoke(session).await.map(drop));
+
     assert!(guard.is_held());
     guard.release().await.unwrap();
 }

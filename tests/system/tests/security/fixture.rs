@@ -75,19 +75,23 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     let ours = connect(url).await;
     let theirs = connect(url).await;
     assert_no_secret_in(&format!("{ours:?} {:?}", ours.status().borrow()));
+
     let mutex = ours.mutex("a");
     let their_mutex = theirs.mutex("a");
     let guard = soon(mutex.lock()).await.unwrap();
     let first = guard.fencing_token();
     assert!(is_busy(soon(their_mutex.try_lock()).await), "the lock is exclusive");
+
     let waiting = spawn_lock(their_mutex.clone());
     let ttl = ours.status().borrow().ttl.unwrap();
     tokio::time::sleep(ttl + ttl / 8).await;
     assert!(guard.is_held(), "the session is renewed");
     assert!(!waiting.is_finished());
+
     guard.release().await.unwrap();
     let guard = soon(waiting).await.unwrap().unwrap();
     assert!(guard.fencing_token() > first);
+
     // Write and watch a register.
     let register = ours.register("r");
     let seen = theirs.register("r");
@@ -95,14 +99,17 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     let (changed, _) =
         soon(async { tokio::join!(seen.changed(version), write_until_confirmed(&register, "w")) }).await;
     assert_eq!(changed.unwrap().unwrap().value, "w");
+
     // The service ends the session, and the holder is notified.
     let session = theirs.status().borrow().session.clone().unwrap();
     end(&session).await;
     let reason = soon(guard.lost()).await.reason();
     use LossReason::{DeadlinePassed, EntryRemoved, SessionEnded};
     assert!(matches!(reason, SessionEnded | EntryRemoved | DeadlinePassed), "{reason:?}");
+
     soon(mutex.lock()).await.unwrap().release().await.unwrap();
     soon(their_mutex.lock()).await.unwrap().release().await.unwrap();
+
     for coordinator in [ours, theirs] {
         coordinator.shutdown(Duration::from_secs(5)).await.unwrap();
     }

@@ -37,12 +37,15 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     let theirs = connect(url).await;
     let mutex = ours.mutex("a");
     let their_mutex = theirs.mutex("a");
+
     let guard = soon(mutex.lock()).await.unwrap();
     let waiting = spawn_lock(their_mutex.clone());
     until_queued(&ours, "a", 2).await;
+
     plant(1).await;
     assert!(guard.is_held() && !waiting.is_finished(), "hostile data affected the holder or waiter");
     assert!(is_busy(soon(mutex.try_lock()).await));
+
     let mut token = guard.fencing_token();
     let began = Instant::now();
     guard.release().await.unwrap();
@@ -51,6 +54,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
     assert!(guard.fencing_token() > token);
     token = guard.fencing_token();
     guard.release().await.unwrap();
+
     let mut alone = Vec::new();
     for _ in 0..10 {
         let began = Instant::now();
@@ -58,9 +62,11 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         assert!(guard.fencing_token() > token);
         guard.release().await.unwrap();
         alone.push(began.elapsed());
+
         let guard = soon(their_mutex.try_lock()).await.expect("the lock is free");
         let waiting = spawn_lock(mutex.clone());
         until_queued(&ours, "a", 2).await;
+
         let began = Instant::now();
         guard.release().await.unwrap();
         let guard = soon(waiting).await.unwrap().unwrap();
@@ -68,6 +74,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         token = guard.fencing_token();
         guard.release().await.unwrap();
     }
+
     for times in [&mut alone, &mut handoffs] {
         times.sort_unstable();
     }
@@ -78,8 +85,10 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
         handoffs[handoffs.len() / 2],
         handoffs[handoffs.len() - 1]
     );
+
     let listed = ours.admin().names(Recipe::Mutex, "").await.unwrap();
     assert_eq!(listed, [""; 0], "hostile data is not listed as a lock");
+
     for coordinator in [ours, theirs] {
         coordinator.shutdown(Duration::from_secs(10)).await.unwrap();
     }
@@ -89,6 +98,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
 async fn etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let client = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
+
     let plant = async |part: usize| {
         let mut client = client.clone();
         let keys: Vec<_> = names(part).map(|name| format!("prod/locks/a/{name}").into_bytes()).collect();
@@ -99,11 +109,13 @@ async fn etcd() {
                 .collect();
             client.txn(etcd_client::Txn::new().and_then(puts)).await.unwrap();
         }
+
         for n in 0..8 {
             let key = [format!("prod/locks/a/{part}{n}").as_bytes(), b"\xff\n\0"].concat();
             client.put(key, vec![b'x'; 1_000_000], None).await.unwrap();
         }
     };
+
     assert_lock_works("etcd", &format!("etcd://{}/prod", server.endpoint()), plant).await;
 }
 
@@ -134,12 +146,14 @@ async fn redis() {
     let plant = async |part: usize| {
         let mut client = RedisClient::connect(&server.endpoint()).await.unwrap();
         let key = |name: &str| format!("{{prod}}:{name}").into_bytes();
+
         let names: Vec<_> = names(part).map(|name| format!("locks/a/{name}").into_bytes()).collect();
         for some in names.chunks(1_000) {
             let mut words = vec![b"ZADD".to_vec(), key("index")];
             words.extend(some.iter().flat_map(|name| [b"0".to_vec(), name.clone()]));
             client.command(&words).await.unwrap();
         }
+
         for n in 0..20 {
             let field = [format!("{part}{n}").as_bytes(), b"\xff\n\0"].concat();
             client
@@ -147,10 +161,12 @@ async fn redis() {
                 .await
                 .unwrap();
         }
+
         for message in [&b"\xff"[..], &[b'+'; 100_000], b"+ 1 2 3"] {
             let channel = key("queue:locks/a");
             client.command(&[b"PUBLISH".to_vec(), channel, message.to_vec()]).await.unwrap();
         }
     };
+
     assert_lock_works("redis", &format!("redis://{}/prod", server.endpoint()), plant).await;
 }

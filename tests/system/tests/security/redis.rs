@@ -29,6 +29,7 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
     let server = with_users(&files).await;
     let shown = files.client_cert_options("client", &files.authority.sign_client("client"));
     let url = |user: &str, path: &str| format!("rediss://{user}@{}/{path}?{shown}", server.tls_endpoint());
+
     for (user, path, kind) in [
         ("app:wrong-hunter2", "app", ErrorKind::Unauthenticated),
         ("nobody:app-hunter2", "app", ErrorKind::Unauthenticated),
@@ -37,9 +38,11 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
     ] {
         assert_refused(&url(user, path), kind, &server.tls_endpoint()).await;
     }
+
     let bare = format!("rediss://app:app-hunter2@{}/app?{}", server.tls_endpoint(), files.ca_option());
     assert_refused(&bare, ErrorKind::Unauthenticated, "asks for a client certificate").await;
     assert_eq!(server.keys("*").await, [""; 0]);
+
     let right = url("app:app-hunter2", "app");
     run_lock_lifecycle(&right, async |session| {
         for key in server.keys(&format!("*:session:{session}")).await {
@@ -52,6 +55,7 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
     let guard = ours.mutex("a").lock().await.unwrap();
     let mut eve = RedisClient::connect(&server.endpoint()).await.unwrap();
     eve.command(&["AUTH", "eve", "eve-hunter2"]).await.unwrap();
+
     let keys = server.keys("*").await;
     for key in &keys {
         for words in [
@@ -63,12 +67,14 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
         ] {
             denied(words, eve.command(words).await.unwrap());
         }
+
         let script = ["EVAL", "return redis.call('DEL', KEYS[1])", "1", key];
         denied(&script, eve.command(&script).await.unwrap());
         // A script cannot bypass the ACL with an undeclared key.
         let inside = format!("return redis.call('DEL', '{key}')");
         denied(&["EVAL"], eve.command(&["EVAL", &inside, "0"]).await.unwrap());
     }
+
     for words in [
         &["PUBLISH", "{app}:queue:locks/a", "forged"][..],
         &["SUBSCRIBE", "{app}:queue:locks/a"],
@@ -79,6 +85,7 @@ async fn users_with_certificates_have_their_namespaces_to_themselves() {
     ] {
         denied(words, eve.command(words).await.unwrap());
     }
+
     assert_eq!(server.keys("*").await.len(), keys.len(), "no key was deleted");
     assert!(guard.is_held());
     guard.release().await.unwrap();

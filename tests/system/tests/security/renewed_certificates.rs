@@ -81,6 +81,7 @@ async fn etcd_verifies_the_name_instead_of_the_address() {
             .resolver(Records::new(&[server.tls_endpoint()]).resolver())
             .tls(Tls::new().authorities(&*files.authority.pem));
         let backend = EtcdBackend::new(config).unwrap();
+
         let refusal = soon(async {
             loop {
                 match Coordinator::builder(backend.clone()).connect().await.err().map(|error| error.kind()) {

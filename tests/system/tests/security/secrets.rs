@@ -26,6 +26,7 @@ const VARIABLE: &str = "PATH";
 async fn a_password_comes_from_a_file_or_the_environment() {
     let server = server().await;
     let files = CertificateFiles::new();
+
     let file = files.password("hunter2 pass@word");
     for url in [
         format!("redis://app@{}?password_file={file}", server.endpoint()),
@@ -34,9 +35,11 @@ async fn a_password_comes_from_a_file_or_the_environment() {
     ] {
         connect(&url).await.mutex("a").lock().await.unwrap().release().await.unwrap();
     }
+
     let wrong = files.password("wrong-hunter2");
     let error = refused(&format!("redis://app@{}?password_file={wrong}", server.endpoint())).await;
     assert_error(&error, ErrorKind::Unauthenticated, "WRONGPASS");
+
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
         ("password_env=LEASEHOLD_TEST_NO_SUCH", "LEASEHOLD_TEST_NO_SUCH"),
@@ -57,6 +60,7 @@ async fn nothing_shows_a_secret() {
         .authorities(&*files.authority.pem)
         .identity(&*client.certificate, &*client.key);
     let secret = || Secret::from("hunter2");
+
     let etcd = leasehold::etcd::EtcdConfig::new(["a:1"]).user("app", secret()).tls(tls.clone());
     let zookeeper =
         leasehold::zookeeper::ZooKeeperConfig::new(["a:1"]).digest("app", secret()).tls(tls.clone());
@@ -67,11 +71,13 @@ async fn nothing_shows_a_secret() {
     let keys = leasehold::redis::RedisConfig::new("a:1").password("hunter2");
     let mut shown =
         format!("{tls:?} {etcd:?} {zookeeper:?} {sasl:?} {redis:?} {sentinel:?} {keys:?} {:?}", secret());
+
     let etcd = leasehold::etcd::EtcdBackend::new(etcd).unwrap();
     let zookeeper = leasehold::zookeeper::ZooKeeperBackend::new(zookeeper).unwrap();
     let sasl = leasehold::zookeeper::ZooKeeperBackend::new(sasl).unwrap();
     let redis = leasehold::redis::RedisBackend::new(redis).unwrap();
     shown += &format!("{etcd:?} {zookeeper:?} {sasl:?} {redis:?}");
+
     let backends: [Arc<dyn LockBackend>; 4] =
         [Arc::new(etcd), Arc::new(zookeeper), Arc::new(sasl), Arc::new(redis)];
     for backend in backends {
@@ -84,6 +90,7 @@ async fn nothing_shows_a_secret() {
             shown += &format!("{error:?} {error}");
         }
     }
+
     assert_no_secret_in(&shown);
     assert!(crate::logs::logged_count() > 0, "the clients do log");
     let key = client.key.lines().nth(1).unwrap();

@@ -107,6 +107,7 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     coordinator.register("r").write("v").await.unwrap();
     let app = digest_user(&server, "app:app-hunter2").await;
     assert!(assert_owned_by(&app, "/team/prod", "digest", "app:").await >= 7);
+
     // Other users may create siblings of the namespace, but may not modify its parent.
     let eve = digest_user(&server, "eve:eve-hunter2").await;
     let theirs = connect(&url("eve:eve-hunter2@", "team/test")).await;
@@ -114,10 +115,12 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     assert_eq!(children(&eve, "/team").await, ["prod", "test"]);
     assert_eq!(eve.set_data("/team", b"x", None).await.unwrap_err(), Error::NoAuth);
     assert_eq!(eve.set_acl("/team", &Acls::anyone_all(), None).await.unwrap_err(), Error::NoAuth);
+
     // A different password, or no login, counts as a different user.
     for stranger in ["app:wrong-hunter2@", "eve:eve-hunter2@", ""] {
         assert_refused(&url(stranger, "team/prod"), ErrorKind::PermissionDenied, "does not permit").await;
     }
+
     let queue = "/team/prod/locks/a";
     for outcome in [
         eve.list_children(queue).await.map(drop),
@@ -133,9 +136,11 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     ] {
         assert_eq!(outcome.unwrap_err(), Error::NoAuth);
     }
+
     for entry in children(&app, queue).await {
         assert_eq!(eve.delete(&format!("{queue}/{entry}"), None).await.unwrap_err(), Error::NoAuth);
     }
+
     assert!(guard.is_held());
     guard.release().await.unwrap();
 }
@@ -167,22 +172,27 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
         eve.create("/who", b"", &open).await.unwrap();
         eve.get_acl("/who").await.unwrap().0[0].id().to_owned()
     };
+
     let url = |user: &str, share: &str| {
         format!("zookeeper://{user}:{user}-hunter2@{}/both?tick=500ms&share={share}", server.endpoint())
     };
     let id = |text: &str| text.replace('+', "%2B").replace('=', "%3D").replace('/', "%2F");
+
     let ours = connect(&url("app", &format!("digest:{}", id(&eves_name)))).await;
     let guard = ours.mutex("a").lock().await.unwrap();
     let theirs = connect(&url("eve", "digest:app:x")).await;
     assert!(is_busy(theirs.mutex("a").try_lock().await));
     guard.release().await.unwrap();
     theirs.mutex("a").lock().await.unwrap().release().await.unwrap();
+
     let anonymous = refused(&format!("zookeeper://{}/both?tick=500ms", server.endpoint())).await;
     assert_eq!(anonymous.kind(), ErrorKind::PermissionDenied, "{anonymous:?}");
+
     let open = format!("zookeeper://app:app-hunter2@{}/open?tick=500ms&share=everybody", server.endpoint());
     connect(&open).await.mutex("a").lock().await.unwrap().release().await.unwrap();
     let anybody = connect(&format!("zookeeper://{}/open?tick=500ms", server.endpoint())).await;
     anybody.mutex("a").lock().await.unwrap().release().await.unwrap();
+
     for wrong in ["share=nobody", "share=x509:", "auth=kerberos"] {
         let error = leasehold::builder(format!("zookeeper://a:b@c?{wrong}")).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{wrong}: {error}");
@@ -209,11 +219,13 @@ async fn sasl_users() {
     let url =
         |user: &str| format!("zookeeper://{user}{}/prod?tick=500ms&ttl=15s&auth=sasl", server.endpoint());
     let plain = |user: &str| format!("zookeeper://{user}{}/prod", server.endpoint());
+
     for wrong in
         [url("app:wrong-hunter2@"), url("nobody:nobody-hunter2@"), plain(""), plain("app:app-hunter2@")]
     {
         assert_refused(&wrong, ErrorKind::Unauthenticated, "does not accept the credentials").await;
     }
+
     let app = Client::connector()
         .with_session_timeout(OBSERVER_TTL)
         .with_sasl(zookeeper_client::SaslOptions::digest_md5("app", "app-hunter2"))
@@ -221,12 +233,15 @@ async fn sasl_users() {
         .await
         .unwrap();
     assert_eq!(children(&app, "/").await, ["zookeeper"], "nothing is left");
+
     let ours = url("app:app-hunter2@");
     run_lock_lifecycle(&ours, async |_| end_sessions(&server).await).await;
+
     let coordinator = connect(&ours).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert!(assert_owned_by(&app, "/prod", "sasl", "app").await >= 5);
     assert_refused(&url("eve:eve-hunter2@"), ErrorKind::PermissionDenied, "does not permit").await;
+
     // ZooKeeper 3.8 accepts an unknown name with the password of the last login, as a different
     // user. 3.9 refuses the name.
     let more = format!("zookeeper://app:app-hunter2@{}/more?tick=500ms&auth=sasl", server.endpoint());
@@ -289,25 +304,31 @@ async fn each_client_certificate_is_a_separate_user() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server().require_client_certificate()).await;
     let url = |more: &str| format!("zookeepers://{}/prod?tick=500ms&ttl=15s&{more}", server.tls_endpoint());
+
     assert_refused(&url(&files.ca_option()), ErrorKind::Unauthenticated, "asks for a client certificate")
         .await;
     let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
     assert_refused(&url(&stranger), ErrorKind::Unauthenticated, "does not accept the client certificate")
         .await;
+
     let old = files.client_cert_options("old", &files.authority.sign_version_1("app"));
     assert_refused(&url(&old), ErrorKind::InvalidConfig, "openssl x509 -req").await;
     let outside = digest_user(&server, "x:y").await;
     assert_eq!(children(&outside, "/").await, ["zookeeper"]);
+
     let app = files.client_cert_options("app", &files.authority.sign_client("app"));
     let right = url(&app);
     run_lock_lifecycle(&right, async |_| end_sessions(&server).await).await;
+
     let coordinator = connect(&right).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert_eq!(outside.list_children("/prod").await.unwrap_err(), Error::NoAuth);
     assert_eq!(outside.list_children("/prod/locks/a").await.unwrap_err(), Error::NoAuth);
+
     let eve = url(&files.client_cert_options("eve", &files.authority.sign_client("eve")));
     assert_refused(&eve, ErrorKind::PermissionDenied, "does not permit").await;
     assert!(held.is_held());
+
     // Clients with different certificates share nodes by naming each other in `share`.
     let both = |name: &str, other: &str| {
         format!(
@@ -318,10 +339,12 @@ async fn each_client_certificate_is_a_separate_user() {
     };
     let one = connect(&both("one", "two")).await;
     let two = connect(&both("two", "one")).await;
+
     let first = one.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { two.mutex("a").lock().await.map(|guard| (guard, two)) });
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(!waiting.is_finished());
+
     first.release().await.unwrap();
     let (guard, _two) = soon(waiting).await.unwrap().unwrap();
     guard.release().await.unwrap();

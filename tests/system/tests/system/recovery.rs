@@ -98,6 +98,7 @@ impl Scenario {
         let second = self.contend("second").await;
         // Long enough for each kind of waiter to open its watches.
         sleep(Duration::from_secs(2)).await;
+
         event(&self.proxy).await;
         let begun = Instant::now();
         // An outdated token shows only when the new waiter opens its watch.
@@ -106,6 +107,7 @@ impl Scenario {
             (begun.elapsed(), second.hand_off().await)
         });
         self.wait_until_holders_watch().await;
+
         let before = before.max(last);
         let all = begun.elapsed();
         println!("{what}: earlier waiter {before:.0?}, new waiter {after:.0?}, holders {all:.0?}");
@@ -144,6 +146,7 @@ async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
     let mut scenario = Scenario::start(scheme, &format!("etcd://{endpoint}"), &endpoint, 0).await;
     let backend = EtcdBackend::new(EtcdConfig::new([scenario.proxy.endpoint()]).copies_up_to(0)).unwrap();
     scenario.ours = Coordinator::builder(backend).ttl(TTL).connect().await.unwrap();
+
     let acquisitions = stream::iter(0..LOCKS).map(async |lock| {
         let mutex = scenario.other.mutex(lock.to_string());
         let name = lock.to_string();
@@ -154,6 +157,7 @@ async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
         waiter.await.unwrap().unwrap()
     });
     scenario.held = acquisitions.buffered(100).collect().await;
+
     scenario.check_reconnection().await;
 }
 

@@ -36,6 +36,7 @@ pub(crate) fn svg(title: &str, ceiling: f64, panels: &[Panel]) -> Result<String,
     let step = steps.find(|step| *step as f64 * 6.0 >= highest).unwrap_or(1);
     let top = (highest.ceil() as usize).next_multiple_of(step);
     let y = |value: f64| BASE - (BASE - TOP) * value / top as f64;
+
     let width = LEFT + PANEL * panels.len() as f64;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {HEIGHT}\" font-family=\"sans-serif\" font-size=\"13\">\n\
@@ -45,17 +46,20 @@ pub(crate) fn svg(title: &str, ceiling: f64, panels: &[Panel]) -> Result<String,
     for tick in (0..=top).step_by(step) {
         svg += &text(LEFT - 8.0, y(tick as f64) + 4.0, "end", tick);
     }
+
     for (index, panel) in panels.iter().enumerate() {
         let left = LEFT + PANEL * index as f64;
         let x = |size| left + PLOT * (sizes.range(..size).count() as f64 + 0.5) / sizes.len() as f64;
         svg += &text(left + PLOT / 2.0, TOP - 12.0, "middle", &panel.title);
         svg += &text(left + PLOT / 2.0, BASE + 36.0, "middle", "contenders");
+
         for tick in (0..=top).step_by(step) {
             writeln!(svg, "<path d=\"M{left} {:.1}h{PLOT}\" stroke=\"#dddddd\"/>", y(tick as f64))?;
         }
         for &size in &sizes {
             svg += &text(x(size), BASE + 18.0, "middle", size);
         }
+
         for (index, (line, colour)) in panel.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
             let mut corners = String::new();
             for &(size, Spread { median, min, max }) in &line.points {
@@ -65,6 +69,7 @@ pub(crate) fn svg(title: &str, ceiling: f64, panels: &[Panel]) -> Result<String,
                 writeln!(svg, "<path d=\"M{at:.1} {:.1}V{:.1}\" stroke=\"{colour}\"/>", y(min), y(max))?;
                 writeln!(svg, "<circle cx=\"{at:.1}\" cy=\"{up:.1}\" r=\"3\" fill=\"{colour}\"/>")?;
             }
+
             let style = format!("stroke=\"{colour}\" stroke-width=\"2\"");
             let row = BASE + 58.0 + 18.0 * index as f64;
             writeln!(svg, "<polyline points=\"{corners}\" fill=\"none\" {style}/>")?;
@@ -72,6 +77,7 @@ pub(crate) fn svg(title: &str, ceiling: f64, panels: &[Panel]) -> Result<String,
             svg += &text(left + 24.0, row + 4.0, "start", &line.name);
         }
     }
+
     Ok(svg + "</svg>\n")
 }
 

@@ -119,6 +119,7 @@ async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: Duration)
             }
         }
     };
+
     let write = async {
         let mut timer = Timer::new()?;
         while let Some((due, bytes)) = in_flight.recv().await {
@@ -127,6 +128,7 @@ async fn forward(mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, delay: Duration)
         }
         to.shutdown().await
     };
+
     try_join!(read, write).map(drop)
 }
 

@@ -57,12 +57,14 @@ fn measurements(works: &[(Work, &Run)]) -> String {
         let size = heading(work).1;
         let mut samples: Vec<_> = run.samples.iter().filter(|sample| sample.work == work).collect();
         samples.dedup_by_key(|sample| &sample.peer);
+
         for sample in samples {
             let names = sample.values.iter().map(|(name, _)| name.as_str());
             if rows.is_empty() {
                 let heads = size.map(|size| size.0).into_iter().chain(["peer"]).chain(names.clone());
                 rows.push(heads.map(str::to_owned).collect());
             }
+
             let mut spreads = names.filter_map(|name| run.spread(work, &sample.peer, name));
             let mut row: Vec<_> = size.map(|size| size.1.to_string()).into_iter().collect();
             row.push(sample.peer.clone());
@@ -73,6 +75,7 @@ fn measurements(works: &[(Work, &Run)]) -> String {
             rows.push(row);
         }
     }
+
     table(&rows)
 }
 

@@ -26,11 +26,13 @@ const MAX_TURNS_OF_MANY: usize = 2;
 pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
     let monitor = machine::LoadMonitor::begin();
     let (setup, mut peers) = Setup::start(options).await?;
+
     let names: Vec<_> = peers.iter().map(|peer| peer.name()).collect();
     if let Some(only) = options.only.iter().find(|only| !names.contains(&only.as_str())) {
         return Err(format!("unknown peer {only:?}; expected one of {}", names.join("; ")).into());
     }
     peers.retain(|peer| options.only.is_empty() || options.only.iter().any(|only| only == peer.name()));
+
     let mut runner = Runner { options, setup: &setup, samples: Vec::new() };
     for &measurement in &options.measure {
         for work in workloads(options, measurement) {
@@ -38,13 +40,16 @@ pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
             runner.measure(work, &mut chosen.collect::<Vec<_>>()).await?;
         }
     }
+
     let mut samples = runner.samples;
     samples.sort_by_key(|sample| names.iter().position(|name| *name == sample.peer));
+
     let mut facts = setup.facts.clone();
     facts.extend(peers.iter().filter_map(|peer| Some((peer.name(), peer.version()?))));
     facts.extend(machine::facts());
     facts.extend(monitor.end());
     let facts = facts.into_iter().map(|(name, fact)| (name.to_owned(), fact)).collect();
+
     Ok(Run { setting: setup.setting, facts, samples })
 }
 
@@ -95,6 +100,7 @@ impl Runner<'_> {
             Work::Contended(_) | Work::Handoff => self.options.turns,
             _ => 1,
         };
+
         for _ in 0..turns {
             // The machine's speed depends on its previous work.
             fastrand::shuffle(peers);
@@ -114,18 +120,21 @@ impl Runner<'_> {
                 peer.connect(0).await?;
             }
         }
+
         Ok(())
     }
 
     /// Measures a free lock or many locks at once. Each peer keeps its client for all turns.
     async fn short_turns(&mut self, work: Work, peers: &mut Peers<'_>) -> Result<(), Failure> {
         try_join_all(peers.iter_mut().map(|peer| peer.connect(1))).await?;
+
         for turn in 0..=self.options.turns * SHORT_TURNS {
             fastrand::shuffle(peers);
             for peer in peers.iter_mut() {
                 let peer = peer.as_mut();
                 let rounds = self.options.rounds;
                 let per_round = |time: Duration| ("ms", time.as_secs_f64() * 1e3 / rounds as f64);
+
                 let before = self.read(peer).await?;
                 let (figure, number) = match work {
                     Work::AtOnce(locks) => {
@@ -135,12 +144,14 @@ impl Runner<'_> {
                     _ => (per_round(peer.free(rounds).await?), rounds),
                 };
                 let counts = self.since(&before, peer, number as f64).await?;
+
                 // The first turn only creates threads, connections, scripts and directories.
                 if turn > 0 {
                     self.record(work, peer, &[figure], counts);
                 }
             }
         }
+
         try_join_all(peers.iter_mut().map(|peer| peer.connect(0))).await.map(drop)
     }
 
@@ -251,21 +262,25 @@ impl Runner<'_> {
         const AFTERMATH: Duration = Duration::from_millis(100);
         let time = self.options.ttl();
         let kilobytes = || Ok::<_, Failure>(process::loopback_bytes()? as f64 / 1e3);
+
         peer.connect(members + 1).await?;
         peer.resize_group(members).await?;
         for _ in 0..self.options.turns {
             // A session watches a queue for some seconds after use.
             sleep(time / 2).await;
+
             let before = self.read(peer).await?;
             let sent = kilobytes()?;
             let began = Instant::now();
             peer.resize_group(members + 1).await?;
             let millis = began.elapsed().as_secs_f64() * 1e3;
+
             sleep(AFTERMATH).await;
             let figures = [("ms", millis), ("kB", kilobytes()? - sent)];
             self.record(Work::Join(members), peer, &figures, self.since(&before, peer, 1.0).await?);
             peer.resize_group(members).await?;
         }
+
         sleep(time / 2).await;
         let before = self.read(peer).await?;
         let sent = kilobytes()?;
@@ -273,6 +288,7 @@ impl Runner<'_> {
         sleep(time).await;
         let figures = [("kB", (kilobytes()? - sent) / each)];
         self.record(Work::IdleGroup(members), peer, &figures, self.since(&before, peer, each).await?);
+
         peer.resize_group(0).await
     }
 

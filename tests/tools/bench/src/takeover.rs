@@ -22,6 +22,7 @@ pub(crate) async fn serve(library: Library, address: &str) -> Result<(), Failure
     let ["hold", lock, seconds] = line.split(' ').collect::<Vec<_>>()[..] else {
         return Err(format!("unknown command: {line:?}").into());
     };
+
     let client = library.connect(address, Duration::from_secs(seconds.parse()?)).await?;
     let name = format!("killed-{lock}");
     let mut held = None;
@@ -30,6 +31,7 @@ pub(crate) async fn serve(library: Library, address: &str) -> Result<(), Failure
             None => held = Some(client.lock(&name).await?),
             Some(release) => release.await?,
         }
+
         println!("done");
         if commands.recv().await.is_none() {
             return Ok(());
@@ -78,25 +80,30 @@ impl Takeover {
     ) -> Result<(f64, f64), Failure> {
         /// The time for a waiter to fall asleep.
         const REST: Duration = Duration::from_millis(20);
+
         let hold = format!("hold {} {}", fastrand::u32(..), ttl.as_secs());
         self.holder.request(&hold, "done").await;
         self.waiter.send(&hold).await;
         sleep(REST * 10).await;
+
         let pid = self.waiter.pid().ok_or("the waiter has ended")?;
         let before = processor_time(pid)?;
         sleep(ttl / 3).await;
         let load = (processor_time(pid)? - before).div_duration_f64(ttl / 3);
+
         let mut times = Vec::new();
         for _ in 0..rounds {
             let released = Instant::now();
             self.holder.send("again").await;
             self.waiter.expect("done").await;
             times.push(released.elapsed().as_secs_f64());
+
             self.holder.expect("done").await;
             self.holder.send("again").await;
             sleep(REST + max_hold.mul_f64(fastrand::f64())).await;
             std::mem::swap(&mut self.holder, &mut self.waiter);
         }
+
         Ok((Spread::of(times).ok_or("a handoff needs a round")?.median, load))
     }
 

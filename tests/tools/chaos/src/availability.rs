@@ -54,6 +54,7 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
             if timeout(PROBE_TIMEOUT, answered).await.is_ok() {
                 break;
             }
+
             away.get_or_insert_with(|| {
                 let id = recorder.next_id();
                 let kind = OUTAGE.to_owned();
@@ -62,6 +63,7 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
                 id
             });
         }
+
         if let Some(id) = away.take() {
             recorder.record(EventKind::Healed { id });
         }
@@ -130,12 +132,14 @@ impl Availability {
                 EventKind::Ok { op, outcome: Outcome::Granted { .. } } => {
                     let Some((asked, lock)) = reading.asked.get(&(process, *op)).copied() else { continue };
                     reading.granted.insert(lock, (process, *op));
+
                     let Some(free) = reading.free.remove(lock) else { continue };
                     let back = reading.outages.last().map_or(0, |(_, end)| end.unwrap_or(event.at));
                     let since = free.max(asked).max(back);
                     if reading.stalled.is_some_and(|stalled| stalled >= since) {
                         continue;
                     }
+
                     let delay = Duration::from_nanos(event.at.saturating_sub(since));
                     seen.grants += 1;
                     seen.late += usize::from(delay > limit);
@@ -152,6 +156,7 @@ impl Availability {
                 _ => {}
             }
         }
+
         seen
     }
 

@@ -22,6 +22,7 @@ fn page(verdict: &Verdict, history: &History) -> String {
     let mut row = |what: &str, value: String| {
         let _ = writeln!(rows, "<tr><th>{}</th><td>{}</td></tr>", escaped(what), escaped(&value));
     };
+
     row("operations", format!("{} ({} unanswered)", report.operations, report.unanswered));
     row("grants", report.grants.to_string());
     row("losses reported to holders", report.losses.to_string());
@@ -33,8 +34,10 @@ fn page(verdict: &Verdict, history: &History) -> String {
     row("violations", (report.violations.len() + verdict.problems.len()).to_string());
     row("took", format!("{:.0} s", verdict.took.as_secs_f64()));
     row("again", verdict.command.clone());
+
     let wrong = verdict.problems.iter().cloned().chain(report.violations.iter().map(ToString::to_string));
     let wrong: String = wrong.map(|wrong| format!("<pre>{}</pre>\n", escaped(&wrong))).collect();
+
     format!(
         "<!doctype html>\n<meta charset=\"utf-8\">\n<title>{title}</title>\n\
          <style>body{{font-family:sans-serif;margin:1em}}th{{text-align:left;padding-right:2em}}pre{{background:#fee}}</style>\n\

@@ -25,6 +25,7 @@ impl Progress {
         let mut seen = Self::default();
         let mut over: HashSet<&str> = HashSet::new();
         let mut granted = None;
+
         for event in events {
             match &event.kind {
                 EventKind::Invoke { call: Call::Acquire { .. }, .. } => {
@@ -42,6 +43,7 @@ impl Progress {
                 _ => {}
             }
         }
+
         seen
     }
 

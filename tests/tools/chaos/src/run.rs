@@ -122,6 +122,7 @@ const REPEAT_WITHIN: Duration = Duration::from_secs(60);
 pub async fn run(options: &Options) -> Result<Verdict, String> {
     let start = Instant::now();
     prepare_dir(&options.dir).map_err(|error| format!("{}: {error}", options.dir.display()))?;
+
     let faults: Vec<Vec<Box<dyn Fault>>> =
         options.fault_loops.iter().map(|makes| makes.iter().map(|make| make()).collect()).collect();
     let mut server_options = ServerOptions::default();
@@ -130,11 +131,13 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         server_options = fault.prepare(server_options);
     }
     let exemptions = all_exemptions(options.workload.pauses, faults.iter().flatten().map(AsRef::as_ref));
+
     let service = service::start(options.service, server_options).await;
     let recorder = Recorder::to_file("nemesis", Clock::system(), &options.dir.join("nemesis.jsonl"))
         .map_err(|error| error.to_string())?;
     let event_log = EventLog::new(NAMESPACE, recorder.process("tap"));
     service.start_event_log(event_log.clone());
+
     let resource = ResourceProcess::start(options).await?;
     let pool = start_workers(options, service.as_ref(), &resource, &recorder).await;
     let context = FaultContext {
@@ -146,11 +149,13 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         servers: Arc::default(),
     };
     let machine = tokio::spawn(watch_machine(recorder.clone()));
+
     let bound = verdict::progress_bound(options, &exemptions);
     // Long enough to reveal a stuck operation, plus time to release.
     let calm = bound + Duration::from_secs(3);
     let remaining = options.time.saturating_sub(start.elapsed() + calm + Duration::from_secs(6));
     let disturbed_for = remaining.max(MIN_FAULT_PHASE);
+
     let mut leak_monitor = LeakMonitor::default();
     let disturbed = async {
         inject_faults(&context, options, faults, disturbed_for).await;
@@ -159,6 +164,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         // Wait for any server replacement in progress.
         let _servers = context.servers.lock().await;
     };
+
     let counted = async {
         match options.workload.monitor_leaks {
             true => leak_monitor.collect_samples(&context).await,
@@ -171,22 +177,26 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
             _ => std::future::pending().await,
         }
     };
+
     tokio::select! {
         () = disturbed => {}
         () = counted => {}
         () = operator::replace_diverged_servers(&context) => {}
         () = probed => {}
     }
+
     // Two series for the service, and the memory of each process.
     let counted = if options.workload.monitor_leaks { options.workload.processes + 2 } else { 0 };
     let mut problems = leak_monitor.leaks(counted);
     problems.extend(worker_pool::wait_until_stopped(&context.pool).await.err());
     problems.extend(context.pool.problems());
+
     wait_for_cleanup(&context, &recorder, exemptions.recovery).await;
     machine.abort();
     resource.inspect(&recorder).await?;
     let expired = context.event_log.expired();
     drop(context);
+
     let evidence = Evidence {
         leak_summary: leak_monitor.summary(),
         problems,
@@ -261,6 +271,7 @@ async fn start_workers(
         history: options.dir.join(format!("w{number}.jsonl")),
         seed: options.seed,
     });
+
     let mut programs = vec![options.programs.join("leasehold-chaos-worker")];
     programs.extend(options.previous.clone());
     WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
@@ -280,6 +291,7 @@ async fn inject_faults(
     for (number, faults) in faults.into_iter().enumerate() {
         loops.push((faults, rng(&format!("strand {number}")), FaultInterval { min_ms: 500, max_ms: 3500 }));
     }
+
     let start = Instant::now();
     let needs_expiry = (options.min_expiries)(phase) > 0;
     loop {
@@ -287,6 +299,7 @@ async fn inject_faults(
         let running =
             loops.iter_mut().map(|(faults, rng, pace)| run_fault_loop(context, faults, rng, *pace, until));
         futures_util::future::join_all(running).await;
+
         let is_enough = !needs_expiry || !context.event_log.expired().is_empty();
         if is_enough || start.elapsed() + phase > REPEAT_WITHIN {
             return;
@@ -311,6 +324,7 @@ async fn wait_for_cleanup(context: &FaultContext, recorder: &Recorder, recovery:
     };
     let _ = timeout(limit, gone).await;
     let mut left = context.service.leftovers(NAMESPACE).await.unwrap_or_else(|error| vec![error]);
+
     context.event_log.close();
     let silent = async {
         while !context.service.watches().await.is_empty() {
@@ -319,6 +333,7 @@ async fn wait_for_cleanup(context: &FaultContext, recorder: &Recorder, recovery:
     };
     let _ = timeout(Duration::from_secs(5), silent).await;
     left.extend(context.service.watches().await);
+
     recorder.record(EventKind::Quiescent { left });
 }
 

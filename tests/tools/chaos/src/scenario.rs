@@ -105,10 +105,12 @@ impl CommonOptions {
                     ("endurance".to_owned(), vec![all], endurance(), recipes, min_expiries_for_endurance)
                 }
             };
+
         if self.previous.is_some() {
             // Without clock jumps, the verdict can require mutual exclusion on Redis too.
             strands.iter_mut().for_each(|faults| faults.retain(|make| make().name() != "clock-jump"));
         }
+
         Ok(Options {
             service,
             fault_loops: strands,

@@ -150,16 +150,19 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         .collect();
     let events =
         read_files(files).map_err(|error| format!("{error}: {:?}", std::error::Error::source(&error)))?;
+
     let log = fs::read_to_string(&evidence.resource_log).map_err(|error| error.to_string())?;
     let log: Vec<LogLine> =
         log.lines().map(serde_json::from_str).collect::<Result<_, _>>().map_err(|error| error.to_string())?;
     let mut problems = evidence.problems;
     problems.extend(cross_check(&log, &events));
+
     let expiries = expiries(&evidence.expired, &events);
     let min_expiries = (options.min_expiries)(evidence.disturbed_for);
     if expiries < min_expiries {
         problems.push(format!("{expiries} sessions expired, but the run requires {min_expiries}"));
     }
+
     let mut seen = evidence.leak_summary;
     if options.scenario == Scenario::Member {
         let limit = if options.service == ServiceKind::Etcd { ETCD_MAX_GRANT_DELAY } else { options.ttl / 2 };
@@ -171,6 +174,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         problems.extend(progress.problems(progress_bound(options, &evidence.exemptions)));
         seen = progress.to_string();
     }
+
     let history = History::new(events);
     let mut checker = Checker::new()
         .grace(GRACE)
@@ -188,10 +192,12 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         checker = checker.expect_stale_rejections(1);
     }
     let report = checker.check(&history);
+
     let faults: usize = injected_faults(&report).map(|(_, count)| count).sum();
     if faults < min_faults(evidence.disturbed_for) {
         problems.push(format!("{faults} faults are too few for a meaningful run"));
     }
+
     let verdict = Verdict {
         title: format!("{} {} seed {}", options.service.name(), options.name, options.seed),
         report,
@@ -223,6 +229,7 @@ fn command(options: &Options) -> String {
         options.seed,
         options.time.as_secs_f64() / 60.0
     );
+
     if options.recipes.len() == 1 && options.scenario == Scenario::Faults {
         command.push_str(&format!(" --recipe {}", options.recipes[0].name()));
     }
@@ -232,6 +239,7 @@ fn command(options: &Options) -> String {
     if options.leaks {
         command.push_str(" --leak");
     }
+
     command
 }
 

@@ -83,6 +83,7 @@ impl WorkerPool {
                 proxies.push(Proxy::start(upstream).await);
             }
             plan.endpoints.extend(proxies.iter().map(Proxy::endpoint));
+
             let status = Arc::new(WorkerStatus::default());
             let (commands, given) = mpsc::unbounded_channel();
             let supervisor = Supervisor {
@@ -97,6 +98,7 @@ impl WorkerPool {
             tokio::spawn(supervisor.run(given));
             members.push(WorkerHandle { proxies, commands, status, reserved: Arc::default() });
         }
+
         let pool = Self { workers: members };
         for member in 0..pool.workers.len() {
             pool.restart(member).await;
@@ -260,6 +262,7 @@ impl Supervisor {
                 return;
             }
         };
+
         let _ = done.send(());
     }
 

@@ -51,6 +51,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
     let backend = MemoryService::new().backend();
     let coordinator = Coordinator::builder(backend).runtime(Handle::current()).connect().await?;
     let mutex = coordinator.mutex("counted");
+
     match scenario {
         "mutex" => {
             for _ in 0..rounds {
@@ -90,6 +91,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
                 tokio::spawn(async move { mutex.lock().await });
                 yield_now().await;
             }
+
             while coordinator.admin().contenders(Recipe::Mutex, mutex.name()).await?.len()
                 <= rounds.min(PLACES_PER_QUEUE)
             {
@@ -136,6 +138,7 @@ async fn run(scenario: &str, rounds: usize) -> Result<(), Failure> {
         }
         unknown => return Err(format!("there is no scenario {unknown}\n{HELP}").into()),
     }
+
     Ok(())
 }
 

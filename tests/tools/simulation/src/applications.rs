@@ -79,11 +79,13 @@ struct Deployment {
 /// A description of the missing progress, and of the faults before.
 pub fn run_application(seed: u64) -> Result<(), String> {
     use Trouble::*;
+
     runtime_of_any_build(seed).block_on(async {
         let rng = SeededRng::new(seed);
         let service = MemoryService::with_tokio_time();
         let application = Application::new(rng.millis_in(1000..=3000));
         let count = 1 + rng.index(4);
+
         let kinds = [
             Cut,
             LostReplies,
@@ -107,6 +109,7 @@ pub fn run_application(seed: u64) -> Result<(), String> {
         let troubles: Vec<_> = (0..rng.between(1, 5))
             .map(|_| (rng.pick(&kinds), rng.index(count), rng.millis(25_000)))
             .collect();
+
         let mut deployment = Deployment {
             rng,
             service,
@@ -117,10 +120,12 @@ pub fn run_application(seed: u64) -> Result<(), String> {
         for number in 0..count {
             deployment.replicas.push(deployment.start(number).await);
         }
+
         for (trouble, replica, time) in &troubles {
             sleep(deployment.rng.millis(8_000)).await;
             deployment.suffer(*trouble, *replica, *time).await;
         }
+
         sleep(TTL * 3 + MAX_PAUSE).await;
         deployment.check().await.map_err(|problem| format!("{problem}, after {troubles:?}"))
     })
@@ -145,6 +150,7 @@ impl Deployment {
         let replica = &self.replicas[number];
         self.application.begin_period(matches!(trouble, Trouble::SlowLoad));
         sleep(self.rng.millis(2_000)).await;
+
         let rng = SeededRng::new(self.rng.below(u64::MAX));
         match trouble {
             Trouble::Cut => replica.link.cut(),
@@ -184,6 +190,7 @@ impl Deployment {
                 return;
             }
         }
+
         sleep(time).await;
         replica.link.heal();
         service.resume();

@@ -140,10 +140,12 @@ pub(crate) async fn check(simulation: Arc<Simulation>) {
     let ttl = Duration::from_millis(simulation.plan.settings.ttl);
     // The start of each lag, by the number of restores and the lag.
     let mut starts: BTreeMap<(u64, Lag), Timestamp> = BTreeMap::new();
+
     loop {
         sleep(ttl / 10).await;
         let now = simulation.clock.now();
         let earlier = std::mem::take(&mut starts);
+
         // Read first, because a transaction of the service may report changes to the checker.
         let is_needed = simulation.convergence.0.lock().has_register_wait();
         let registers = if is_needed { simulation.service.registers() } else { Vec::new() };
@@ -151,6 +153,7 @@ pub(crate) async fn check(simulation: Arc<Simulation>) {
         state.holds.retain(|held| !is_end_signalled(held));
         let mut lags = state.lags_of_entries(&simulation);
         lags.extend(state.lags_of_waits(&simulation, &registers));
+
         for (lag, session) in lags.into_iter().filter(|(_, session)| simulation.outages.is_served(*session)) {
             let key = (state.restores, lag);
             let start = earlier.get(&key).copied().unwrap_or(now);
@@ -158,6 +161,7 @@ pub(crate) async fn check(simulation: Arc<Simulation>) {
                 let what = format_args!("session {session}: {} for more than a TTL", state.describe(lag));
                 return simulation.log.record_violation(lag.promise(), what);
             }
+
             if start < now && !starts.contains_key(&key) {
                 simulation.log.count(lag.name());
             }
@@ -176,6 +180,7 @@ impl CheckerState {
         let untold = self.holds.iter().filter(|held| !simulation.ledger.has_entry(held));
         let mut lags: Vec<_> =
             untold.map(|held| (Lag::Holder(held.attempt()), self.sessions[&held.attempt()])).collect();
+
         for (path, queue) in &self.queues {
             let mut ahead = Contenders::default();
             for entry in queue.contenders.iter() {
@@ -192,6 +197,7 @@ impl CheckerState {
                 ahead.insert(entry);
             }
         }
+
         lags
     }
 
@@ -201,6 +207,7 @@ impl CheckerState {
             let found = self.queues.iter().find(|(queue, _)| queue.as_str() == path);
             found.map_or((None, 0), |(_, queue)| (queue.contenders.first(), queue.changes))
         };
+
         let lag = |(number, (process, wait)): (&u64, &(Arc<str>, Wait))| {
             let (lags, changes) = match wait {
                 Wait::Lock(path) => {
@@ -218,9 +225,11 @@ impl CheckerState {
                     }
                 }
             };
+
             let session = lags.then(|| simulation.outages.session_of(process))??;
             Some((Lag::Wait(*number, changes), session))
         };
+
         self.waits.iter().filter_map(lag).collect()
     }
 

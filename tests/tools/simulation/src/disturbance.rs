@@ -61,6 +61,7 @@ impl Disturbance {
         let ttl = settings.ttl;
         let time = || rng.pick(&[ttl / 10, ttl / 2, ttl, ttl + ttl / 4, ttl * 3]);
         let forgotten = || rng.pick(&[ttl / 50, ttl / 10, ttl / 2, ttl, ttl * 3]);
+
         match kind {
             0 => Self::Pause { process, time: time() },
             1 => Self::Crash {

@@ -34,6 +34,7 @@ impl Actor {
         // A turn of a cohort also waits for the guard of the previous turn, even after a loss.
         let is_plain = !self.simulation.plan.is_holding_without_guard(&self.incarnation.name);
         let _wait = is_plain.then(|| self.waits(Wait::Lock(target.path.clone())));
+
         match self.request_lock(ask, acquire).await {
             Some(Ok(Some(guard))) => {
                 self.granted(op, target, &guard);
@@ -106,10 +107,12 @@ impl Actor {
         let state = if believed { "held" } else { "lost by now" };
         self.log(format_args!("granted {} {token}, {state}", target.path));
         self.simulation.log.count("grants");
+
         let session = self.simulation.exclusion.session_of(&target.path, token.order());
         self.recorder().ok(op, Outcome::Granted { token, session });
         self.simulation.hold_ends.track_hold(op, self.recorder(), held);
         self.simulation.convergence.granted(held);
+
         if believed {
             self.simulation.exclusion.granted(
                 target,
@@ -140,6 +143,7 @@ impl Actor {
         if let HoldEnd::UntilLost(time) = end {
             self.until_lost(&held, target, time).await;
         }
+
         let release = self.recorder().invoke(Call::Release { hold: op });
         match end {
             HoldEnd::Release | HoldEnd::UntilLost(_) => {
@@ -165,6 +169,7 @@ impl Actor {
                 }
             }
         }
+
         if held.is_held() {
             self.violated("E1", format_args!("{} is held after its end", target.path));
         }
@@ -181,6 +186,7 @@ impl Actor {
                 () = &mut over => {}
                 () = sleep(Duration::from_millis(200)) => {}
             }
+
             let running = self.incarnation.running_for(self.simulation.clock.now());
             if let Some(late) =
                 self.simulation.exclusion.overdue(&target.path, self.simulation.ledger.token(held))
@@ -189,6 +195,7 @@ impl Actor {
                 self.violated("S4", format_args!("{} was lost {late:?} ago, without a signal", target.path));
                 return;
             }
+
             if over.is_elapsed() {
                 return;
             }
@@ -203,6 +210,7 @@ impl Actor {
             if !held.is_held() {
                 return;
             }
+
             match *work {
                 Work::Rest(time) => sleep(Duration::from_millis(time)).await,
                 Work::Read(_) | Work::Write(_) if !target.has_resource() => {}

@@ -123,6 +123,7 @@ impl CallFaultInjector {
         if self.healed.load(Ordering::Relaxed) {
             return None;
         }
+
         let mut state = self.state.lock();
         if call.operation == Operation::Contenders
             && call.session.as_ref().is_some_and(|session| state.compacted.remove(session))
@@ -130,6 +131,7 @@ impl CallFaultInjector {
             self.log.count("compacted_look");
             return Some((CallFault::Compacted, Fault::Refuse));
         }
+
         let plan = &self.plan;
         let (kind, fault) = calls::draw(&plan.calls, &plan.settings, plan.seed, call.nth, call.operation)?;
         state.faulty.insert(call.nth);
@@ -141,6 +143,7 @@ impl CallFaultInjector {
         {
             state.unanswered.insert(attempt.to_string());
         }
+
         self.log.fault(kind.name());
         Some((kind, fault))
     }

@@ -99,6 +99,7 @@ impl Ledger {
     pub(crate) fn during_restore(&self, restore: impl FnOnce()) {
         self.0.lock().is_restoring = true;
         restore();
+
         let mut state = self.0.lock();
         state.is_restoring = false;
         state.restores += 1;

@@ -45,8 +45,10 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+
     let start = Instant::now();
     let total = run_all(&options);
+
     for (seed, violations) in &total.failed {
         violations.iter().for_each(|violation| eprintln!("seed {seed}: {violation}"));
     }
@@ -55,6 +57,7 @@ fn main() -> ExitCode {
     {
         explain(*seed);
     }
+
     let count = |what| total.counts.get(what).copied().unwrap_or(0);
     println!("what happened: {}", listed(&total.counts));
     println!("faults: {}", listed(&total.faults));
@@ -69,6 +72,7 @@ fn main() -> ExitCode {
         count("excused_by_lost_notifications"),
         count("undecided"),
     );
+
     println!(
         "{} seeds in {:.1} s: {} steps, {} calls, {} grants, {} entries expired, {} stale accesses rejected, {} futures dropped, \
          {} promises broken",
@@ -82,6 +86,7 @@ fn main() -> ExitCode {
         count("dropped"),
         total.failed.iter().map(|(_, violations)| violations.len()).sum::<usize>(),
     );
+
     if total.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -125,6 +130,7 @@ const PARTITION: &str = "partition";
 fn run_all(options: &Options) -> Total {
     let next = AtomicU64::new(options.from);
     let total = Mutex::new(Total::default());
+
     std::thread::scope(|scope| {
         for _ in 0..options.threads.max(1) {
             scope.spawn(|| {
@@ -134,6 +140,7 @@ fn run_all(options: &Options) -> Total {
                     if seed >= options.from + options.seeds {
                         break;
                     }
+
                     let outcome = run_seed(seed, options.verbose);
                     let mut total = total.lock();
                     add(&mut total.counts, outcome.counts);
@@ -145,6 +152,7 @@ fn run_all(options: &Options) -> Total {
             });
         }
     });
+
     let mut total = total.into_inner();
     total.failed.sort_by_key(|(seed, _)| *seed);
     total
@@ -156,28 +164,33 @@ fn run_seed(seed: u64, verbose: bool) -> Outcome {
     if verbose {
         println!("{plan}{}", outcome.lines.join("\n"));
     }
+
     if seed.is_multiple_of(RERUN_EVERY) && run(&plan, false).hash != outcome.hash {
         let what = "a second run of the seed differed".to_owned();
         outcome.violations.push(Violation { promise: REPEATABLE.to_owned(), description: what });
     }
+
     if seed.is_multiple_of(APPLICATION_EVERY) {
         outcome.counts.insert("applications", 1);
         if let Err(description) = run_application(seed) {
             outcome.violations.push(Violation { promise: PROGRESS.to_owned(), description });
         }
     }
+
     if seed % APPLICATION_EVERY == 1 {
         outcome.counts.insert("schedules", 1);
         if let Err(description) = run_schedule(seed) {
             outcome.violations.push(Violation { promise: SCHEDULE.to_owned(), description });
         }
     }
+
     if seed % FLEET_EVERY == 2 {
         outcome.counts.insert("fleets", 1);
         if let Err(description) = run_fleet(seed) {
             outcome.violations.push(Violation { promise: PARTITION.to_owned(), description });
         }
     }
+
     outcome
 }
 

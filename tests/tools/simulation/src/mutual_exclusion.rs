@@ -86,12 +86,14 @@ impl ExclusionChecker {
         let lies = state.early_expiry_allowed;
         let CheckerState { locks, renewals, leader_since, .. } = &mut *state;
         let now = self.clock.now();
+
         // Only a leader change can keep a session beyond its TTL.
         let outlived = |session: Option<&String>| {
             let renewed = session.and_then(|session| renewals.get(session));
             std::iter::zip(renewed, *leader_since)
                 .any(|(renewed, leader)| *renewed < leader && now.saturating_since(*renewed) > self.ttl)
         };
+
         let lock = locks.entry(change.path.to_string()).or_default();
         let attempt = change.attempt.to_string();
         match change.kind {
@@ -110,6 +112,7 @@ impl ExclusionChecker {
                         log.count("entry_outlived_ttl");
                     }
                 }
+
                 // A withdrawal always follows the holder's notification. But the service also sees
                 // a forced release within a process as a withdrawal.
                 let by_force = !has_ended && (why != RemovalReason::Withdrawn || self.breaks);
@@ -118,6 +121,7 @@ impl ExclusionChecker {
                     // The entry may have no holder yet: the granting read can be in flight.
                     lock.forced.insert(order);
                 }
+
                 let Some(hold) = believer else { return };
                 if excused {
                     log.count("removed_while_believed");
@@ -161,6 +165,7 @@ impl ExclusionChecker {
         let mut state = self.state.lock();
         let now = self.clock.now();
         let lies = state.early_expiry_allowed;
+
         let order = token.order();
         let session = state.locks.get(path).and_then(|lock| lock.orders.get(&order).cloned());
         let cell = session.and_then(|session| state.cells.get(&session).cloned());
@@ -169,6 +174,7 @@ impl ExclusionChecker {
             // The entry was removed during the grant. The owner will be notified.
             return log.count("granted_and_removed");
         }
+
         let before = if mode == Mode::Shared { lock.highest_exclusive } else { lock.highest };
         let must_rise = !matches!(mode, Mode::Permits { .. });
         if let Some(before) = before.filter(|before| must_rise && token <= *before) {
@@ -178,6 +184,7 @@ impl ExclusionChecker {
         if mode == Mode::Exclusive {
             lock.highest_exclusive = lock.highest_exclusive.max(Some(token));
         }
+
         lock.holds.retain(|hold| hold.is_considered_held(now));
         let others: Vec<_> = lock.holds.iter().filter(|hold| hold.token != token).cloned().collect();
         let excused = |hold: &TrackedHold| lies || lock.forced.contains(&hold.token.order());
@@ -187,6 +194,7 @@ impl ExclusionChecker {
             Mode::Permits { limit, .. } => taken + permits(mode) > u64::from(limit),
             _ => false,
         };
+
         if let Some(other) = against.iter().find(|other| !excused(other)) {
             log.record_violation(
                 "S2",
@@ -203,6 +211,7 @@ impl ExclusionChecker {
         } else if !against.is_empty() {
             log.count("two_believers_by_force");
         }
+
         lock.holds.push(TrackedHold { held: held.clone(), token, mode, process: Arc::clone(process), cell });
     }
 

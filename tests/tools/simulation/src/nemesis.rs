@@ -26,6 +26,7 @@ fn after(time: Millis, action: impl FnOnce() + Send + 'static) {
 pub(crate) fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturbance) {
     let service = simulation.service.clone();
     record_outage(simulation, processes, what);
+
     match what {
         Disturbance::Pause { process, time } => pause(simulation, &processes[process].incarnation(), time),
         Disturbance::Crash { process, back_after, wakes_after } => {
@@ -146,6 +147,7 @@ fn crash(
     if incarnation.is_dead() {
         return;
     }
+
     let whom = incarnation.name.to_string();
     match wakes_after {
         None => simulation.recorder.record(EventKind::Killed { whom }),
@@ -155,6 +157,7 @@ fn crash(
         Some(_) => {}
     }
     incarnation.die();
+
     let simulation = Arc::clone(simulation);
     let process = Arc::clone(process);
     tokio::spawn(async move {
@@ -163,6 +166,7 @@ fn crash(
         let successor = process.incarnation();
         simulation.log.record(format_args!("{} replaces {}", successor.name, incarnation.name));
         start_workers(&simulation, &process);
+
         let Some(wakes_after) = wakes_after else { return };
         sleep(Duration::from_millis(wakes_after)).await;
         resume(&simulation, &incarnation);

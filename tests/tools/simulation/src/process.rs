@@ -115,6 +115,7 @@ impl Incarnation {
             if incarnation == 0 { format!("p{process}") } else { format!("p{process}.{incarnation}") }.into();
         let backend = simulation.service.backend().poll_hook(pause_control.poll_hook());
         let recorder = simulation.recorder.process(&name);
+
         let incarnation = Arc::new(Self {
             name,
             pause_control,
@@ -140,6 +141,7 @@ impl Incarnation {
             outages: Arc::clone(&simulation.outages),
             recorder: self.recorder.clone(),
         };
+
         let holder = HolderInfo::new("simulated", 1).with_purpose(self.name.to_string());
         let coordinator = Coordinator::builder(HookedBackend::new(self.backend.clone(), watched))
             .ttl(Duration::from_millis(settings.ttl))
@@ -151,6 +153,7 @@ impl Incarnation {
             .random_source(self.rng.random_source())
             .connect_lazy()
             .expect("the options are valid");
+
         let (turns, time, linger) = settings.cohort;
         let cohort = CohortConfig::new()
             .max_turns(turns)

@@ -31,6 +31,7 @@ impl Actor {
         if let RegisterStep::Write = step {
             return self.write_register(coordinator, &name, None).await;
         }
+
         let op = self.recorder().invoke(Call::RegisterRead { register: name.clone() });
         let version = match register.read().await {
             Ok(value) => {
@@ -41,6 +42,7 @@ impl Actor {
             }
             Err(error) => return self.failed(op, &error),
         };
+
         if let RegisterStep::CompareAndSet = step {
             self.write_register(coordinator, &name, Some(version)).await;
         }
@@ -74,6 +76,7 @@ impl Actor {
             }
             return;
         }
+
         // Undone below once the outcome is known.
         self.simulation.tallies().perhaps_added += amount;
         match poll_at_most(polls, counter.add(amount)).await {
@@ -100,12 +103,14 @@ impl Actor {
             Err(error) => return self.check_error(&error, &[ErrorKind::Unavailable]),
         };
         let number: i64 = String::from_utf8_lossy(&seen.value).parse().expect("a number");
+
         // Undone below once the outcome is known.
         self.simulation.tallies().perhaps_taken += number;
         let outcome = register.compare_and_delete(seen.version).await;
         if !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Indeterminate) {
             self.simulation.tallies().perhaps_taken -= number;
         }
+
         match outcome {
             Ok(()) => {
                 self.simulation.tallies().taken += number;
@@ -140,6 +145,7 @@ impl Actor {
     ) {
         const COUNT: u32 = 4;
         let latch = coordinator.latch("l", COUNT);
+
         if let Some(time) = wait {
             let path = path(KeyKind::Latch, "l");
             let _wait = self.waits(Wait::Register { path, open: "left=0", is_open_if_absent: false });
@@ -157,6 +163,7 @@ impl Actor {
             }
             return;
         }
+
         self.simulation.tallies().counted_down += 1;
         match poll_at_most(polls, latch.count_down()).await {
             None => self.simulation.log.count("dropped"),
@@ -183,6 +190,7 @@ impl Actor {
             sleep(Duration::from_millis(work)).await;
             Ok::<_, Error>(result)
         });
+
         match poll_at_most(polls, run).await {
             None => self.simulation.log.count("dropped"),
             Some(Ok(Ok(completion))) => {
@@ -190,6 +198,7 @@ impl Actor {
                 if self.simulation.is_forgotten(KeyKind::Once, &format!("o/{occurrence}")) {
                     return;
                 }
+
                 let mut tallies = self.simulation.tallies();
                 let here = tallies.completed_here.entry(occurrence).or_default();
                 *here += usize::from(completion.ran_here());
@@ -229,9 +238,11 @@ impl Actor {
             Some(Err(error)) => return self.failed(op, &error),
         };
         self.granted(op, &place, &membership);
+
         if let Err(error) = membership.set_value("changed").await {
             self.check_error(&error, &[ErrorKind::Lost]);
         }
+
         match group.members().await {
             Ok(members) => {
                 let is_in = members.iter().any(|member| member.id() == membership.id());
@@ -241,6 +252,7 @@ impl Actor {
             }
             Err(error) => self.check_error(&error, &[ErrorKind::Unavailable]),
         }
+
         sleep(Duration::from_millis(stay)).await;
         self.end((op, membership), &place, end).await;
     }
@@ -273,6 +285,7 @@ impl Actor {
                     .record_violation("L2", format_args!("the counter cannot be read: {error}"));
             }
         };
+
         let tallies = simulation.tallies();
         let known = tallies.added - tallies.taken;
         let least = known - tallies.perhaps_taken;
@@ -296,6 +309,7 @@ impl Actor {
         let time = Duration::from_millis(acquire_timeout);
         let meetings = || self.simulation.exclusion.meetings(path(KeyKind::DoubleBarrier, "d").as_str());
         let meetings_before = meetings();
+
         let entered = timeout(time, poll_at_most(polls, barrier.enter())).await;
         let inside = match entered {
             Ok(Some(Ok(inside))) => inside,
@@ -306,10 +320,12 @@ impl Actor {
             Ok(None) | Err(_) => return self.simulation.log.count("dropped"),
         };
         self.simulation.log.count("double_barrier_passed");
+
         // This party's entry must have existed together with another entry.
         if meetings() == meetings_before {
             self.violated("Barrier", format_args!("alone inside"));
         }
+
         sleep(Duration::from_millis(acquire_timeout % 50)).await;
         match timeout(time, inside.leave()).await {
             Ok(Ok(())) => self.simulation.log.count("double_barrier_left"),

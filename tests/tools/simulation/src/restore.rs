@@ -38,11 +38,13 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         }
         restores.late_replies_until = late_replies.then(|| simulation.clock.now() + time);
     }
+
     let backup = simulation.service.backup();
     let simulation = Arc::clone(simulation);
     let taken = taken_from_counter(&simulation);
     tokio::spawn(async move {
         sleep(time).await;
+
         let service = &simulation.service;
         simulation.log.record(format_args!("the service restores {backup:?}"));
         let before = service.registers();
@@ -50,6 +52,7 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         simulation.convergence.restored();
         let after = service.registers();
         let has_deleted = taken_from_counter(&simulation) != taken;
+
         let mut restores = simulation.restores.lock();
         // A counter that was created and deleted again is in neither list.
         if has_deleted {
@@ -57,6 +60,7 @@ pub(crate) fn forget(simulation: &Arc<Simulation>, time: Millis, late_replies: b
         }
         restores.is_pending = false;
         restores.late_replies_until = None;
+
         for register in before.iter().chain(&after) {
             if !(before.contains(register) && after.contains(register)) {
                 simulation.log.count("register_reverted");

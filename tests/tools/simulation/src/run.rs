@@ -70,11 +70,13 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
         finish(&simulation, &processes, convergence).await;
         simulation
     });
+
     // Drops the suspended tasks of dead processes.
     drop(runtime);
     for panic in PANICS.take() {
         simulation.log.record_violation("E1", format_args!("panicked: {panic}"));
     }
+
     let logged = simulation.log.take();
     let history = simulation.recorder.events();
     let verdict = verdict::judge(&simulation, &history);
@@ -83,6 +85,7 @@ pub fn run(plan: &Plan, keep_lines: bool) -> Outcome {
     violations.extend(verdict.violations);
     counts.extend(verdict.counts);
     counts.extend(Some(("stale_look", simulation.service.stale_reads())).filter(|(_, looks)| *looks > 0));
+
     Outcome {
         hash: logged.hash.finish(),
         lines: logged.lines.unwrap_or_default(),
@@ -174,6 +177,7 @@ fn bound(simulation: &Simulation) -> Duration {
 async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], convergence: JoinHandle<()>) {
     simulation.log.record(format_args!("all is healed"));
     simulation.calls.heal();
+
     let busy = || processes.iter().flat_map(|process| process.busy()).collect::<Vec<_>>();
     let mut progress = simulation.progress.subscribe();
     while !busy().is_empty() {
@@ -186,11 +190,13 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], conver
             return;
         }
     }
+
     // The last pauses and cuts end by themselves.
     sleep(bound(simulation)).await;
     simulation.recorder.record(EventKind::Healed { id: 0 });
     // Saves time: no hold and no wait is left.
     convergence.abort();
+
     // An entry left now would last as long as its session.
     for path in &queues() {
         let left: Vec<_> = simulation.service.entries(path).iter().map(|entry| entry.attempt).collect();
@@ -200,9 +206,11 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], conver
                 .record_violation("L1", format_args!("{path}: {left:?} are left without a contender"));
         }
     }
+
     if let Some(coordinator) = processes.first().and_then(|process| process.incarnation().peek()) {
         Actor::check_counter(simulation, &coordinator).await;
     }
+
     for process in processes {
         let incarnation = process.incarnation();
         let Some(coordinator) = incarnation.disconnect() else {
@@ -216,6 +224,7 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], conver
             simulation.log.record_violation("L1", format_args!("{}: {error}", incarnation.name));
         }
     }
+
     sleep(bound(simulation)).await;
     check_quiescence(simulation);
 }
@@ -227,6 +236,7 @@ fn check_quiescence(simulation: &Simulation) {
     if no_crash && !simulation.service.is_empty() {
         simulation.log.record_violation("L1", format_args!("a session, an entry or a watch is left"));
     }
+
     let mut left = simulation.service.keys("");
     let registers: BTreeSet<_> =
         simulation.service.registers().into_iter().map(|(path, _)| path.to_string()).collect();
@@ -236,6 +246,7 @@ fn check_quiescence(simulation: &Simulation) {
         simulation.log.record_violation("L1", format_args!("left: {left:?}"));
     }
     simulation.recorder.record(EventKind::Quiescent { left });
+
     for (path, resource) in simulation.resources() {
         let content = resource.content();
         let resource = path.clone();

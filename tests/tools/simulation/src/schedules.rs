@@ -240,6 +240,7 @@ impl Deployment {
         let number = self.rng.index(self.replicas.len());
         let replica = &self.replicas[number];
         let link = replica.link.clone();
+
         match trouble {
             Trouble::Cut => link.cut(),
             Trouble::LostReplies => link.cut_replies(),

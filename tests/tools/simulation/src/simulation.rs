@@ -72,6 +72,7 @@ impl Simulation {
         let clock = service.backend().clock();
         let log = Arc::new(Log::new(clock.clone(), keep_lines));
         let recorder = Recorder::in_memory("world", clock.clone());
+
         let ttl = Duration::from_millis(plan.settings.ttl);
         let exclusion = Arc::new(ExclusionChecker::new(clock.clone(), plan.breaks_locks(), ttl));
         let hold_ends = HoldEnds::new(Arc::clone(&log));
@@ -80,9 +81,11 @@ impl Simulation {
         let outages = Arc::new(Outages::new(clock.clone()));
         let restores = Arc::default();
         let calls = Arc::new(CallFaultInjector::new(&plan, &log, &clock, &outages, &restores));
+
         let fenced = plan.settings.fenced;
         let resources =
             queues().into_iter().map(|path| (path.to_string(), Arc::new(Resource::new(fenced)))).collect();
+
         service.on_call({
             let calls = Arc::clone(&calls);
             let exclusion = Arc::clone(&exclusion);
@@ -98,6 +101,7 @@ impl Simulation {
                 calls.decide(call)
             }
         });
+
         service.on_change({
             let log = Arc::clone(&log);
             let exclusion = Arc::clone(&exclusion);
@@ -111,6 +115,7 @@ impl Simulation {
                 calls.applied(change);
                 log.record(format_args!("{} {} {:?}", change.path, change.attempt, change.kind));
                 convergence.changed(change);
+
                 let mut change = change.clone();
                 let is_in_history = ledger.record(&mut change, &log);
                 exclusion.changed(&change, &log);
@@ -119,6 +124,7 @@ impl Simulation {
                 }
             }
         });
+
         Arc::new(Self {
             plan,
             service,

@@ -114,6 +114,7 @@ impl Step {
         let hold = || HoldPlan::draw(rng, settings);
         let polls = || rng.chance(250).then(|| usize::try_from(rng.between(1, 12)).expect("small"));
         let wait = || rng.between(1, settings.ttl * 3);
+
         match kind {
             0..=2 => {
                 let limits = rng.chance(150).then(|| (rng.below(300), rng.between(300, settings.ttl)));

@@ -34,10 +34,12 @@ pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
             }
         }
     }
+
     let settings = &plan.settings;
     // A disconnected holder detects a removal only at its own deadline.
     let grace = Duration::from_millis(2000 + settings.ttl.max(settings.request_timeout * 2));
     let checker = Checker::new().grace(grace).also_documented("try", "Lost");
+
     let holds = Holds::of(&events);
     let late = holds.granted_after_expiring();
     // The promise R1 limits the time of these holds, so the checker's grace need not.
@@ -47,6 +49,7 @@ pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
         is_forced && simulation.without_notifications.lock().contains(process)
     });
     let report = checker.check(&History::new(events));
+
     let lies = has_scheduled_fault(plan, |what| matches!(what, Disturbance::Unrelayed { .. }));
     let forgets = simulation.is_forgotten(KeyKind::Register, "r");
     let excuse = |violation: &leasehold_history::Violation| match violation.kind {
@@ -66,6 +69,7 @@ pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
         _ if is_caused_by(violation, &unnotified) => Some("excused_by_lost_notifications"),
         _ => None,
     };
+
     let mut counts = Counts::from([
         ("checked_events", report.events as u64),
         ("checked_operations", report.operations as u64),
@@ -81,6 +85,7 @@ pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
             }
         }
     }
+
     Verdict { violations, counts }
 }
 
@@ -123,6 +128,7 @@ impl<'a> Holds<'a> {
         let mut holds = Self::default();
         let mut asked = BTreeMap::new();
         let mut orders = BTreeMap::new();
+
         for (index, event) in events.iter().enumerate() {
             let process = event.process.as_str();
             match &event.kind {
@@ -151,6 +157,7 @@ impl<'a> Holds<'a> {
                 _ => {}
             }
         }
+
         holds
     }
 

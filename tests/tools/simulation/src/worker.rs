@@ -50,16 +50,19 @@ impl Actor {
                 // Resumed after a new incarnation took over.
                 return;
             }
+
             let next = self.process.position(self.index).begun;
             let Some(step) = steps.get(next) else {
                 self.process.position(self.index).is_done = true;
                 return self.simulation.progress.send_modify(|progress| *progress += 1);
             };
+
             let connected = self.incarnation.connected().await;
             self.log(format_args!("worker {} begins {step:?}", self.number));
             // A step interrupted by a crash is not repeated.
             self.process.position(self.index).begun = next + 1;
             self.run_step(&connected, step).await;
+
             self.log(format_args!("worker {} has ended {}", self.number, step.name()));
             self.simulation.log.count("steps");
             self.simulation.log.count(step.name());
@@ -137,11 +140,13 @@ impl Actor {
         let mut target = lock_target(KeyKind::RwLock, "rw", Mode::Exclusive);
         let acquire = acquiring!(lock.write(), try_write, try_write_for);
         let Some((op, guard)) = self.acquire::<RwLockWriteGuard>(&target, ask, acquire).await else { return };
+
         let held = guard.held();
         self.work(&held, &target, &hold.work).await;
         if !downgrade {
             return self.end((op, guard), &target, hold.end).await;
         }
+
         // Readers may be granted as soon as the request is sent.
         self.simulation.exclusion.downgraded(&target.path, self.simulation.ledger.token(&held));
         target.mode = Mode::Shared;
@@ -160,6 +165,7 @@ impl Actor {
         let places = [mutex_target(0), mutex_target(1)];
         let only_if_free = matches!(ask, AcquireStyle::Try);
         let ops = places.each_ref().map(|target| self.recorder().invoke_acquire(target, only_if_free));
+
         let acquire = acquiring!(multi.lock(), try_lock, try_lock_for);
         let guard = match self.request_lock(ask, acquire).await {
             None => return ops.iter().for_each(|op| self.recorder().info(*op, CANCELLED)),
@@ -171,15 +177,18 @@ impl Actor {
             Some(Ok(None)) => return ops.iter().for_each(|op| self.recorder().busy(*op, only_if_free)),
             Some(Ok(Some(guard))) => guard,
         };
+
         let members: Vec<Held> = guard.held().members().iter().filter_map(|member| member.held()).collect();
         for ((held, target), op) in std::iter::zip(&members, &places).zip(ops) {
             self.granted(op, target, held);
         }
+
         for (held, target) in std::iter::zip(&members, &places) {
             if guard.held().is_held() {
                 self.work(held, target, &hold.work).await;
             }
         }
+
         let releases = ops.map(|hold| self.recorder().invoke(Call::Release { hold }));
         let released = guard.release().await;
         for op in releases {
@@ -212,6 +221,7 @@ impl Actor {
             Ok(states) => states,
             Err(error) => return self.check_error(&error, &[]),
         };
+
         let path = path(KeyKind::Election, "e");
         let mut last = None;
         let watched = async {
@@ -221,6 +231,7 @@ impl Actor {
                 self.log(format_args!("sees leader {token:?}"));
                 _wait =
                     self.waits(Wait::Leader { path: path.clone(), shown: token.map(FencingToken::order) });
+
                 let Some(token) = token else { continue };
                 if let Some(before) = last.replace(token)
                     && token < before
@@ -230,6 +241,7 @@ impl Actor {
                 }
             }
         };
+
         let _ = timeout(Duration::from_millis(time), watched).await;
         sleep(Duration::ZERO).await;
     }

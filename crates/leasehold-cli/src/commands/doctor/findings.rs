@@ -36,6 +36,7 @@ impl Findings {
             let document = json!({ "check": check, "severity": severity, "what": what, "remedy": remedy });
             return output::json(&document);
         }
+
         output::line(&format!("{severity:<8} {what}"))?;
         if !remedy.is_empty() {
             output::line(&format!("{:<8} -> {remedy}", ""))?;

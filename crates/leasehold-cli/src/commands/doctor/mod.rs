@@ -52,13 +52,16 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let mut signals = Signals::listen()?;
     let mut findings = Findings::new(arguments.format);
     let mut sessions = Sessions::default();
+
     let checked = tokio::select! {
         checked = run_checks(connection, arguments.ttl, &mut sessions, &mut findings) => checked,
         signal = signals.next_terminating(|| ()) => Ok(Exit::Signal(signal)),
     };
+
     // A further signal does not end this short wait, because `timeout` sends its signal twice.
     let is_clean = sessions.close().await;
     let exit = checked?;
+
     if !is_clean {
         let what = "the service has not confirmed the removal of the trial's lock";
         let remedy = "wait until its session has expired; the lock blocks no application";
@@ -74,11 +77,13 @@ async fn run_checks(
     findings: &mut Findings,
 ) -> CliResult {
     let builder = connection.without_setup()?.builder(ttl, Some("leasehold doctor"))?;
+
     // The server reports matter most when no session can be opened.
     let servers = builder.clone().server_reports().await;
     for server in servers.iter().flatten() {
         report_server(builder.backend_name(), server, findings)?;
     }
+
     let begun = Instant::now();
     let coordinator = match sessions.open(builder).await {
         Ok(coordinator) => coordinator,
@@ -93,6 +98,7 @@ async fn run_checks(
     };
     let status = coordinator.status().borrow();
     let took = rounded(begun.elapsed());
+
     if let Err(error) = &servers {
         let (cause, remedy) = cause_and_remedy(error, Step::Open);
         let what = format!("cannot read the server reports: {cause}");
@@ -114,6 +120,7 @@ async fn run_checks(
         Ok(times) => report_latency(&times, status.ttl.unwrap_or(Duration::MAX), findings)?,
         Err(failure) => return report_failure(failure, findings),
     }
+
     match trial.hand_over(sessions).await {
         Ok(took) => {
             let what = format!("a release hands the lock to a second session in {:?}", rounded(took));
@@ -147,6 +154,7 @@ fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) 
         findings.report_ok("server", &format!("{endpoint} is {backend} {version}{role}"))?;
         findings.server_responded = true;
     }
+
     for Finding { severity, description, remedy, .. } in &server.findings {
         findings.report("server", &Finding::new(*severity, format!("{endpoint}: {description}"), remedy))?;
     }
@@ -189,11 +197,13 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
     let promises = coordinator.capabilities();
     let remedy =
         "pass the fencing token to the protected resource; if that is not enough, use etcd or ZooKeeper";
+
     if !promises.safe_deadline {
         let what =
             "a jump of the servers' clock or a loss of their data can give a lock away while it is held";
         findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
     }
+
     if !promises.durable_tokens {
         let what = "a failover may lose the newest fencing tokens";
         let remedy = match coordinator.status().borrow().backend {
@@ -209,12 +219,14 @@ fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), 
     if let Some(finding) = warnings::shortened_ttl(coordinator) {
         return findings.report("ttl", &finding);
     }
+
     let status = coordinator.status().borrow();
     let Some(granted) = status.ttl else { return Ok(()) };
     let requested = status.requested_ttl;
     if granted <= requested {
         return findings.report_ok("ttl", &format!("the service grants a TTL of {granted:?}"));
     }
+
     let what = format!("the service grants a TTL of {granted:?} instead of the requested {requested:?}");
     let remedy = match status.backend {
         "zookeeper" => "for a faster takeover, lower minSessionTimeout (by default 2 ticks) on the servers",
@@ -259,6 +271,7 @@ fn report_latency(times: &[Duration], ttl: Duration, findings: &mut Findings) ->
         rounded(worst),
         times.len()
     );
+
     if worst > ttl / 3 {
         let remedy = "such a slow renewal can lose locks; use a longer TTL, faster disks or a nearer service";
         findings.report("lock", &Finding::new(Severity::Warning, what, remedy))

@@ -43,6 +43,7 @@ impl Sessions {
                 self.opened.push(coordinator);
             }
         }
+
         let closed = join_all(self.opened.iter().map(|coordinator| coordinator.shutdown(GRACE))).await;
         closed.iter().all(Result::is_ok)
     }

@@ -57,6 +57,7 @@ impl Trial {
             release(guard).await?;
             times.push(begun.elapsed());
         }
+
         times.sort_unstable();
         Ok(times)
     }
@@ -67,6 +68,7 @@ impl Trial {
         let begun = Instant::now();
         let waiter = sessions.open(self.holder.to_builder().ttl(ttl)).await;
         let waiter = waiter.map_err(|error| Step::OpenSecond.failed(error))?;
+
         let settle_time = SETTLE_TIME + begun.elapsed();
         let granted_ttl = waiter.status().borrow().ttl.unwrap_or(ttl);
         let limit = NOTIFICATION_TIMEOUT.min(granted_ttl / 8);
@@ -74,6 +76,7 @@ impl Trial {
         let guard = self.lock().await?;
         let mutex = waiter.mutex(&self.name);
         let mut granted = pin!(async { mutex.lock().await.map_err(|error| Step::Wait.failed(error)) });
+
         let settled = async {
             self.wait_for_second_entry().await?;
             sleep(settle_time).await;
@@ -97,6 +100,7 @@ impl Trial {
             return Err(Step::Handoff.problem(&cause, notification_remedy(self.holder.backend_name())));
         };
         let took = begun.elapsed();
+
         release(granted?).await?;
         match self.count_entries().await? {
             0 => Ok(took),

@@ -64,6 +64,7 @@ impl ReplicaSource for QueuePoller {
     async fn load(&self) -> Result<QueueSnapshot, BackendError> {
         let revision = self.started_loads.fetch_add(1, Ordering::Relaxed) + 1;
         let entries = self.reader.entries(&self.path).await?;
+
         let snapshot = QueueSnapshot { revision, entries: listed(&entries).collect() };
         *self.loaded.lock() = entries.into_iter().map(|entry| (entry.attempt, entry)).collect();
         Ok(snapshot)
@@ -125,6 +126,7 @@ impl Queue for PolledQueue {
             let next_load = poller.started_loads.load(Ordering::Relaxed) + 1;
             replica.require_revision(next_load);
         }
+
         Ok(entries)
     }
 

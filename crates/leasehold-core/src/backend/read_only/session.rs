@@ -52,6 +52,7 @@ pub async fn open<R: Reader>(
 ) -> Result<Arc<dyn Session>, BackendError> {
     let path = KeyPath::format_version(&options.namespace);
     let limit = options.connect_timeout;
+
     let opening = async {
         let reader = connect.await?;
         check(&reader, &path, format).await?;
@@ -66,10 +67,12 @@ pub async fn open<R: Reader>(
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));
         }
     };
+
     let ttl = options.ttl.max(MIN_TTL);
     let liveness = Arc::new(LivenessCell::new(options.clock.clone(), options.clock.now(), ttl));
     let tasks = SessionTasks::new(&liveness);
     tasks.spawn(keep_checked(reader.clone(), path, format, liveness.clone(), ttl));
+
     let queues = PathCache::default();
     let pacer = WatchPacer::default();
     Ok(Arc::new(ReadOnlySession { reader, ttl, liveness, queues, pacer, tasks }))
@@ -96,6 +99,7 @@ async fn keep_checked(
             Err(_) => Ok(Renewal::Ended(LossReason::SessionEnded)),
         }
     };
+
     keep_renewed(&liveness, ttl, renewal_timeout(ttl), &Notify::new(), renew).await;
 }
 

@@ -198,6 +198,7 @@ impl<K: Ord + Clone> Waiters<K> {
     pub fn register(&mut self, topic: K) -> (Registration<K>, OwnedNotified) {
         let waiting = self.0.entry(topic.clone()).or_default();
         waiting.waiters += 1;
+
         let notify = waiting.notify.clone();
         (Registration { topic, notify: notify.clone() }, notify.notified_owned())
     }
@@ -258,11 +259,13 @@ mod tests {
         let mut waiters = Waiters::default();
         let (_registrations, futures): (Vec<_>, Vec<_>) =
             [1, 1, 2, 5, 6, 7].map(|topic| waiters.register(topic)).into_iter().unzip();
+
         let mut wake_list = WakeList::default();
         waiters.mark_changed(&1, &mut wake_list);
         waiters.mark_changed(&3, &mut wake_list);
         waiters.mark_range_changed(5..=6, &mut wake_list);
         wake_list.wake();
+
         let wake_list: Vec<bool> = futures.into_iter().map(is_woken).collect();
         assert_eq!(wake_list, [true, true, false, true, true, false]);
         assert!(waiters.0.keys().eq(&[2, 7]));
@@ -273,10 +276,12 @@ mod tests {
         let mut waiters = Waiters::default();
         let (first, _) = waiters.register('a');
         let (second, _) = waiters.register('a');
+
         waiters.unregister(&first);
         assert!(!waiters.is_empty());
         waiters.unregister(&second);
         assert!(waiters.is_empty());
+
         // Unregistering after a change does not affect newer waiters.
         let (stale, _) = waiters.register('a');
         waiters.mark_changed(&'a', &mut WakeList::default());

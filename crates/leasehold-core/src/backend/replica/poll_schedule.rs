@@ -58,6 +58,7 @@ mod tests {
     fn the_delay_is_a_quarter_of_the_expected_wait() {
         let mut schedule = PollSchedule::new();
         let since = Instant::now();
+
         // Milliseconds waited, entries ahead, milliseconds until the next load.
         let rows = [(0, 20, 1), (4, 20, 20), (44, 10, 10), (80, 1, 1), (1_600, 1, 20), (60_000, 1, 100)];
         for (waited, ahead, expected) in rows {
@@ -65,6 +66,7 @@ mod tests {
             let delay = schedule.delay(since, ahead).as_secs_f64() * 1000.0;
             assert_eq!(delay.round(), f64::from(expected), "after {waited} ms");
         }
+
         let next_wait = schedule.loaded_at + Duration::from_secs(1);
         assert_eq!(schedule.delay(next_wait, 50), MIN_DELAY, "a new caller gets a load at once");
     }

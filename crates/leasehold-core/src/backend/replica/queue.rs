@@ -227,6 +227,7 @@ impl QueueReplica {
     ) -> Result<(), BackendError> {
         // Otherwise a caller that reads in a loop would starve the watch task.
         tokio::task::coop::consume_budget().await;
+
         loop {
             let (_registered, changed) = {
                 let mut state = self.state.lock();
@@ -246,6 +247,7 @@ impl QueueReplica {
                     CheckOutcome::Wait(topic) => self.register(&mut state, topic),
                 }
             };
+
             changed.await;
         }
     }
@@ -267,6 +269,7 @@ impl QueueReplica {
             change(&mut state, &mut wake_list);
             state.is_incomplete
         };
+
         if is_incomplete {
             self.became_incomplete.notify_one();
         }
@@ -339,6 +342,7 @@ impl QueueReplicaState {
         if revision <= self.loaded_revision {
             return;
         }
+
         self.revision = self.revision.max(revision);
         match change {
             EntryChange::Put(listed) => {
@@ -393,10 +397,12 @@ impl QueueReplicaState {
     fn put(&mut self, listed: ListedEntry, wake_list: &mut WakeList) {
         let ListedEntry { contender, version } = listed;
         self.versions.insert(contender.attempt, version);
+
         if self.contenders.get(contender.attempt) != Some(contender) {
             self.contenders.insert(contender);
             self.advance_revision(version, wake_list);
         }
+
         self.waiters.mark_changed(&Topic::Entry(contender.attempt), wake_list);
     }
 
@@ -433,15 +439,18 @@ impl QueueReplicaState {
             self.min_revision = revision;
             self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(known), wake_list);
         }
+
         let before = std::mem::take(&mut self.contenders);
         let versions = std::mem::take(&mut self.versions);
         self.contenders = entries.iter().map(|listed| listed.contender).collect();
         self.versions = entries.iter().map(|listed| (listed.contender.attempt, listed.version)).collect();
+
         for (attempt, version) in versions {
             if self.versions.get(&attempt) != Some(&version) {
                 self.waiters.mark_changed(&Topic::Entry(attempt), wake_list);
             }
         }
+
         self.contenders.set_revision(before.revision());
         let is_first = !matches!(self.phase, SyncPhase::Synced);
         // An entry that came and went since the last load counts as a change, as with events.
@@ -449,6 +458,7 @@ impl QueueReplicaState {
         if is_first || has_missed_changes || !before.iter().eq(self.contenders.iter()) {
             self.advance_revision(revision, wake_list);
         }
+
         self.phase = SyncPhase::Synced;
         self.is_incomplete = false;
         // Keep only the replies that still wait for their events.
@@ -456,6 +466,7 @@ impl QueueReplicaState {
         self.loaded_revision = revision;
         self.loaded_at = Some(Instant::now());
         self.revision = revision;
+
         self.wake_revision_waiters(wake_list);
     }
 }
@@ -467,9 +478,11 @@ impl Replica for QueueReplica {
     fn reset(&self) {
         let mut state = self.state.lock();
         state.phase = SyncPhase::Opening;
+
         let revision = state.contenders.revision();
         state.contenders = Contenders::default();
         state.contenders.set_revision(revision);
+
         state.versions = HashMap::new();
         state.lens_at_creation = HashMap::new();
         state.loaded_at = None;

@@ -123,12 +123,15 @@ fn entry_watch_fires_on_removal_or_new_mode_or_version() {
     for waiting in [&mut mode_of_a, &mut version_of_a, &mut b_is_there] {
         assert!(poll(waiting.as_mut()).is_pending());
     }
+
     replica.apply(put(11, listed(a, 8, X)));
     assert!(poll(version_of_a).is_ready());
     assert!(poll(mode_of_a.as_mut()).is_pending());
+
     replica.apply(put(12, listed(a, 8, Mode::Shared)));
     assert!(poll(mode_of_a).is_ready());
     assert!(poll(b_is_there.as_mut()).is_pending());
+
     replica.apply(removed(b, 13));
     assert!(poll(b_is_there).is_ready());
     assert!(poll(pin!(replica.changed(entry(b, None)))).is_ready(), "it is gone");
@@ -209,6 +212,7 @@ async fn no_wake_up_is_lost_between_threads() {
         let ids = AttemptIds::new().unwrap();
         let queue: Vec<ListedEntry> = (1..).map(|at| listed(ids.next(), at, X)).take(WAITERS).collect();
         let replica = Arc::new(loaded(1_000, &queue));
+
         let mut waiters = JoinSet::new();
         for ahead in &queue {
             let replica = replica.clone();
@@ -218,6 +222,7 @@ async fn no_wake_up_is_lost_between_threads() {
                 assert!(replica.state.lock().contenders.get(attempt).is_none());
             });
         }
+
         let feeding = replica.clone();
         let feeder = tokio::spawn(async move {
             let mut revision = 1_000;
@@ -236,6 +241,7 @@ async fn no_wake_up_is_lost_between_threads() {
                 tokio::task::yield_now().await;
             }
         });
+
         waiters.join_all().await;
         feeder.await.unwrap();
         assert!(replica.state.lock().waiters.is_empty());
@@ -250,15 +256,18 @@ fn partial_replica_applies_predecessor_changes() {
     let replica = loaded(50, &[at(d, 40), at(own, 50)]);
     let mut waiting = pin!(replica.changed(entry(d, None)));
     assert!(poll(waiting.as_mut()).is_pending());
+
     // Both changes apply atomically, so `own` never appears first.
     replica.apply(vec![EntryChange::Removed { attempt: d, revision: 51 }, ahead(51, Some(at(b, 20)))]);
     assert!(poll(waiting.as_mut()).is_ready());
     assert_eq!(visible_attempts(&replica).unwrap(), [b, own]);
+
     // Entries ahead of the reported predecessor are not affected.
     replica.apply(vec![ahead(52, Some(at(c, 30)))]);
     assert_eq!(visible_attempts(&replica).unwrap(), [b, c, own]);
     replica.apply(vec![ahead(53, Some(at(b, 20)))]);
     assert_eq!(visible_attempts(&replica).unwrap(), [b, own], "the entry in between is removed");
+
     replica.apply(vec![
         ahead(50, None),
         EntryChange::Predecessor { of: a, ahead: Some(at(c, 30)), revision: 54 },
@@ -268,6 +277,7 @@ fn partial_replica_applies_predecessor_changes() {
         [b, own],
         "stale changes and changes for unknown entries are ignored"
     );
+
     replica.apply(vec![ahead(55, None)]);
     assert_eq!(visible_attempts(&replica).unwrap(), [own]);
 }

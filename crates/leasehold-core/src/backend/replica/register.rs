@@ -60,6 +60,7 @@ impl RegisterReplica {
     pub async fn changed(&self, seen: u64) -> Result<u64, BackendError> {
         // Otherwise a caller that checks in a loop would starve the watch task.
         tokio::task::coop::consume_budget().await;
+
         let mut states = self.0.subscribe();
         let mut restores_at_start = 0;
         self.0.send_if_modified(|state| {
@@ -67,6 +68,7 @@ impl RegisterReplica {
             restores_at_start = state.restore_count;
             false
         });
+
         loop {
             {
                 let state = states.borrow_and_update();
@@ -84,6 +86,7 @@ impl RegisterReplica {
                     RegisterSyncPhase::Opening => {}
                 }
             }
+
             // The sender is in `self`, so the channel cannot close meanwhile.
             let _ = states.changed().await;
         }
@@ -151,15 +154,20 @@ mod tests {
         let register = RegisterReplica::default();
         let mut waiting = pin!(register.changed(5));
         assert!(poll(waiting.as_mut()).is_pending(), "the replica is not loaded");
+
         register.load(0, at(3, 4));
         assert!(poll(waiting.as_mut()).is_pending(), "the replica is older than version 5");
+
         register.apply(vec![at(3, 4)]);
         register.load(0, at(0, 4));
         assert!(poll(waiting.as_mut()).is_pending(), "the absence precedes version 5");
+
         register.apply(vec![at(5, 5)]);
         assert!(poll(waiting.as_mut()).is_pending(), "the version is unchanged");
+
         register.apply(vec![at(0, 7)]);
         assert!(matches!(poll(waiting), Poll::Ready(Ok(0))));
+
         register.apply(vec![at(9, 9), at(8, 8)]);
         assert!(matches!(poll(pin!(register.changed(0))), Poll::Ready(Ok(9))), "8 is older");
     }
@@ -170,8 +178,10 @@ mod tests {
         register.load(0, at(58, 58));
         let mut waiting = pin!(register.changed(58));
         assert!(poll(waiting.as_mut()).is_pending());
+
         register.load(register.known_revision(), at(6, 8));
         assert!(matches!(poll(waiting), Poll::Ready(Ok(6))), "the version differs");
+
         let mut waiting = pin!(register.changed(6));
         assert!(poll(waiting.as_mut()).is_pending());
         register.load(register.known_revision(), at(6, 9));
@@ -184,6 +194,7 @@ mod tests {
         let mut one = pin!(register.changed(0));
         let mut other = pin!(register.changed(1));
         assert!(poll(one.as_mut()).is_pending() && poll(other.as_mut()).is_pending());
+
         register.fail(&BackendError::new(BackendErrorKind::PermissionDenied, "no"));
         for waiting in [poll(one), poll(other)] {
             match waiting {
@@ -191,6 +202,7 @@ mod tests {
                 unexpected => panic!("{unexpected:?}"),
             }
         }
+
         register.reset();
         assert!(poll(pin!(register.changed(0))).is_pending());
     }

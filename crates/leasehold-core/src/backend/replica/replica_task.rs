@@ -121,6 +121,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             stop_requested: false,
             reloads: Vec::new(),
         };
+
         Self {
             source,
             replica: S::Replica::default(),
@@ -161,6 +162,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             usage.urgent_users += 1;
             usage.urgent_since = Instant::now();
         }
+
         usage.stop_requested = false;
         if !usage.running {
             usage.running = true;
@@ -168,6 +170,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             tokio::spawn(self.clone().run());
         }
         drop(usage);
+
         if is_urgent {
             self.urgent_signal.notify_waiters();
         }
@@ -205,12 +208,14 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             if !usage.running {
                 return;
             }
+
             // During an outage, callers give up and come again.
             if usage.reloads.len() == usage.reloads.capacity() {
                 usage.reloads.retain(|done| !done.is_closed());
             }
             usage.reloads.push(done);
         }
+
         self.reload_signal.notify_one();
         self.urgent_signal.notify_waiters();
         let _ = reloaded.await;
@@ -245,6 +250,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             failure = self.apply_events() => failure,
             () = self.wait_until_unused() => return,
         };
+
         let mut usage = self.usage.lock();
         usage.mark_stopped();
         self.replica.fail(&failure);
@@ -265,6 +271,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             let usage = self.usage.lock();
             usage.urgent_users > 0 || !usage.reloads.is_empty()
         };
+
         if !is_urgent {
             signal.await;
         }
@@ -275,6 +282,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
             let usage = self.usage.lock();
             if usage.urgent_users > 0 { Some(usage.urgent_since) } else { None }
         };
+
         loop {
             let mut signal = pin!(self.urgent_signal.notified());
             let since = urgent_since();
@@ -298,6 +306,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                     signal.set(self.urgent_signal.notified());
                 }
             };
+
             tokio::select! {
                 biased;
                 turn = due => return turn,
@@ -311,6 +320,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         let mut turn = Some(self.pacer.turn(self.wait_until_urgent()).await);
         let mut events = pin!(self.source.watch());
         let mut schedule = PollSchedule::new();
+
         loop {
             // The block ends the wait for the pacer before the load starts.
             {
@@ -339,6 +349,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                             break;
                         }
                     };
+
                     match event {
                         Some(WatchEvent::Resync) => break,
                         Some(WatchEvent::Changed(change)) => self.replica.apply(change),
@@ -348,6 +359,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                     }
                 }
             }
+
             schedule.loaded_at = Instant::now();
             self.load().await?;
             drop(turn.take());
@@ -387,6 +399,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                     usage.last_used + LINGER
                 }
             };
+
             // The next iteration handles both the timeout and the signal.
             let _ = timeout_at(recheck_at, self.stop_signal.notified()).await;
         }

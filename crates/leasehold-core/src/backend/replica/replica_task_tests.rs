@@ -97,13 +97,16 @@ async fn load_is_retried_only_after_transient_errors() {
         Err(BackendErrorKind::PermissionDenied),
         Ok(2),
     ]);
+
     let _using = task.handle();
     run_until_idle().await;
     task.source().send_event(WatchEvent::Resync);
     assert_eq!(changed(&task, 0).await, Ok(1));
+
     task.source().send_event(WatchEvent::Resync);
     assert_eq!(changed(&task, 1).await, Err(BackendErrorKind::PermissionDenied));
     assert!(!task.is_running());
+
     // The next handle restarts the task.
     let again = task.handle();
     run_until_idle().await;
@@ -120,9 +123,11 @@ async fn denied_watch_and_session_end_fail_the_waiters() {
         async move { changed(&task, 0).await }
     });
     run_until_idle().await;
+
     let refusal = BackendError::new(BackendErrorKind::PermissionDenied, "no");
     task.source().send_event(WatchEvent::Denied(refusal));
     assert_eq!(waiting.await.unwrap(), Err(BackendErrorKind::PermissionDenied));
+
     // The end of the stream counts as the end of the session.
     let ended = tokio::spawn({
         let task = task.clone();
@@ -131,6 +136,7 @@ async fn denied_watch_and_session_end_fail_the_waiters() {
     run_until_idle().await;
     task.source().watches.lock().clear();
     assert_eq!(ended.await.unwrap(), Err(BackendErrorKind::SessionLost));
+
     task.closing.cancel();
     assert_eq!(changed(&task, 0).await, Err(BackendErrorKind::SessionLost));
 }
@@ -143,9 +149,11 @@ async fn task_lingers_after_its_last_user() {
     run_until_idle().await;
     task.source().send_event(WatchEvent::Resync);
     assert_eq!(one.changed(0).await.unwrap(), 1);
+
     drop(one);
     sleep(LINGER * 3).await;
     assert!(task.is_running(), "a handle remains");
+
     drop(other);
     sleep(LINGER - Duration::from_millis(10)).await;
     assert_eq!(changed(&task, 0).await, Ok(1), "the replica is still loaded");
@@ -153,6 +161,7 @@ async fn task_lingers_after_its_last_user() {
     assert_eq!(task.source().watches(), (1, 1));
     sleep(LINGER).await;
     assert_eq!((task.is_running(), task.source().watches()), (false, (1, 0)));
+
     // A later user does not see the stale state.
     let late = task.handle();
     assert!(timeout(Duration::from_secs(1), late.changed(0)).await.is_err());
@@ -167,17 +176,21 @@ async fn stop_request_ends_the_task_only_if_unused() {
     run_until_idle().await;
     task.source().send_event(WatchEvent::Resync);
     assert_eq!(user.changed(0).await.unwrap(), 1);
+
     task.stop_if_unused();
     run_until_idle().await;
     assert!(task.is_running(), "it has a user");
+
     drop(user);
     task.stop_if_unused();
     assert_eq!(changed(&task, 0).await, Ok(1), "a new handle cancels the stop request");
     run_until_idle().await;
     assert!(task.is_running());
+
     task.stop_if_unused();
     run_until_idle().await;
     assert_eq!((task.is_running(), task.source().watches()), (false, (1, 0)));
+
     let late = task.handle();
     run_until_idle().await;
     task.source().send_event(WatchEvent::Resync);
@@ -231,10 +244,12 @@ async fn urgent_watches_open_before_the_watches_of_holders() {
         let source = ScriptedSource { loads: Mutex::new(loads), ..ScriptedSource::default() };
         Arc::new(ReplicaTask::new(source, CancellationToken::new(), pacer.clone()))
     };
+
     let holders: Vec<_> = (0..HOLDERS).map(new_task).collect();
     let waiter = new_task(0);
     let _held: Vec<_> = holders.iter().map(|task| task.handle_with_urgency(false)).collect();
     let _waiting = waiter.handle();
+
     for watch in 1..=2 {
         let is_opening = |task: &&Arc<ReplicaTask<ScriptedSource>>| {
             task.source().watches().0 == watch && task.source().loads.lock().len() == 3 - watch

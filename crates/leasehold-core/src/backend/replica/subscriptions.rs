@@ -185,11 +185,13 @@ impl<S: Subscriber> SubscriptionTask<S> {
     async fn run(mut self) {
         let new_backoff = || Backoff::new(FIRST_RECONNECT_DELAY, MAX_RECONNECT_DELAY);
         let mut backoff = new_backoff();
+
         loop {
             while self.readers.is_empty() {
                 let Some(command) = self.commands.recv().await else { return };
                 self.update_readers([command]);
             }
+
             let end = match self.open().await {
                 Ok(()) => {
                     let opened_at = Instant::now();
@@ -197,6 +199,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
                     if matches!(end, DisconnectReason::Unused) || opened_at.elapsed() >= BACKOFF_RESET_AFTER {
                         backoff = new_backoff();
                     }
+
                     for reader in self.readers.drain().flat_map(|(_, readers)| readers) {
                         let _ = reader.send(WatchEvent::Interrupted);
                     }
@@ -211,6 +214,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
                     DisconnectReason::Unused
                 }
             };
+
             self.subscriber.disconnect();
             match end {
                 DisconnectReason::Unused | DisconnectReason::ServerChanged => {}
@@ -226,10 +230,12 @@ impl<S: Subscriber> SubscriptionTask<S> {
     /// Connects and subscribes to all channels.
     async fn open(&mut self) -> Result<(), BackendError> {
         self.subscriber.connect().await?;
+
         // Apply the commands that arrived while connecting.
         while let Ok(command) = self.commands.try_recv() {
             self.update_readers([command]);
         }
+
         let channels: Vec<String> = self.readers.keys().cloned().collect();
         self.subscribe(&channels).await
     }
@@ -259,6 +265,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
                 return DisconnectReason::Broken;
             }
         }
+
         DisconnectReason::Unused
     }
 
@@ -271,6 +278,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
         if !changes.unsubscribe.is_empty() {
             self.subscriber.unsubscribe(&changes.unsubscribe).await?;
         }
+
         self.subscribe(&changes.subscribe).await
     }
 
@@ -292,6 +300,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
                 },
             }
         }
+
         Ok(())
     }
 
@@ -316,6 +325,7 @@ impl<S: Subscriber> SubscriptionTask<S> {
                 }
             }
         }
+
         changes.subscribe.retain(|channel| self.readers.contains_key(channel));
         changes
     }
@@ -356,6 +366,7 @@ mod tests {
             if channels.iter().any(|channel| channel == "secret") {
                 return Err(BackendError::new(BackendErrorKind::PermissionDenied, "refused"));
             }
+
             self.channels.lock().extend(channels.iter().cloned());
             *self.requests.lock() += 1;
             Ok(())
@@ -398,6 +409,7 @@ mod tests {
         until_idle().await;
         drop(many);
         until_idle().await;
+
         assert_eq!(*recorder.requests.lock(), 2 * 10);
         assert!(recorder.channels.lock().iter().eq(["again", "kept"]));
     }

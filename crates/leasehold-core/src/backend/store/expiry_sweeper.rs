@@ -65,6 +65,7 @@ impl ExpirySweeper {
         let period = (ttl / 3).max(MIN_SWEEP_INTERVAL);
         let new_backoff = || Backoff::new(FIRST_RETRY_DELAY, period.max(FIRST_RETRY_DELAY));
         let mut backoff = new_backoff();
+
         loop {
             self.wait_until_due(period).await;
 
@@ -95,6 +96,7 @@ impl ExpirySweeper {
                 }
                 *due
             };
+
             tokio::select! {
                 () = sleep_until(at) => {}
                 () = rescheduled => {}
@@ -118,6 +120,7 @@ mod tests {
         let start = Instant::now();
         let count = AtomicU32::new(0);
         let times = Mutex::new(Vec::new());
+
         let sweeping = sweeper.run(Duration::from_secs(3), || {
             times.lock().push(start.elapsed().as_millis());
             std::future::ready(next(count.fetch_add(1, Ordering::Relaxed)))
@@ -129,8 +132,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_sweep_is_made_each_third_of_the_ttl_and_when_a_session_may_expire() {
         assert_eq!(sweeps(|_| Ok(None)).await.len(), 3);
+
         let times = sweeps(|nth| Ok((nth == 0).then_some(Duration::from_millis(100)))).await;
         assert!((100..120).contains(&times[1]), "{times:?}");
+
         let refused = |_| Err(BackendError::new(BackendErrorKind::Unavailable, "down"));
         assert!(sweeps(refused).await.len() > 4, "a failed sweep is repeated soon");
     }

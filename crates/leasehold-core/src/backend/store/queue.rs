@@ -98,6 +98,7 @@ impl<S: Store> Queue for StoreQueue<S> {
                 if may_have_others {
                     self.limit_age_of_replicas();
                 }
+
                 Ok(EnqueueOutcome::Placed { order, contenders })
             }
             EnqueueReply::Busy => Ok(EnqueueOutcome::Busy),
@@ -184,6 +185,7 @@ impl<S: Store> Queue for StoreQueue<S> {
 
     async fn reload(&self) {
         self.session.store.reload().await;
+
         let scopes = [ReplicaScope::Whole, ReplicaScope::Own];
         let tasks = scopes.map(|scope| self.session.replicas.find_queue(&self.path, scope));
         join_all(tasks.iter().flatten().map(|task| task.reload())).await;

@@ -83,9 +83,11 @@ where
             format!("a TTL of {:?} is not between {:?} and a year", options.ttl, capabilities.min_ttl);
         return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
     }
+
     // Stores count whole milliseconds, so round down for the local deadline too.
     let ttl = Duration::new(options.ttl.as_secs(), options.ttl.subsec_millis() * NANOS_PER_MILLI);
     let new = NewSession { id: random_id()?, ttl, renew_now: Arc::default() };
+
     let begun = Instant::now();
     let limit = options.connect_timeout;
     let server = format!("{} at {}", S::NAME, backend.endpoint());
@@ -96,6 +98,7 @@ where
         store.open().await?;
         Ok((Arc::new(store), task, sent_at))
     };
+
     // This timer starts after the first poll of `opening`. If that poll starts a timeout of the
     // same length in the store, that timeout ends first, and its error can name a remedy.
     let timer = async { sleep(limit).await };
@@ -107,6 +110,7 @@ where
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));
         }
     };
+
     let liveness = Arc::new(LivenessCell::new(options.clock.clone(), sent_at, ttl));
     let tasks = SessionTasks::new(&liveness);
     let state = Arc::new(SharedState {
@@ -118,10 +122,12 @@ where
         max_value_bytes: capabilities.max_value_bytes,
         liveness,
     });
+
     tasks.spawn(task);
     tasks.spawn(state.clone().renew(ttl, new.renew_now));
     tasks.spawn(state.clone().sweep(ttl));
     tasks.spawn(state.clone().report_reconnections());
+
     let session = StoreSession { state, id: new.id, ttl, namespace: options.namespace.clone(), tasks };
     let time_left = limit.saturating_sub(begun.elapsed());
     check_format(Arc::new(session), &options.namespace, format, time_left).await
@@ -166,6 +172,7 @@ impl<S: Store> SharedState<S> {
                 Err(error) => Err(error),
             }
         };
+
         keep_renewed(&self.liveness, ttl, renewal_timeout(ttl), &renew_now, renew).await;
     }
 
@@ -298,6 +305,7 @@ impl<S: Store> Session for StoreSession<S> {
                 sleep(backoff.next_delay()).await;
             }
         };
+
         // After a timeout or a permanent error, the session expires by itself.
         let _ = timeout(self.state.request_timeout, closing).await;
     }

@@ -202,6 +202,7 @@ impl<'a> KnownEntries<'a> {
     fn retain_listed(&mut self, listed: &[Contender]) -> Vec<AttemptId> {
         let mut before = mem::take(&mut self.entries);
         let mut unknown = Vec::new();
+
         for &Contender { attempt, mode, .. } in listed {
             match before.remove(&attempt) {
                 Some(known) if known.entry.mode == mode => {

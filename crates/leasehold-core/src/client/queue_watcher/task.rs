@@ -207,6 +207,7 @@ impl QueueWatcher {
             if has_new_entries {
                 state.entries = entries.into();
             }
+
             has_new_ticket || has_new_entries
         });
     }

@@ -53,6 +53,7 @@ pub(crate) async fn reserve_register(
             RegisterWriteOutcome::NotHeld => return Ok(Reservation::NotHeld),
             RegisterWriteOutcome::VersionDiffers => {}
         }
+
         match session.read(register).await? {
             Some(stored) if stored.value == PLACEHOLDER => {
                 return Ok(Reservation::Placeholder(stored.version));
@@ -100,6 +101,7 @@ impl KeyHandle {
             None => None,
         };
         let guard = held.zip(if_held.clone());
+
         let requests = async move {
             let register = &register;
             let if_held = &if_held;
@@ -108,6 +110,7 @@ impl KeyHandle {
             });
             reserved.await.map_err(RequestError::for_read_only)
         };
+
         match self.run_to_completion(operation, requests).await? {
             Reservation::Placeholder(version) => Ok(Some(version)),
             Reservation::Occupied => Ok(None),
@@ -127,6 +130,7 @@ impl KeyHandle {
         held: Option<&Held>,
     ) -> Result<WriteOutcome, Error> {
         let outcome = self.write_value(operation, Precondition::Version(version), value, held).await;
+
         // During an outage, a deletion would only delay the error.
         if let Err(error) = &outcome
             && !is_indeterminate(error)

@@ -52,11 +52,13 @@ impl KeyHandle {
     ) -> Result<bool, Error> {
         let register = self.path(operation)?;
         let mut backoff = self.conflict_backoff();
+
         loop {
             let stored = self.read_for_deletion(operation, &register).await?;
             let value = without_placeholder(stored.as_ref()).cloned();
             let has_value = value.is_some();
             check(value).await?;
+
             let Some(stored) = stored else { return Ok(false) };
             match self.delete_and_resolve(operation, stored.version).await? {
                 Deletion::Refused if has_value => self.sleep(backoff.next_delay()).await,
@@ -76,6 +78,7 @@ impl KeyHandle {
         if has_value || self.coordinator().capabilities().fresh_reads {
             return Ok(stored);
         }
+
         self.read_register_confirmed(operation, register).await
     }
 
@@ -97,12 +100,14 @@ impl KeyHandle {
         if version == 0 {
             return Ok(Deletion::Refused);
         }
+
         let unanswered = match self.delete_register(operation, &register, version).await {
             Ok(DeleteOutcome::Deleted) => return Ok(Deletion::Applied),
             Ok(DeleteOutcome::VersionDiffers) => return Ok(Deletion::Refused),
             Err(error) if error.kind() == ErrorKind::Indeterminate => error,
             Err(error) => return Err(error),
         };
+
         let requests = async move {
             let register = &register;
             let repeated = request_idempotent(&engine, |live| async move {

@@ -98,6 +98,7 @@ impl RegisterRecord {
         if words.next()? != FORMAT {
             return None;
         }
+
         let write_ids = words.map(WriteId::parse).collect::<Option<_>>()?;
         Some(Self { version: *version, value: Some(value.slice(header_end + 1..)), write_ids })
     }
@@ -120,6 +121,7 @@ impl RegisterRecord {
                 None => break,
             }
         }
+
         match wanted.base_version {
             Some(base) if self.version > base || self.version == 0 => WriteStatus::Unknown,
             _ => WriteStatus::Pending,
@@ -154,6 +156,7 @@ fn encode<'a>(write_ids: impl Iterator<Item = &'a WriteId>, value: &[u8]) -> Byt
         text.push_str(&write_id.to_string());
     }
     text.push('\n');
+
     [text.as_bytes(), value].concat().into()
 }
 
@@ -165,6 +168,7 @@ impl WriteId {
             base => Some(base.parse().ok()?),
         };
         let write_id = Self { base_version: base, nonce: u64::from_str_radix(nonce, 16).ok()? };
+
         // Accept only the canonical form; otherwise `+0:1` would parse too.
         if write_id.to_string() != word {
             return None;
@@ -191,10 +195,12 @@ pub(crate) fn check_record(bytes: &[u8]) -> bool {
         assert_eq!(bytes, PLACEHOLDER);
         return true;
     };
+
     assert!(bytes.ends_with(&value));
     if record.write_ids.len() <= MAX_WRITE_IDS {
         assert_eq!(encode(record.write_ids.iter(), &value), bytes, "the encoding is canonical");
     }
+
     // The input is arbitrary, so search for an unused version and nonce.
     let is_new = |new: &u64| {
         record.write_ids.iter().all(|write_id| write_id.nonce != *new && write_id.base_version != Some(*new))
@@ -203,6 +209,7 @@ pub(crate) fn check_record(bytes: &[u8]) -> bool {
     let write_id = WriteId { base_version: Some(new), nonce: new };
     record.version = new;
     assert_eq!(record.write_status(write_id), WriteStatus::Pending);
+
     let next = read(record.encode_next(write_id, b"next"), new + 1).expect("an encoded record decodes");
     assert_eq!(
         (next.write_status(write_id), next.value),
@@ -239,6 +246,7 @@ mod tests {
             }
         }
         assert_eq!(absent().versioned(), None);
+
         for foreign in [
             &b""[..],
             b"7",
@@ -262,9 +270,11 @@ mod tests {
         let theirs = make_write_id(3, 2);
         let before = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);
         assert_eq!(before.write_status(mine), WriteStatus::Pending);
+
         let after_mine = stored(before.encode_next(mine, b"b"), 5);
         assert_eq!(after_mine.write_status(mine), WriteStatus::Applied { version: 5 });
         assert_eq!(after_mine.write_status(theirs), WriteStatus::NotApplied);
+
         let later = stored(after_mine.encode_next(make_write_id(5, 4), b"c"), 8);
         assert_eq!(later.write_status(mine), WriteStatus::Applied { version: 5 });
         assert_eq!(later.write_status(theirs), WriteStatus::NotApplied);
@@ -282,18 +292,22 @@ mod tests {
             let write_id = write_id.unwrap_or(WriteId { base_version: Some(record.version), nonce });
             stored(record.encode_next(write_id, b"x"), record.version + 1)
         };
+
         record = write(&record, Some(mine));
         for _ in 0..MAX_WRITE_IDS - 1 {
             record = write(&record, None);
             assert_eq!(record.write_status(mine), WriteStatus::Applied { version: 2 });
         }
+
         record = write(&record, None);
         assert_eq!(record.write_status(mine), WriteStatus::Unknown);
+
         // An unconditional write discards the history, and is never reported as `NotApplied`.
         let blind = make_write_id(None, 3);
         let record = stored(encode_first(blind, b"x"), 90);
         assert_eq!(record.write_status(make_write_id(80, 4)), WriteStatus::Unknown);
         assert_eq!(record.write_status(make_write_id(None, 4)), WriteStatus::Pending);
+
         let record = stored(record.encode_next(make_write_id(90, 5), b"x"), 91);
         assert_eq!(record.write_status(blind), WriteStatus::Applied { version: 90 });
     }
@@ -313,6 +327,7 @@ mod tests {
             (placeholder(4).versioned(), placeholder(4).write_status(mine)),
             (None, WriteStatus::Pending)
         );
+
         let recreated = stored(placeholder(7).encode_next(make_write_id(7, 2), b"a"), 8);
         for record in [absent(), placeholder(7), recreated] {
             assert_eq!((record.write_status(mine), record.is_successor_of(4)), (WriteStatus::Unknown, false));

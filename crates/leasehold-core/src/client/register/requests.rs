@@ -154,6 +154,7 @@ impl KeyHandle {
         prefix: &str,
     ) -> Result<Vec<KeyPath>, Error> {
         const PAGE_SIZE: usize = 1000;
+
         let mut found = Vec::new();
         let start = KeyPath::segment_prefix(kind, prefix);
         let mut after = String::new();

@@ -123,6 +123,7 @@ impl KeyHandle {
                 Err(error) => Err(error),
             }
         };
+
         let answer = AbortOnDropHandle::new(self.spawn(task)).await.ok();
         self.map_request_error(operation, answer)
     }
@@ -180,6 +181,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
         let mut reader = RegisterReader::new(live, &self.register);
         let mut stored = reader.read(&self.freshness).await?;
         self.was_read = true;
+
         loop {
             if let Some(output) = self.check.check(stored.as_ref()) {
                 return Ok(Some(Verdict::Accepted(output)));
@@ -189,6 +191,7 @@ impl<C: RegisterCheck> Condition for RegisterCondition<C> {
             if must_read_again {
                 return Ok(None);
             }
+
             if self.checks == Checks::Single {
                 return Ok(Some(Verdict::Rejected));
             }

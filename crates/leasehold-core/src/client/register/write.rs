@@ -183,18 +183,21 @@ impl KeyHandle {
             Precondition::Version(version) => Some(version),
             Precondition::Unchanged(record) => Some(record.version),
         };
+
         let write_id = WriteId { base_version: if_version, nonce: self.random_nonce(operation)? };
         let value = match precondition {
             Precondition::Unchanged(record) => record.encode_next(write_id, value),
             Precondition::Any | Precondition::Version(_) => encode_first(write_id, value),
         };
         let write = RegisterWrite { value, if_version, if_held };
+
         // From here on, the service may apply the write at any time while the entry exists.
         let pending_write = match held {
             Some(held) => Some(held.state().begin_write().ok_or_else(|| self.lost_error(operation, held))?),
             None => None,
         };
         let outcome = self.write_and_resolve(operation, &register, write, write_id, held).await;
+
         if let Some(pending_write) = pending_write
             && !outcome.as_ref().is_err_and(is_indeterminate)
         {
@@ -218,6 +221,7 @@ impl KeyHandle {
             }
             outcome => outcome?,
         };
+
         match outcome {
             RegisterWriteOutcome::Written { version } => Ok(WriteOutcome::Written { version }),
             RegisterWriteOutcome::VersionDiffers => Ok(WriteOutcome::VersionDiffers),
@@ -248,6 +252,7 @@ impl KeyHandle {
     ) -> Result<RegisterWriteOutcome, Error> {
         let deadline = deadline_after(Instant::now(), self.coordinator().engine().request_timeout);
         let mut backoff = transient_backoff(&self.coordinator().engine().random_source);
+
         loop {
             // Without the entry, the service refuses the write, so the next read is final.
             let entry_is_gone = held.is_some_and(is_entry_gone);
@@ -255,6 +260,7 @@ impl KeyHandle {
                 Some(_) => self.repeat_write(operation, register, write.clone()).await,
                 None => self.read_register(operation, register).await.map(|value| (None, value)),
             };
+
             match response {
                 Ok((Some(written @ RegisterWriteOutcome::Written { .. }), _)) => return Ok(written),
                 Ok((refusal, value)) => {
@@ -278,6 +284,7 @@ impl KeyHandle {
                 Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) => {}
                 Err(_) => return Err(unanswered),
             }
+
             if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                 return Err(unanswered);
             }
@@ -304,6 +311,7 @@ impl KeyHandle {
         };
         let path = self.path(operation)?;
         let mut backoff = self.conflict_backoff();
+
         let (mut turn, mut in_turn) = self.take_turn(&path, deadline).await;
         loop {
             match in_turn.try_update(operation, held, &mut compute).await {
@@ -316,11 +324,13 @@ impl KeyHandle {
                     return Err(error);
                 }
             }
+
             let delay = backoff.next_delay();
             if deadline.is_some_and(|deadline| Instant::now() + delay >= deadline) {
                 return Ok(UpdateOutcome::TimedOut);
             }
             in_turn.sleep(delay).await;
+
             if turn.is_over() {
                 (turn, in_turn) = self.take_turn(&path, deadline).await;
             }
@@ -336,6 +346,7 @@ impl KeyHandle {
     ) -> Result<TryOutcome<T>, Error> {
         let mut seen = self.read_record(operation).await?;
         let mut may_be_stale = !self.coordinator().capabilities().fresh_reads;
+
         loop {
             let (value, output) = match compute(&seen)? {
                 Update::Keep(output) if may_be_stale => {
@@ -343,6 +354,7 @@ impl KeyHandle {
                     if confirmed.version == seen.version {
                         return Ok(TryOutcome::Done(UpdateOutcome::Kept(output)));
                     }
+
                     seen = confirmed;
                     may_be_stale = false;
                     continue;
@@ -395,6 +407,7 @@ impl KeyHandle {
     /// [`ErrorKind::Lost`] if the hold has ended.
     pub(crate) fn held_condition(&self, operation: &'static str, held: &Held) -> Result<HeldEntry, Error> {
         self.check_conditional_writes(operation)?;
+
         let state = held.state();
         if !state.belongs_to(self.coordinator().engine()) {
             let detail = format!("{:?} is held through another coordinator", held.name());
@@ -403,6 +416,7 @@ impl KeyHandle {
         if state.end_reason().is_some() {
             return Err(self.lost_error(operation, held));
         }
+
         Ok(state.held_entry())
     }
 
@@ -412,6 +426,7 @@ impl KeyHandle {
         if self.coordinator().capabilities().conditional_writes {
             return Ok(());
         }
+
         let detail = "the service cannot write on condition that a lock is held";
         Err(self.error(ErrorKind::Unsupported, operation, detail))
     }

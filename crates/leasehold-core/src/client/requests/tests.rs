@@ -362,6 +362,7 @@ async fn a_shutdown_ends_waits_and_lets_requests_end() {
     let answer = Arc::new(Notify::new());
     let fixture = setup([After(answer.clone())]).await;
     let coordinator = fixture.key.coordinator().clone();
+
     let (written, waited, down, ()) = tokio::join!(
         fixture.write(),
         async {
@@ -377,6 +378,7 @@ async fn a_shutdown_ends_waits_and_lets_requests_end() {
             answer.notify_waiters();
         },
     );
+
     assert_eq!(written, Ok(RegisterWriteOutcome::Written { version: 1 }));
     assert_eq!(waited, Err(ErrorKind::Closed));
     assert!(down.is_ok(), "the shutdown waited for the write");

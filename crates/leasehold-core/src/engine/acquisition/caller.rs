@@ -279,6 +279,7 @@ impl<'a> Caller<'a> {
         backoff: &mut Backoff,
     ) -> Result<(), AttemptEnded> {
         self.deadline.resume();
+
         match error.kind() {
             BackendErrorKind::SessionLost => {
                 entry.live.liveness().end(LossReason::SessionEnded);
@@ -290,6 +291,7 @@ impl<'a> Caller<'a> {
                     stall.record(&self.acquisition.backend_error(Arc::new(error.duplicate())));
                 }
                 self.last_error = Some(error);
+
                 self.unless_stopped(entry, pin!(sleep(backoff.next_delay()))).await
             }
             _ => {

@@ -179,6 +179,7 @@ impl<'a> Waiter<'a> {
             });
             caller.unless_stopped(entry, woken).await?
         };
+
         match woken {
             Ok(WaitOutcome::First) => self.next_state = NextState::ProvenFirst,
             Ok(WaitOutcome::ReadAgain) => self.backoff = transient_backoff(&entry.live.random_source),

@@ -210,6 +210,7 @@ impl Held {
         // Read the token first, because the end of the hold cancels it too.
         let is_cancelled = self.state.stop_token().is_cancelled();
         self.check_ignoring_stop().map_err(Error::into_stopped)?;
+
         if is_cancelled {
             return Err(self.state.add_context(Error::stop_requested()));
         }

@@ -114,6 +114,7 @@ impl HoldState {
         limits: HoldLimits,
     ) -> Self {
         reporter.hold_began();
+
         Self {
             reporter,
             path: own.path.clone(),
@@ -259,10 +260,12 @@ impl HoldState {
             held_for = Some(self.since.elapsed());
             reason
         });
+
         // Report outside `get_or_init`, because a report in place may call back into this hold.
         if let Some(held_for) = held_for {
             self.reporter.hold_ended(self.attempt, self.token, held_for, self.explain(reason));
         }
+
         // Cancel the token first, so tasks woken by `ended` see it cancelled.
         fence(Ordering::SeqCst);
         if let Some(stop) = self.stop.get() {

@@ -84,6 +84,7 @@ impl Grace {
                 end
             }
         };
+
         self.give_up.run_until_cancelled(sleep_until_deadline(end)).await;
     }
 }

@@ -98,6 +98,7 @@ impl Grant {
 
         let (reply, outcome) = oneshot::channel();
         self.send(HoldCommand::Change(Box::new(patch), reply));
+
         match outcome.await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ChangeError::HoldEnded(reason))) => Err(state.error(operation, reason)),
@@ -118,6 +119,7 @@ impl Drop for Grant {
     fn drop(&mut self) {
         let state = self.held.state();
         state.mark_leaving();
+
         // Check first, so a passed deadline is recorded as a loss and not as a release.
         if state.end_reason().is_none() {
             state.end(LossReason::Released);

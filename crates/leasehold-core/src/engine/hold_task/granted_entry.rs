@@ -84,6 +84,7 @@ impl GrantedEntry {
         if let Some(requester) = &value.release_requested_by {
             self.state.request_release(requester);
         }
+
         self.value = value;
         Ok(())
     }

@@ -260,6 +260,7 @@ impl HoldTask {
     /// Changes the entry, retrying while the hold lasts.
     async fn change(&mut self, patch: EntryPatch) -> Result<(), ChangeError> {
         self.state.request_mode(patch.mode.unwrap_or(self.entry.own.mode));
+
         let outcome = tokio::select! {
             biased;
             reason = self.state.wait_ended() => Err(ChangeError::HoldEnded(reason)),
@@ -267,6 +268,7 @@ impl HoldTask {
             outcome = Box::pin(self.entry.update(patch)) => outcome,
             reason = self.end_conditions.reached() => Err(ChangeError::HoldEnded(reason)),
         };
+
         self.state.confirm_mode(self.entry.own.mode);
         outcome
     }

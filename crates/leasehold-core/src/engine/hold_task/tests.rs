@@ -81,6 +81,7 @@ async fn release_flag_written_before_a_change_is_kept() {
 async fn entry_change_with_a_lost_reply_is_applied_once() {
     let fake = FakeBackend::new();
     let guard = held(&fake).await;
+
     let before = fake.first_entry().unwrap().version;
     fake.script([UpdateFault::LoseReply]);
     set_payload(&guard, "a").await.unwrap();
@@ -88,6 +89,7 @@ async fn entry_change_with_a_lost_reply_is_applied_once() {
         (&stored_value(&fake).payload[..], fake.first_entry().unwrap().version),
         (&b"a"[..], before + 1)
     );
+
     // A release request follows, so the entry differs from the written value.
     fake.script([UpdateFault::LoseReplyThen(request_release())]);
     set_payload(&guard, "b").await.unwrap();
@@ -95,6 +97,7 @@ async fn entry_change_with_a_lost_reply_is_applied_once() {
         (&stored_value(&fake).payload[..], stored_value(&fake).release_requested_by.as_deref()),
         (&b"b"[..], Some("somebody"))
     );
+
     fake.script([UpdateFault::LoseReply]);
     let shared = EntryPatch { mode: Some(Mode::Shared), payload: Some("c".into()), claims: None };
     guard.change("downgrade", shared).await.unwrap();
@@ -102,10 +105,12 @@ async fn entry_change_with_a_lost_reply_is_applied_once() {
         (fake.first_entry().unwrap().mode, &stored_value(&fake).payload[..]),
         (Mode::Shared, &b"c"[..])
     );
+
     fake.script([UpdateFault::LoseReplyThen(edit_value(|value| value.payload = "not the holder's".into()))]);
     let exclusive = EntryPatch { mode: Some(Mode::Exclusive), ..EntryPatch::default() };
     guard.change("upgrade", exclusive).await.unwrap();
     assert_eq!(fake.first_entry().unwrap().mode, Mode::Exclusive);
+
     run_until_idle().await;
     assert!(guard.held().is_held());
     guard.release().await.unwrap();
@@ -212,6 +217,7 @@ async fn entry_changed_to_another_mode_is_a_loss() {
         let guard = hold(&fake, mode, HoldLimits::default()).await;
         fake.write(move |entry| entry.mode = written);
         run_until_idle().await;
+
         assert_eq!(!guard.held().is_held(), lost, "{mode} turned into {written}");
         if lost {
             assert_eq!(guard.held().lost().await, LossReason::EntryRemoved);
@@ -245,6 +251,7 @@ async fn concurrent_writers_of_one_entry_lose_no_update() {
         if round % 3 == 0 {
             fake.script([UpdateFault::LoseReply, UpdateFault::LoseReply]);
         }
+
         let holder = async {
             for step in 0..10_u64 {
                 set_payload(&guard, step.to_string()).await.unwrap();
@@ -255,6 +262,7 @@ async fn concurrent_writers_of_one_entry_lose_no_update() {
             pause(round / 5).await;
             admin.ask_to_release(Recipe::Mutex, "one", "somebody").await.unwrap()
         };
+
         let ((), asked) = tokio::join!(holder, asker);
         assert_eq!(asked, 1);
         assert_eq!(
@@ -262,6 +270,7 @@ async fn concurrent_writers_of_one_entry_lose_no_update() {
             (&b"9"[..], Some("somebody"))
         );
         assert_eq!(guard.held().asked_to_release().await, "somebody");
+
         guard.release().await.unwrap();
         assert_eq!(fake.first_entry(), None);
     }

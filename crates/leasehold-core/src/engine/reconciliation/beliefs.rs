@@ -90,6 +90,7 @@ impl Beliefs {
     /// Starts a new attempt, which owns its entry until the returned value is dropped.
     pub(crate) fn begin_attempt(self: &Arc<Self>) -> Ownership {
         let attempt = self.attempts.next();
+
         let mut table = self.table.lock();
         table.has_enqueued = true;
         table.owned.insert(attempt, EnqueueStatus::Confirmed);
@@ -106,6 +107,7 @@ impl Beliefs {
             table.waits.insert(number, (Wait { number, path, awaited }, wake));
             WaitRegistration { beliefs: self, number }
         };
+
         // Dropping the sender is the wake-up.
         let _ = woken.await;
     }

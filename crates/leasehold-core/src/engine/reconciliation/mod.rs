@@ -108,6 +108,7 @@ impl Reconciler {
         let liveness = self.session.liveness();
         let mut schedule = RoundSchedule::new(period(self.session.ttl()));
         let mut rounds = FuturesUnordered::new();
+
         loop {
             tokio::select! {
                 biased;
@@ -142,6 +143,7 @@ impl Reconciler {
             // The service refuses the listing, so the round reads each awaited entry.
             Err(_) => None,
         };
+
         let mut registers = BTreeMap::<_, Vec<_>>::new();
         for wait in beliefs.waits.iter().filter(|wait| matches!(wait.awaited, Awaited::Register)) {
             registers.entry(&*wait.path).or_default().push(wait);
@@ -149,6 +151,7 @@ impl Reconciler {
         // Collected first: the compiler cannot prove that a stream over closures is `Send`.
         let registers: Vec<_> =
             registers.into_iter().map(|(path, waits)| self.reload_register(path, waits)).collect();
+
         let plans = self.plan(&beliefs, listed.as_deref());
         let queues: Vec<_> = plans.into_iter().map(|(path, plan)| self.compare_queue(path, plan)).collect();
         let waits = async {
@@ -160,6 +163,7 @@ impl Reconciler {
         // An attempt that was owned before the listing has probably been withdrawn since.
         let unowned = listed.iter().flatten().filter(|entry| !beliefs.owned.contains_key(&entry.attempt));
         let removals: Vec<_> = unowned.map(|entry| self.remove_if_orphan(entry)).collect();
+
         let (compared, removed) = tokio::join!(waits, run_all(removals));
         compared.and(removed)
     }
@@ -168,6 +172,7 @@ impl Reconciler {
         if !self.beliefs.is_orphan(entry.attempt) || self.abandon.is_cancelled() {
             return Ok(());
         }
+
         // If a late enqueue creates the entry again, the next round finds it.
         self.session.queue(&entry.queue).withdraw(entry.attempt, EnqueueStatus::Confirmed).await.map(drop)
     }
@@ -188,6 +193,7 @@ impl Reconciler {
         let existing: Option<HashSet<_>> = listed.map(|all| all.iter().map(|entry| entry.attempt).collect());
         let mut plans = BTreeMap::<_, QueuePlan<'_>>::new();
         let mut on_listed = BTreeMap::<AttemptId, Vec<_>>::new();
+
         for wait in &beliefs.waits {
             let seen = match &wait.awaited {
                 Awaited::Entry(seen) => seen,
@@ -207,6 +213,7 @@ impl Reconciler {
                 _ => plans.entry(&*wait.path).or_default().to_compare.push((wait, seen)),
             }
         }
+
         // If the queue is reloaded anyway, the callers read the entries of other sessions.
         for plan in plans.values_mut() {
             if plan.outdated.iter().any(|wait| matches!(wait.awaited, Awaited::Queue)) {
@@ -215,6 +222,7 @@ impl Reconciler {
                 plan.outdated.extend(others.map(|(wait, _)| wait));
             }
         }
+
         // Only a holder waits for a version.
         on_listed.retain(|_, waits| waits.iter().any(|(_, seen)| seen.version.is_some()));
         let in_rotation = self.next_in_rotation(&on_listed);
@@ -226,6 +234,7 @@ impl Reconciler {
                 }
             }
         }
+
         plans
     }
 
@@ -258,6 +267,7 @@ impl Reconciler {
                 |seen: &SeenEntry| !found.get(&seen.attempt).is_some_and(|entry| seen.matches(entry));
             outdated.extend(to_compare.into_iter().filter(|(_, seen)| differs(seen)).map(|(wait, _)| wait));
         }
+
         if !outdated.is_empty() {
             self.reload_and_wake(queue.reload(), outdated).await;
         }
@@ -287,6 +297,7 @@ async fn read_entries(
             entries.extend(queue.entry(attempt).await?);
         }
     }
+
     Ok(entries.into_iter().map(|entry| (entry.attempt, entry)).collect())
 }
 

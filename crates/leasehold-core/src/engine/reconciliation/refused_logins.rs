@@ -53,11 +53,13 @@ impl RefusedLogins {
 #[tokio::test(start_paused = true)]
 async fn a_refusal_is_transient_for_a_ttl_and_again_after_a_gap() {
     use BackendErrorKind::{PermissionDenied, Unauthenticated, Unavailable};
+
     let logins = RefusedLogins::new(Duration::from_secs(10));
     let after = async |seconds, kind| {
         tokio::time::sleep(Duration::from_secs(seconds)).await;
         logins.tolerate::<()>(Err(BackendError::new(kind, "no"))).unwrap_err().kind()
     };
+
     assert_eq!(after(0, PermissionDenied).await, PermissionDenied);
     for (seconds, kind) in [(0, Unavailable), (9, Unavailable), (1, Unauthenticated), (10, Unavailable)] {
         assert_eq!(after(seconds, Unauthenticated).await, kind);

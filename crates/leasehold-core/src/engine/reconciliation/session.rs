@@ -213,6 +213,7 @@ impl ReconciledQueue {
 
     fn awaited(&self, target: WatchTarget) -> Awaited {
         let WatchTarget::Entry { attempt, mode, version } = target else { return Awaited::Queue };
+
         let last_read = self.last_read.lock();
         let value = match &*last_read {
             Some(read) if read.attempt == attempt && Some(read.version) == version => {
@@ -232,6 +233,7 @@ impl ReconciledQueue {
             self.inner.reload().await;
             pending().await
         };
+
         tokio::select! {
             biased;
             read = read => read,

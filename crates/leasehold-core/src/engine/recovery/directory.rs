@@ -120,10 +120,12 @@ impl Directory {
         };
         let failed =
             |error: io::Error| refused(error.to_string(), "name a directory that this user can write");
+
         let path = std::path::absolute(path).map_err(failed)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(failed)?;
         let descriptor = rustix::fs::open(&path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         let descriptor = File::from(descriptor.map_err(|error| failed(error.into()))?);
+
         let metadata = descriptor.metadata().map_err(failed)?;
         let can_others_write = metadata.mode() & WRITABLE_BY_OTHERS != 0;
         if metadata.uid() != geteuid().as_raw() && !can_others_write {
@@ -138,8 +140,10 @@ impl Directory {
             let cause = format!("the file system ({name}) may be shared with another machine");
             return Err(refused(cause, "use a local disk"));
         }
+
         let boot = boot_id().ok_or_else(|| refused("the system has no boot id".to_owned(), "mount /proc"))?;
         let mut directory = Self { path, descriptor, boot, own_id: None, own_lock: Mutex::default() };
+
         let id = random_id()?;
         let proof = if needs_record { JOB } else { PROCESS };
         match directory.create_file(&id, proof, options) {
@@ -158,8 +162,10 @@ impl Directory {
         let mut file =
             self.open_file(&format!("{id}.lock"), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
         file.try_lock()?;
+
         let line = format!("{} {proof} {}\n", self.identity(id, &file)?, options.ttl.as_secs());
         file.write_all(line.as_bytes())?;
+
         if options.include_children {
             file_lock::pass_to_children(&file)?;
         }
@@ -203,12 +209,14 @@ impl Directory {
         if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
+
         let file = self.open_file(name, OFlags::RDONLY).ok()?;
         let metadata = file.metadata().ok()?;
         if !metadata.is_file() || metadata.uid() != geteuid().as_raw() {
             return None;
         }
         let age = metadata.modified().ok()?.elapsed().unwrap_or_else(|future| future.duration());
+
         let mut text = String::new();
         let _ = (&file).take(MAX_FILE_BYTES).read_to_string(&mut text);
         let identity = self.identity(id, &file).ok()?;
@@ -268,6 +276,7 @@ fn boot_id() -> Option<String> {
         };
         std::process::Command::new(program).args(["-n", name]).output().ok()?.stdout
     };
+
     let word: String = text.into_iter().filter(u8::is_ascii_alphanumeric).map(char::from).collect();
     if word.is_empty() { None } else { Some(word) }
 }

@@ -123,6 +123,7 @@ impl Recovery {
             if self.deaths.receiver_count() == 0 {
                 self.scan_wanted.notified().await;
             }
+
             let directory = self.directory.clone();
             if let Ok(ids) = off_thread(move || Ok(directory.scan())).await {
                 let is_news = self.deaths.borrow().is_outdated_by(&ids);
@@ -160,6 +161,7 @@ impl Recovery {
         reporter: impl Fn() -> Reporter,
     ) -> Option<JoinHandle<bool>> {
         self.scan_wanted.notify_one();
+
         let deaths = self.deaths.borrow().clone();
         let path = own.path.clone();
         if deaths.ids.is_empty() || ValueFormat::of(&path) != ValueFormat::Native {
@@ -176,6 +178,7 @@ impl Recovery {
         let draining = engine.draining.clone();
         let backoff = transient_backoff(&engine.random_source);
         let reporter = reporter();
+
         Some(engine.driver.spawn(async move {
             tokio::select! {
                 biased;

@@ -87,17 +87,20 @@ fn every_history_of_five_accesses_with_four_tokens_matches_the_model() {
                 .check(hold, order)
                 .map_err(|highest| StaleToken { token: token(order), highest: token(highest) });
             assert_eq!(is, should_be, "{hold:?} {order} in {history:?}");
+
             if is.is_err() {
                 assert_eq!(fence, before, "a rejected access changes nothing");
                 rejected += 1;
             }
             assert!(before.to_string() <= fence.to_string() && before.to_bytes() <= fence.to_bytes());
             assert!(before.exclusive() <= fence.exclusive() && before.shared() <= fence.shared());
+
             // Storing and loading preserves the fence.
             assert_eq!(fence.to_string().parse(), Ok(fence));
             assert_eq!(Fence::try_from(fence.to_bytes().as_slice()), Ok(fence));
         }
     });
+
     assert!(rejected > 10_000, "{rejected} of the {} accesses", 8_usize.pow(5) * 5);
 }
 
@@ -120,6 +123,7 @@ fn four_holders(checks_reads: bool) -> Outcome {
             let mut written = 0;
             let mut read: [Option<u64>; 4] = [None; 4];
             let mut stopped = [false; 4];
+
             for &holder in steps {
                 let reads = read[holder].is_none() || holds[holder] == Shared;
                 let checked = checks_reads || !reads;
@@ -127,6 +131,7 @@ fn four_holders(checks_reads: bool) -> Outcome {
                     stopped[holder] = true;
                     continue;
                 }
+
                 match (read[holder], holds[holder]) {
                     (None, _) => read[holder] = Some(number),
                     (Some(before), Shared) => outcome.unrepeatable_reads += usize::from(before != number),
@@ -136,6 +141,7 @@ fn four_holders(checks_reads: bool) -> Outcome {
                     }
                 }
             }
+
             outcome.writes += written as usize;
             outcome.lost_updates += usize::from(number != written);
         });
@@ -173,6 +179,7 @@ fn malformed_text_and_bytes_are_rejected() {
     let text = good.to_string();
     assert_eq!(text.len(), Fence::TEXT_LEN);
     assert_eq!(text.parse(), Ok(good));
+
     let bad = [
         String::new(),
         "-".into(),
@@ -189,6 +196,7 @@ fn malformed_text_and_bytes_are_rejected() {
     for bad in bad {
         assert_eq!(bad.parse::<Fence>(), Err(ParseFenceError), "{bad:?}");
     }
+
     for length in [0, 16, 31, 33] {
         assert_eq!(Fence::try_from(vec![0; length].as_slice()), Err(ParseFenceError), "{length} bytes");
     }

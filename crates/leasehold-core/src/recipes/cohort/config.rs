@@ -63,6 +63,7 @@ impl CohortConfig {
         if self.max_time.is_zero() {
             return Some("a cohort's max_time must not be zero");
         }
+
         if !limits.min.is_zero() {
             return Some("a cohort does not support a minimum hold: the next task would not wait for it");
         }

@@ -46,6 +46,7 @@ impl CohortMaintenance {
                         // Makes the turn adopt the entry's loss reason.
                         let _ = turn.is_held();
                     }
+
                     // Wait, so the next try does not find this entry. An unconfirmed release
                     // continues in the background.
                     let _ = entry.release().await;
@@ -55,6 +56,7 @@ impl CohortMaintenance {
                     let wake_maintenance = shared.wake_maintenance.clone();
                     // Dropping the last handle and guard must release the entry during the wait.
                     drop(shared);
+
                     tokio::select! {
                         biased;
                         _ = entry.lost() => {}
@@ -76,6 +78,7 @@ impl CohortMaintenance {
                 }
             }
         }
+
         self.has_ended = true;
     }
 
@@ -96,6 +99,7 @@ impl Drop for CohortMaintenance {
         if self.has_ended {
             return;
         }
+
         if let Some(shared) = self.shared.upgrade() {
             let waiters = shared.state.lock().on_maintenance_dropped();
             let key = shared.mutex.key();
@@ -126,6 +130,7 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
             }
         }
     };
+
     let (dismissed, answer) = match acquired {
         Ok(Some(entry)) => {
             if let Some(entry) = shared.on_granted(entry, only_if_free) {

@@ -35,6 +35,7 @@ pub(super) async fn watch_contention(
         // The hold has ended, which the caller detects separately.
         _ => return std::future::pending().await,
     };
+
     let (path, attempt) = entry.state().entry();
     let queue = live.session.queue(path);
     tokio::select! {
@@ -60,6 +61,7 @@ async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) 
             }
             Err(error) => Err(error),
         };
+
         match changed {
             Ok(_) => backoff = transient_backoff(&engine.random_source),
             Err(_) => sleep(backoff.next_delay()).await,
@@ -96,6 +98,7 @@ async fn read_company(queue: &dyn Queue, own: AttemptId) -> Result<Company, Back
         seen =
             if is_alone { Company::Alone { revision: contenders.revision() } } else { Company::Contenders };
     };
+
     queue.view(QueueScope::Whole, visit).await?;
     Ok(seen)
 }

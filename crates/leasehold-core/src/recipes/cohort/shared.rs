@@ -58,6 +58,7 @@ impl CohortShared {
         if let Some(reason) = self.invalid_reason {
             return Err(error(ErrorKind::InvalidArgument, reason));
         }
+
         let only_if_free = timeout == AcquireTimeout::Immediate;
         let mut place = WaiterGuard { shared: self, ticket: None };
         let mut timer = None;
@@ -74,17 +75,20 @@ impl CohortShared {
                 Arrival::Closed => return Err(error(ErrorKind::Closed, "the coordinator is shut down")),
                 Arrival::Queued { place, start, wake } => (place, start, wake),
             };
+
             place.ticket = Some(ticket);
             if start {
                 maintenance::start(self);
             } else if wake {
                 self.wake_maintenance.notify_one();
             }
+
             let gone = || error(ErrorKind::DriverGone, &LossReason::DriverGone.to_string());
             let Some(mut answer) = answer else { return Err(gone()) };
             if timer.is_none() {
                 timer = self.start_timer(since, timeout);
             }
+
             let answered = tokio::select! {
                 biased;
                 answered = &mut answer => answered,
@@ -106,6 +110,7 @@ impl CohortShared {
     fn start_timer(&self, since: Instant, timeout: AcquireTimeout) -> Option<AbortOnDropHandle<()>> {
         let AcquireTimeout::After(timeout) = timeout else { return None };
         let deadline = deadline_after(since, timeout)?;
+
         let driver = &self.mutex.key().coordinator().engine().driver;
         // Even the creation of a `Sleep` needs a runtime.
         let timer = async move { sleep_until(deadline).await };
@@ -116,6 +121,7 @@ impl CohortShared {
         if self.state.lock().is_held() || self.others_ahead.load(Ordering::Relaxed) {
             return Ok(None);
         }
+
         let key = self.mutex.key();
         match key.coordinator().engine().connection_error() {
             Some(error) => Err(key.add_context(Error::from_backend(operation, error))),
@@ -178,9 +184,11 @@ async fn wait_for_timer(timer: &mut Option<AbortOnDropHandle<()>>) {
         if has_expired {
             return;
         }
+
         // The driver has stopped. The waiter learns this through its channel.
         *timer = None;
     }
+
     std::future::pending().await
 }
 
@@ -195,6 +203,7 @@ impl Drop for WaiterGuard<'_> {
         let Some(ticket) = self.ticket else { return };
         let Departure { waiter, wake } = self.shared.state.lock().remove_waiter(ticket);
         drop(waiter);
+
         if wake {
             self.shared.wake_maintenance.notify_one();
         }

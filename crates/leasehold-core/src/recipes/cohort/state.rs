@@ -130,6 +130,7 @@ impl CohortState {
             if is_free && tenure.allows_next_turn(&self.cohort, Instant::now()) {
                 return Arrival::Turn(tenure.begin_turn(&self.cohort));
             }
+
             // Waiters are notified of a shutdown only once, so reject later callers here.
             if tenure.is_shut_down() {
                 return Arrival::Closed;
@@ -137,9 +138,11 @@ impl CohortState {
             if only_if_free && tenure.turn.is_some() && tenure.is_held() {
                 return Arrival::Busy;
             }
+
             // The maintenance task may not know yet that the tenure must end.
             wake = tenure.turn.is_none();
         }
+
         if only_if_free && !self.waiting.is_empty() {
             return Arrival::Busy;
         }
@@ -179,6 +182,7 @@ impl CohortState {
         if !self.is_wanted(only_if_free) {
             return HandoffAction::Release(entry);
         }
+
         let tenure = self.tenure.insert(Tenure::new(entry, &self.cohort));
         match self.waiting.pop_first() {
             Some((_, waiter)) => HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort)),
@@ -195,13 +199,16 @@ impl CohortState {
             return HandoffAction::Nothing;
         }
         tenure.turn = None;
+
         let now = Instant::now();
         if !writes_resolved || !tenure.allows_next_turn(&self.cohort, now) {
             return self.end_tenure();
         }
+
         if let Some((_, waiter)) = self.waiting.pop_first() {
             return HandoffAction::GrantTurn(waiter, tenure.begin_turn(&self.cohort));
         }
+
         if self.cohort.linger.is_zero() || tenure.contended {
             return self.end_tenure();
         }
@@ -237,6 +244,7 @@ impl CohortState {
                 }
             };
         };
+
         let entry = tenure.entry.held().clone();
         let now = Instant::now();
         let is_idle = tenure.turn.is_none();
@@ -252,6 +260,7 @@ impl CohortState {
                 _ => MaintenanceAction::Exit,
             };
         }
+
         tenure.watched = is_idle;
         if !is_idle {
             return MaintenanceAction::Hold { entry, idle: None };

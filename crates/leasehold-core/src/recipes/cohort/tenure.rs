@@ -86,6 +86,7 @@ impl Tenure {
             // The maintenance task's timer is now too long. Wake the task at the next idle period.
             self.watched = false;
         }
+
         let turn = self.entry.held().new_turn(self.turns);
         self.turns += 1;
         self.turn = Some(turn.clone());
@@ -119,6 +120,7 @@ impl Tenure {
         if end.is_some_and(|end| end <= until) {
             return (end, None);
         }
+
         // Halfway leaves time for a reply, and avoids a query for every short idle period.
         let remaining = until.saturating_duration_since(self.idle_since);
         (Some(until), Some(self.idle_since + remaining / 2))

@@ -48,6 +48,7 @@ async fn turns_share_an_entry_until_there_are_too_many() {
 async fn waiting_tasks_have_their_turns_in_order() {
     let (_fake, _, mutex) = setup(CohortConfig::new()).await;
     let first = mutex.lock().await.unwrap();
+
     let (sender, mut order) = tokio::sync::mpsc::unbounded_channel();
     for number in 0..10 {
         let mutex = mutex.clone();
@@ -58,6 +59,7 @@ async fn waiting_tasks_have_their_turns_in_order() {
         });
         run_until_idle().await;
     }
+
     let entry = first.fencing_token().order();
     first.release().await.unwrap();
     for number in 0..10 {
@@ -103,6 +105,7 @@ async fn an_entry_with_an_open_write_is_not_passed_on() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let held = first.held();
+
     // The first write is resolved. The second is still open when the turn ends.
     held.state().begin_write().unwrap().resolve();
     let open = held.state().begin_write().unwrap();
@@ -111,12 +114,14 @@ async fn an_entry_with_an_open_write_is_not_passed_on() {
     let second = mutex.lock().await.unwrap();
     assert!(second.fencing_token().order() > held.fencing_token().order());
     open.resolve();
+
     // The outcome of a dropped write stays unknown.
     drop(second.state().begin_write().unwrap());
     let before = second.fencing_token();
     drop(second);
     let third = mutex.lock().await.unwrap();
     assert!(third.fencing_token().order() > before.order());
+
     third.state().begin_write().unwrap().resolve();
     let before = third.fencing_token();
     drop(third);
@@ -248,6 +253,7 @@ async fn a_shutdown_ends_the_waits_and_the_lingering() {
         async move { mutex.lock().await.map(|_| ()).unwrap_err().kind() }
     });
     run_until_idle().await;
+
     let shutdown = tokio::spawn({
         let coordinator = coordinator.clone();
         async move { coordinator.shutdown(Duration::from_secs(10)).await }
@@ -255,6 +261,7 @@ async fn a_shutdown_ends_the_waits_and_the_lingering() {
     assert_eq!(waiting.await.unwrap(), ErrorKind::Closed);
     assert!(first.is_held() && first.cancellation_token().is_cancelled());
     assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Closed);
+
     drop(first);
     shutdown.await.unwrap().unwrap();
     assert!(fake.first_entry().is_none());

@@ -66,6 +66,7 @@ impl Acquired {
         let state = &self.held.state;
         // Record an unnoticed loss before the releases end the remaining holds.
         let end = state.end(LossReason::Released);
+
         let report = match self.owner.take() {
             Some(MemberOwner::Guard(acquired)) => Some(release_all(acquired).await),
             Some(MemberOwner::Task(task)) => {
@@ -75,10 +76,12 @@ impl Acquired {
             }
             None => None,
         };
+
         if end.reason != LossReason::Released {
             let unconfirmed = report.map(|report| report.unconfirmed).unwrap_or_default();
             return Err(with_more(end.error.with_operation("release"), unconfirmed));
         }
+
         let Some(report) = report else {
             let detail = LossReason::DriverGone.to_string();
             return Err(state.add_context(Error::new(ErrorKind::Indeterminate, "release", detail)));
@@ -91,6 +94,7 @@ impl Drop for Acquired {
     fn drop(&mut self) {
         // An unnoticed loss stays a loss. The members are released after this call.
         self.held.state.end(LossReason::Released);
+
         // A task may own the members, and drop them later.
         for member in &self.held.state.holds(|_| true) {
             member.state().mark_leaving();
@@ -118,6 +122,7 @@ impl ReleaseReport {
         if lost.is_empty() && unconfirmed.len() <= tolerated {
             return Ok(());
         }
+
         let mut failures = lost.into_iter().chain(unconfirmed);
         match failures.next() {
             Some(first) => Err(with_more(first, failures)),
@@ -149,6 +154,7 @@ pub(crate) async fn release_members(
     timeout: Duration,
 ) -> ReleaseReport {
     let deadline = deadline_after(Instant::now(), timeout);
+
     // A member counts as unconfirmed until its reply arrives.
     let mut outcomes: Vec<_> = (acquired.iter())
         .map(|(label, guard)| (label.clone(), Err(guard.held().state().unconfirmed_release_error(None))))
@@ -156,6 +162,7 @@ pub(crate) async fn release_members(
     let mut releases: FuturesUnordered<_> = (acquired.into_iter().enumerate())
         .map(|(index, (_, guard))| async move { (index, guard.release().await) })
         .collect();
+
     let is_unconfirmed = |error: &Error| error.kind() != ErrorKind::Lost;
     while !releases.is_empty() {
         let unconfirmed = outcomes.iter().filter(|(_, outcome)| outcome.as_ref().is_err_and(is_unconfirmed));
@@ -170,6 +177,7 @@ pub(crate) async fn release_members(
             () = sleep_until_deadline(give_up) => break,
         }
     }
+
     outcomes.sort_by(|(a, _), (b, _)| a.cmp(b));
     let mut report = ReleaseReport { tolerated, ..ReleaseReport::default() };
     for (label, outcome) in outcomes {

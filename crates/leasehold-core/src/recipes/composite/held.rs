@@ -83,6 +83,7 @@ impl CompositeHeld {
         if !self.is_held() {
             return Duration::ZERO;
         }
+
         let mut remaining: Vec<_> =
             self.state.holds(|_| true).iter().map(|held| held.state().remaining()).collect();
         remaining.sort_unstable_by(|a, b| b.cmp(a));

@@ -134,6 +134,7 @@ impl CompositeState {
         if !has_stopped {
             self.timer.spawn(watching);
         }
+
         self.is_watched.store(true, Ordering::Release);
         &self.stop
     }
@@ -142,6 +143,7 @@ impl CompositeState {
     /// the future is dropped with its runtime.
     async fn stop_with_members(self: Arc<Self>) {
         let _stop = self.stop.drop_guard_ref();
+
         let required = self.members().into_iter().filter_map(|member| member.held());
         let stops: Vec<_> =
             required.map(|held| held.cancellation_token().cancelled_owned().boxed()).collect();
@@ -167,6 +169,7 @@ impl CompositeState {
             if let Some(end) = self.check_members() {
                 return end.error.loss().cloned().unwrap_or_else(|| end.reason.into());
             }
+
             self.ended.run_until_cancelled(any_lost(held.iter())).await;
         }
     }
@@ -178,6 +181,7 @@ impl CompositeState {
             if lasting.len() < self.required {
                 return;
             }
+
             let warnings = lasting.iter().map(|held| held.state().wait_expiring(margin).boxed());
             self.ended.run_until_cancelled(select_all(warnings)).await;
         }
@@ -202,6 +206,7 @@ impl CompositeState {
             if locked.end.is_some() {
                 return locked.end.clone();
             }
+
             let holds = locked.members.iter().filter_map(|member| member.hold.as_ref());
             let held_count = holds.filter(|held| held.state().is_held_unchecked()).count();
             let end = if held_count < self.required {
@@ -216,8 +221,10 @@ impl CompositeState {
                 update(&mut locked.members);
                 return None;
             };
+
             locked.end.get_or_insert(end).clone()
         };
+
         // Cancel `stop` first, so a task woken by `ended` sees both tokens cancelled.
         self.stop.cancel();
         self.ended.cancel();
@@ -231,14 +238,17 @@ impl CompositeState {
             .min_by_key(|(_, _, reason)| *reason == LossReason::Released)
             .expect("the hold began with enough members");
         let reason = if reason == LossReason::Released { LossReason::ShutDown } else { reason };
+
         if first.is_required {
             return End { reason, error: held.state().error("hold", reason).with_member(first.label()) };
         }
+
         let missing: Vec<_> =
             members.iter().filter(|member| !member.is_held()).map(ToString::to_string).collect();
         let left = members.len() - missing.len();
         let all = members.len();
         let detail = format!("{left} of {all} members are left; {}", missing.join("; "));
+
         let error = Error::lost("hold", held.state().explain(reason)).with_detail(detail);
         End { reason, error: self.add_context(error) }
     }

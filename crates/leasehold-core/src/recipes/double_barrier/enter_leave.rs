@@ -58,6 +58,7 @@ impl PartySnapshot {
             snapshot.entries =
                 contenders.iter().map(|contender| (contender.attempt, contender.mode)).collect();
         };
+
         queue.view(QueueScope::Whole, visit).await?;
         Ok(snapshot)
     }
@@ -102,9 +103,11 @@ impl PartyView {
         if let Some(known) = &self.cached_round {
             return Ok(known.clone());
         }
+
         let register = live.session.read(&self.register).await?;
         let version = register.as_ref().map_or(0, |register| register.version);
         let known = (version, Round::read(register.as_ref())?);
+
         self.cached_round = Some(known.clone());
         Ok(known)
     }
@@ -200,6 +203,7 @@ impl Condition for Enter {
             };
             return Ok(Some(outcome));
         }
+
         let queue = live.session.queue(&view.entry.queue);
         let snapshot = PartySnapshot::read_cached(&*queue).await?;
         if !snapshot.contains(view.entry.attempt) {
@@ -242,6 +246,7 @@ impl Condition for Enter {
                 };
             }
         }
+
         view.changed(live, &*queue, snapshot.revision, version).await?;
         Ok(None)
     }
@@ -276,6 +281,7 @@ impl Leave {
         let attempt = self.view.entry.attempt;
         let mode = leaving_mode(self.view.parties);
         let Some(entry) = queue.entry(attempt).await? else { return Ok(false) };
+
         let update = UpdateEntry { attempt, mode, value: entry.value, if_version: Some(entry.version) };
         match queue.update_entry(update).await {
             Ok(_) => Ok(true),
@@ -309,6 +315,7 @@ impl Condition for Leave {
             let exists = self.publish_again(&*queue).await?;
             return if exists { Ok(None) } else { Ok(Some(Err(BarrierFailure::Lost))) };
         }
+
         let mut peer_lost = self.record_departures(&snapshot);
         if peer_lost {
             // The queue replica may lag. A fresh read is newer than the register, so a party
@@ -316,11 +323,13 @@ impl Condition for Leave {
             let fresh = PartySnapshot::read_fresh(&*queue).await?;
             peer_lost = self.record_departures(&fresh);
         }
+
         let all_left = self.left.len() == self.round.parties.len();
         if !all_left && !peer_lost {
             self.view.changed(live, &*queue, snapshot.revision, version).await?;
             return Ok(None);
         }
+
         let phase = if all_left { RoundPhase::Done } else { RoundPhase::Broken };
         let outcome = if all_left { Ok(()) } else { Err(BarrierFailure::PeerLost) };
         match self.view.write(live, version, Round { phase, ..round }).await? {

@@ -226,6 +226,7 @@ impl DoubleBarrier {
             let detail = "the number of parties must be at least 1";
             return Err(self.key.error(ErrorKind::InvalidArgument, ENTER, detail));
         }
+
         let register = self.rounds.path(ENTER)?;
         let options =
             AcquireOptions::new(ENTER, &AlwaysGranted, entering_mode(self.parties), AcquireTimeout::Never);
@@ -238,6 +239,7 @@ impl DoubleBarrier {
             entered = self.key.wait_for(ENTER, Enter::new(view.clone())) => entered?,
             _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
+
         match entered {
             Ok(round) => Ok(DoubleBarrierGuard { barrier: self.clone(), guard, view, round }),
             Err(failure) => Err(self.error(ENTER, guard.held(), failure)),
@@ -267,6 +269,7 @@ impl DoubleBarrier {
         if entries.is_empty() {
             return Ok(());
         }
+
         let detail = "the double barrier has parties; delete it after all have left";
         Err(self.key.error(ErrorKind::InUse, operation, detail))
     }
@@ -385,12 +388,14 @@ impl DoubleBarrierGuard {
         let Self { barrier, guard, view, round } = self;
         let change = EntryPatch { mode: Some(leaving_mode(barrier.parties)), ..EntryPatch::default() };
         guard.change(LEAVE, change).await?;
+
         let outcome = tokio::select! {
             biased;
             outcome = barrier.key.wait_for(LEAVE, Leave::new(view, round)) => outcome?,
             _ = guard.held().lost() => Err(BarrierFailure::Lost),
         };
         let outcome = outcome.map_err(|failure| barrier.error(LEAVE, guard.held(), failure));
+
         // The round is over for this party, even if the release fails.
         let _released = guard.release().await;
         outcome

@@ -67,6 +67,7 @@ impl Round {
     fn decode(value: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(value).ok()?;
         let field = |name: &str| text.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+
         let phase = field("phase")?;
         let phase = [RoundPhase::Open, RoundPhase::Done, RoundPhase::Broken]
             .into_iter()
@@ -104,6 +105,7 @@ mod tests {
     fn round_decodes_after_encoding_and_foreign_values_are_rejected() {
         let ids = AttemptIds::new().unwrap();
         let register = |value: Bytes| VersionedValue { value, version: 1 };
+
         for phase in [RoundPhase::Open, RoundPhase::Done, RoundPhase::Broken] {
             for parties in [vec![], vec![ids.next()], vec![ids.next(), ids.next()]] {
                 let round = Round { number: u64::MAX - 1, phase, parties };
@@ -111,6 +113,7 @@ mod tests {
             }
         }
         assert_eq!(Round::read(None).unwrap(), Round::default());
+
         for foreign in [
             "",
             "7",
@@ -122,6 +125,7 @@ mod tests {
             let error = Round::read(Some(&register(foreign.into()))).unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Corrupt, "{foreign}");
         }
+
         let error = Round::read(Some(&register("round=1&phase=open&parties=a,b".into()))).unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Corrupt);
     }

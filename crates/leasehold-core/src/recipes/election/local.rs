@@ -70,6 +70,7 @@ impl Election {
         const OPERATION: &str = "wait_until_leader";
         let path = self.key.path(OPERATION)?;
         let coordinator = self.key.coordinator();
+
         tokio::select! {
             biased;
             () = coordinator.engine().stopped() => Err(self.key.closed_error(OPERATION)),

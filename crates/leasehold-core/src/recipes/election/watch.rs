@@ -74,12 +74,14 @@ impl Election {
         const OPERATION: &str = "leader";
         let path = self.key.path(OPERATION)?;
         let value_format = ValueFormat::of(&path);
+
         let first = self.key.read_with_retry(OPERATION, move |live| {
             let queue = live.session.queue(&path);
             async move {
                 let mut first = None;
                 queue.view(QueueScope::Whole, &mut |contenders| first = contenders.first()).await?;
                 let Some(first) = first else { return Ok(None) };
+
                 match queue.entry(first.attempt).await? {
                     Some(entry) => Ok(Some(entry)),
                     // The leader has left, and the queue replica may be stale. Ask the service.
@@ -87,6 +89,7 @@ impl Election {
                 }
             }
         });
+
         let epoch = self.key.coordinator().engine().epoch;
         Ok(first.await?.map(|entry| Candidate::new(value_format, epoch, &entry)))
     }
@@ -105,6 +108,7 @@ impl Election {
         let path = self.key.path(OPERATION)?;
         let value_format = ValueFormat::of(&path);
         let entries = self.key.entries(OPERATION, path).await?;
+
         let epoch = self.key.coordinator().engine().epoch;
         Ok(entries.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
     }
@@ -125,6 +129,7 @@ impl Election {
         let value_format = ValueFormat::of(&path);
         let coordinator = self.key.coordinator().clone();
         let states = coordinator.watch_queue(path, WatchScope::First);
+
         let name = self.key.name().clone();
         Ok(LeaderStream { name, value_format, coordinator, states, last: None })
     }
@@ -166,6 +171,7 @@ impl Stream for LeaderStream {
             let Some(entries) = ready!(this.states.poll_next(context)) else { return Poll::Ready(None) };
             let epoch = this.coordinator.engine().epoch;
             let leader = entries.first().map(|entry| Candidate::new(this.value_format, epoch, entry));
+
             if this.last.as_ref() != Some(&leader) {
                 this.last = Some(leader.clone());
                 return Poll::Ready(Some(leader));

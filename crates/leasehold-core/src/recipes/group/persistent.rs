@@ -67,9 +67,11 @@ impl PersistentMembership {
     /// Joins the group and starts the rejoin task.
     pub(super) async fn join(group: &Group, value: Bytes) -> Result<Self, Error> {
         let membership = group.join_patiently(value.clone()).await?;
+
         let (value, values) = watch::channel(value);
         let (leave, leave_request) = oneshot::channel();
         let (sender, state) = watch::channel(MembershipState::Member(membership.id()));
+
         let task = RejoinTask { group: group.clone(), values, state: sender };
         group.key.coordinator().engine().driver.spawn(task.run(membership, leave_request));
         Ok(Self { group: group.clone(), value, state, leave })
@@ -134,11 +136,13 @@ impl PersistentMembership {
     /// Dropping the future drops `work`, and leaves the group in the background.
     pub async fn with<T>(self, work: impl AsyncFnOnce(&Self) -> T) -> Result<T, Error> {
         self.check()?;
+
         let output = tokio::select! {
             biased;
             cause = self.ended() => return Err(cause),
             output = work(&self) => output,
         };
+
         // The membership may have ended during the last poll of the work.
         self.check()?;
         let _left = self.release().await;
@@ -216,6 +220,7 @@ impl RejoinTask {
                 }
                 MembershipEnd::Error(error) => return self.end(error),
             }
+
             self.state.send_replace(MembershipState::Rejoining);
             let value = self.values.borrow_and_update().clone();
             let joined = tokio::select! {
@@ -249,6 +254,7 @@ impl RejoinTask {
                 }
                 Ok::<_, Error>(())
             };
+
             tokio::select! {
                 biased;
                 reply = &mut *leave_request => return MembershipEnd::Leave(reply.ok()),

@@ -63,6 +63,7 @@ impl Stream for MemberStream {
         loop {
             let Some(entries) = ready!(self.states.poll_next(context)) else { return Poll::Ready(None) };
             let state = members(&entries, self.key.coordinator().engine().epoch);
+
             // A change of the queue may leave the members unchanged.
             if self.last.as_ref() != Some(&state) {
                 self.last = Some(state.clone());
@@ -127,6 +128,7 @@ impl Stream for GroupEventStream {
             if let Some(event) = self.pending.pop_front() {
                 return Poll::Ready(Some(event));
             }
+
             let Some(state) = ready!(self.states.poll_next_unpin(context)) else { return Poll::Ready(None) };
             self.pending = difference(&self.known, &state);
             self.known = state;
@@ -179,11 +181,13 @@ mod tests {
         };
         let [a, b, c, d] = [0, 1, 2, 3].map(|index| member(index, "a"));
         let changed = member(1, "b");
+
         assert_eq!(
             difference(&[a.clone(), b.clone(), c.clone()], &[changed.clone(), c.clone(), d.clone()]),
             [GroupEvent::Left(a.clone()), GroupEvent::Changed(changed), GroupEvent::Joined(d)]
         );
         assert_eq!(difference(&[], &[a.clone(), b.clone()]), [a.clone(), b].map(GroupEvent::Joined));
+
         let unchanged = [a];
         assert_eq!(difference(&unchanged, &unchanged), []);
     }

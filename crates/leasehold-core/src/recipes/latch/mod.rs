@@ -114,11 +114,13 @@ impl CountDownLatch {
     pub async fn count_down(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count_down";
         self.check_count(OPERATION)?;
+
         self.key
             .update(OPERATION, None, |record| {
                 if record.version == 0 {
                     return Ok(Update::Reserve);
                 }
+
                 let round = self.round(OPERATION, record)?;
                 let Some(remaining) = round.remaining.checked_sub(1) else { return Ok(Update::Keep(0)) };
                 let counted_down = LatchRound { remaining, ..round };
@@ -213,12 +215,14 @@ impl CountDownLatch {
             }
             ready(Ok(()))
         };
+
         self.key.delete_record(OPERATION, check).await
     }
 
     async fn wait_until_open(&self, operation: &'static str, timeout: AcquireTimeout) -> Result<(), Error> {
         self.check_count(operation)?;
         let path = self.key.path(operation)?;
+
         let waiter = LatchWaiter::new(self.count, self.key.random_nonce(operation)?);
         match self.key.wait_for_register_within(operation, &path, timeout, waiter).await? {
             Some(LatchWaitOutcome::Opened) => Ok(()),

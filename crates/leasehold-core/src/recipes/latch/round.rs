@@ -46,6 +46,7 @@ impl LatchRound {
     pub(super) fn decode(value: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(value).ok()?.split('&');
         let mut field = |name: &str| fields.next()?.strip_prefix(name)?.strip_prefix('=');
+
         let first = field("first")?.parse().ok()?;
         let number = field("round")?.parse().ok()?;
         let count = field("count")?.parse().ok()?;
@@ -80,6 +81,7 @@ mod tests {
         ] {
             assert_eq!(LatchRound::decode(round.encode().as_bytes()), Some(round));
         }
+
         for foreign in [
             "",
             "3",

@@ -101,9 +101,11 @@ impl RegisterCheck for LatchWaiter {
                 Reservation::Occupied | Reservation::NotHeld => return Ok(true),
             },
         };
+
         let write_id = WriteId { base_version: Some(base), nonce: self.nonce };
         let round = LatchRound::first(base, self.count);
         let value = encode_first(write_id, round.encode().as_bytes());
+
         self.reserved = Some(base);
         let write = RegisterWrite { value, if_version: Some(base), if_held: None };
         let outcome = session.write(register, write).await?;

@@ -211,6 +211,7 @@ impl MultiLock {
         let order = self.lock_order(operation)?;
         let deadline = Deadline::new(timeout);
         let mut acquired: Vec<AcquiredMember> = Vec::with_capacity(order.len());
+
         loop {
             if let Some((index, reason)) = first_lost(&acquired) {
                 if timeout == AcquireTimeout::Immediate {
@@ -221,6 +222,7 @@ impl MultiLock {
                 }
                 acquired.truncate(index);
             }
+
             let Some(next) = order.get(acquired.len()) else {
                 return Ok(deliver(&order, acquired));
             };
@@ -230,6 +232,7 @@ impl MultiLock {
                 roll_back(acquired, timeout).await;
                 return Err(busy());
             };
+
             let granted = tokio::select! {
                 biased;
                 granted = next.mutex.acquire_internal(operation, remaining) => granted,
@@ -254,12 +257,14 @@ impl MultiLock {
         if self.members.is_empty() {
             return Err(Error::new(ErrorKind::InvalidArgument, operation, "the multi-lock has no members"));
         }
+
         let mut order = Vec::with_capacity(self.members.len());
         for Member { label, mutex } in &self.members {
             let path = mutex.key().path(operation).map_err(|error| error.with_member(label))?;
             order.push(OrderedMember { label, mutex, path });
         }
         order.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
+
         let twice = |member: &OrderedMember<'_>, detail: &str| {
             let error = member.mutex.key().error(ErrorKind::InvalidArgument, operation, detail);
             Err(error.with_member(member.label))
@@ -267,6 +272,7 @@ impl MultiLock {
         if let Some(pair) = order.windows(2).find(|pair| pair[0].sort_key() == pair[1].sort_key()) {
             return twice(&pair[0], "the lock is named twice");
         }
+
         let mut labels = HashMap::with_capacity(order.len());
         for member in &order {
             let other_label = labels.insert(member.identity(), member.label);

@@ -43,6 +43,7 @@ impl Once {
             let removals = sample.iter().map(|path| self.remove_if_expired(operation, path, &times));
             join_all(removals).await.into_iter().collect::<Result<(), Error>>()
         };
+
         let engine = self.key.coordinator().engine();
         tokio::select! {
             biased;
@@ -63,6 +64,7 @@ impl Once {
                 break times;
             }
         };
+
         let mut after = String::new();
         loop {
             let page = self.key.list_registers_after(operation, KeyKind::Once, "", &after, SAMPLE_SIZE);
@@ -82,11 +84,13 @@ impl Once {
     async fn sample(&self, operation: &'static str) -> Result<Vec<KeyPath>, Error> {
         let own = self.record_path(operation)?;
         let list = |after, count| self.key.list_registers_after(operation, KeyKind::Once, "", after, count);
+
         let mut sample = list(own.last_segment(), SAMPLE_SIZE).await?;
         if sample.len() < SAMPLE_SIZE {
             let from_start = list("", SAMPLE_SIZE - sample.len()).await?;
             sample.extend(from_start.into_iter().filter(|path| *path < own));
         }
+
         sample.truncate(SAMPLE_SIZE);
         Ok(sample)
     }
@@ -96,6 +100,7 @@ impl Once {
         let coordinator = self.key.coordinator();
         let path = KeyPath::recent_times(coordinator.namespace());
         let stored = self.key.read_register(operation, &path).await?;
+
         let (host, now) = self.local_time();
         let recent = stored.as_ref().map(|stored| RecentTimes::decode(&stored.value)).unwrap_or_default();
         if let Some(next) = recent.after_completion(host, now) {
@@ -119,6 +124,7 @@ impl Once {
         times: &RecentTimes,
     ) -> Result<(), Error> {
         let Some(stored) = self.key.read_register(operation, path).await? else { return Ok(()) };
+
         let (host, now) = self.local_time();
         let Some(record) = Record::decode(&stored.value) else { return Ok(()) };
         if record.is_expired(times.trusted(host, now, &record.host)) {

@@ -82,6 +82,7 @@ impl Once {
     /// Dropping the future has no effect.
     pub async fn history(&self) -> Result<Vec<Occurrence>, Error> {
         self.record_path(HISTORY)?;
+
         let mut states = BTreeMap::new();
         for kind in [KeyKind::OnceRun, KeyKind::Once] {
             let jobs = self.listed_occurrences(kind).await?;
@@ -92,9 +93,11 @@ impl Once {
                 };
                 Ok::<_, Error>(state.map(|state| (job.occurrence, state)))
             });
+
             let found: Vec<_> = reads.buffer_unordered(CONCURRENT_READS).try_collect().await?;
             states.extend(found.into_iter().flatten());
         }
+
         let mut history: Vec<_> = states
             .into_iter()
             .map(|(name, state)| Occurrence { name: name.as_deref().map(str::to_owned), state })
@@ -121,6 +124,7 @@ impl Once {
         const OPERATION: &str = "delete";
         let path = self.record_path(OPERATION)?;
         self.runs.wait_for_withdrawals(&self.runs.path(OPERATION)?).await;
+
         let stored = self.key.read_register_confirmed(OPERATION, &path).await?;
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
         let valid_record = record.filter(|record| !self.is_expired(record));
@@ -137,10 +141,12 @@ impl Once {
                 format!("{} is running; wait for its end, or ask the runner to release", self.subject());
             return Err(self.key.error(ErrorKind::InUse, OPERATION, &detail));
         }
+
         let Some(stored) = stored else { return Ok(false) };
         if self.occurrence.is_some() {
             self.delete_pointer(OPERATION).await?;
         }
+
         let engine = self.key.coordinator().engine().clone();
         let attempt_of = |value: &_| Record::decode(value).map(|record| record.attempt);
         let version = stored.version;
@@ -172,11 +178,13 @@ impl Once {
         if self.occurrence.is_some() {
             return Ok(vec![self.clone()]);
         }
+
         let prefix = join_names(self.name(), "");
         let paths = match kind {
             KeyKind::OnceRun => self.key.list_queues(HISTORY, kind, &prefix).await?,
             _ => self.key.list_registers(HISTORY, kind, &prefix).await?,
         };
+
         let handle = |path: &KeyPath| match path.name().strip_prefix(&prefix)? {
             "" => Some(self.clone()),
             occurrence => Some(self.occurrence(occurrence)),
@@ -209,6 +217,7 @@ impl Once {
                 contenders = self.runs.contenders(Recipe::Once).await;
             }
         }
+
         let contenders = contenders.map_err(|error| self.key.add_context(error.with_operation(operation)))?;
         Ok(contenders.into_iter().next())
     }

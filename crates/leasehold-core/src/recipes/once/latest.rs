@@ -31,10 +31,12 @@ impl Once {
     /// Makes `own` the job's latest record, unless the handle has a retention or no occurrence.
     pub(super) async fn replace_latest(&self, operation: &'static str, own: &Record) -> Result<(), Error> {
         let (Some(occurrence), None) = (&self.occurrence, self.retention) else { return Ok(()) };
+
         let Pointer { path, version, target } = self.read_pointer(operation).await?;
         if let Some((attempt, previous)) = target {
             previous.begin_retention(operation, attempt, own.completed_at).await?;
         }
+
         let value = format!("{} {occurrence}", own.attempt).into();
         let write = RegisterWrite { value, if_version: Some(version), if_held: None };
         let outcome = self.key.write_register(operation, &path, write).await?;

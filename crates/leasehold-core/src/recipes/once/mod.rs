@@ -384,6 +384,7 @@ impl Once {
     ) -> Result<Completion, Error> {
         let path = self.record_path(operation)?;
         let clock = self.key.coordinator().engine().options.clock.clone();
+
         let mut first_read = None;
         let check = move |stored: Option<&VersionedValue>| {
             // A record written during the wait counts, however short its retention.
@@ -429,6 +430,7 @@ impl Once {
     /// Validates the name, the occurrence and their combination, and returns the record's path.
     fn record_path(&self, operation: &'static str) -> Result<KeyPath, Error> {
         self.key.path(operation)?;
+
         let namespace = self.key.coordinator().namespace();
         let path_of = |name: &str, what: &str| {
             KeyPath::new(namespace, KeyKind::Once, name).map_err(|error| {
@@ -436,6 +438,7 @@ impl Once {
                 self.key.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
             })
         };
+
         if let Some(occurrence) = &self.occurrence {
             path_of(occurrence, "its occurrence")?;
         }

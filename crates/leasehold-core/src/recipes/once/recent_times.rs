@@ -32,6 +32,7 @@ impl RecentTimes {
         let text = String::from_utf8_lossy(value);
         let mut lines = text.lines();
         let times = lines.next().unwrap_or_default().split(' ').filter_map(decode_time).collect();
+
         let host = |line: &str| {
             let (time, host) = line.split_once(' ')?;
             Some((decode_host(host)?, decode_time(time)?))
@@ -59,6 +60,7 @@ impl RecentTimes {
     pub(super) fn after_completion(&self, host: &str, now: SystemTime) -> Option<Self> {
         let distance = |time: &SystemTime| now.duration_since(*time).unwrap_or_else(|ahead| ahead.duration());
         let is_current = |time: &SystemTime| distance(time) < TOLERANCE / 2;
+
         let mut next = self.clone();
         let has_jumped_ahead = self.trusted(host, now, host) < now;
         if has_jumped_ahead {
@@ -67,6 +69,7 @@ impl RecentTimes {
         } else if !matches!(&self.times[..], [time] if is_current(time)) {
             next.times = vec![now];
         }
+
         let current: Vec<_> = self.hosts.iter().filter(|(_, time)| is_current(time)).collect();
         if current.len() < MAX_HOSTS && current.iter().all(|(name, _)| name != host) {
             let second =

@@ -88,6 +88,7 @@ impl Record {
             None => NEVER.to_owned(),
         };
         let host = encode_host(&self.host);
+
         let line = format!("at={at}&took={took}&expires={expires}&by={by}&host={host}\n");
         [line.as_bytes(), &self.result].concat().into()
     }
@@ -97,6 +98,7 @@ impl Record {
         let end = value.iter().position(|byte| *byte == b'\n')?;
         let line = std::str::from_utf8(&value[..end]).ok()?;
         let field = |name: &str| line.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='));
+
         Some(Self {
             completed_at: decode_time(field("at")?)?,
             duration: Duration::from_millis(field("took")?.parse().ok()?),
@@ -163,6 +165,7 @@ mod tests {
                 host: "naïve & a=b\n".to_owned(),
                 result: Bytes::from_static(b"\xff\n&={\"done\"}"),
             };
+
             assert!(record.encode().ends_with(&record.result));
             assert_eq!(Record::decode(&record.encode()), Some(record));
         }
@@ -172,6 +175,7 @@ mod tests {
     fn damaged_values_are_rejected_and_later_fields_are_ignored() {
         let valid = format!("at=1&took=2&expires=3&by={BY}&host=h&later=x\n");
         assert!(Record::decode(&valid.clone().into()).is_some());
+
         for (part, damage) in
             [("\n", ""), ("at=1", "at=x"), ("took=2", ""), ("=3", "="), (BY, "x"), ("=h", "=%FF")]
         {

@@ -67,6 +67,7 @@ impl Once {
         if let Some(done) = found.filter(|found| !self.is_expired(found)) {
             return Ok(Ok(done.into()));
         }
+
         let engine = self.key.coordinator().engine();
         let begun = engine.options.clock.now();
         let result = match run_job(engine, held, work).await {
@@ -82,6 +83,7 @@ impl Once {
             );
             return Err(self.key.error(ErrorKind::TooLarge, operation, &detail));
         }
+
         let clock = &engine.options.clock;
         let now = clock.wall_time();
         let expires_at = match self.retention {
@@ -97,6 +99,7 @@ impl Once {
             host: engine.holder.host.clone(),
             result,
         };
+
         let recorded = tokio::select! {
             biased;
             recorded = self.write_record(operation, held, record, version) => recorded?,
@@ -117,6 +120,7 @@ impl Once {
         let mut backoff = transient_backoff(&self.key.coordinator().engine().random_source);
         let path = self.record_path(operation)?;
         let entry = held.state().held_entry();
+
         let write = |version| {
             let write = RegisterWrite {
                 value: record.encode(),
@@ -126,17 +130,20 @@ impl Once {
             self.key.write_register(operation, &path, write)
         };
         let counts = |found: &Record| found.attempt == record.attempt || !self.is_expired(found);
+
         let mut in_doubt = None;
         let error = loop {
             if !held.is_held() {
                 break self.key.lost_error(operation, held);
             }
+
             let found = match write(version).await {
                 Ok(RegisterWriteOutcome::Written { .. }) => return Ok(record.clone()),
                 Ok(RegisterWriteOutcome::VersionDiffers) => self.read_record(operation).await,
                 Ok(RegisterWriteOutcome::NotHeld) => break self.key.lost_error(operation, held),
                 Err(error) => Err(error),
             };
+
             match found {
                 Ok((_, Some(found))) if counts(&found) => return Ok(found),
                 Ok((current, _)) => version = current,
@@ -148,8 +155,10 @@ impl Once {
                     _ => break error,
                 },
             }
+
             self.key.sleep(backoff.next_delay()).await;
         };
+
         // After a loss, the next runner may have completed.
         if in_doubt.is_none() && error.kind() != ErrorKind::Lost {
             return Err(error);

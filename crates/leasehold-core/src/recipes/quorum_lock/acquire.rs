@@ -47,6 +47,7 @@ pub(super) async fn acquire_and_reply(
         () = reply.closed() => return,
         response = acquisition.acquire(acquire_timeout) => response,
     };
+
     // If the receiver was dropped, the guard is dropped here and releases the lock.
     let _ = reply.send(response);
 }
@@ -148,6 +149,7 @@ impl<'a> QuorumAcquire<'a> {
         if let Some(guard) = self.take_guard() {
             return Ok(Some(guard));
         }
+
         self.roll_back().await;
         self.check_availability().map(|()| None)
     }
@@ -207,6 +209,7 @@ impl<'a> QuorumAcquire<'a> {
         self.pending = (0..self.responses.len())
             .map(|index| MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Immediate))
             .collect();
+
         let deadline = deadline_after(Instant::now(), self.lock.member_timeout);
         loop {
             let next = self.pending.next();
@@ -241,6 +244,7 @@ impl<'a> QuorumAcquire<'a> {
         self.roll_back_in_background();
         let mut order: VecDeque<_> =
             (0..self.responses.len()).filter(|index| self.responses[*index].is_reachable()).collect();
+
         while let Some(index) = order.pop_front() {
             let request = MemberRequest::new(self.lock, index, self.operation, AcquireTimeout::Never);
             let unresponsive = self.lock.members[index].wait_unresponsive(self.lock.member_timeout);
@@ -251,6 +255,7 @@ impl<'a> QuorumAcquire<'a> {
                 if !self.can_have_majority(order.len() + 1) {
                     return;
                 }
+
                 tokio::select! {
                     biased;
                     (_, granted) = &mut request => break granted,
@@ -262,6 +267,7 @@ impl<'a> QuorumAcquire<'a> {
                     () = any_lost(self.acquired.iter().map(|(_, guard)| guard.held())) => {}
                 }
             };
+
             match granted {
                 Ok(Some(guard)) => self.acquired.push((index, guard)),
                 Ok(None) => {}
@@ -295,6 +301,7 @@ impl<'a> QuorumAcquire<'a> {
         self.pending.clear();
         let acquired =
             self.acquired.drain(..).map(|(index, guard)| (self.lock.members[index].label.clone(), guard));
+
         // Unconfirmed releases continue in the background.
         let _ =
             timeout(self.lock.member_timeout, release_members(acquired.collect(), 0, Duration::MAX)).await;
@@ -324,11 +331,13 @@ impl<'a> QuorumAcquire<'a> {
     /// Fails if the try lacked a majority because of failed members, rather than busy members.
     fn check_availability(&self) -> Result<(), Error> {
         self.check_permanent_failures()?;
+
         let answered = self.count(MemberResponse::is_reachable);
         let busy = self.busy_count();
         if busy > self.tolerated_failures() || (busy > 0 && answered >= self.lock.majority()) {
             return Ok(());
         }
+
         let members = self.lock.members.len();
         let mut detail =
             format!("{answered} of {members} members answered, {} are needed", self.lock.majority());
@@ -345,6 +354,7 @@ impl<'a> QuorumAcquire<'a> {
                 MemberResponse::Granted | MemberResponse::Busy => {}
             }
         }
+
         let error =
             Error::new(ErrorKind::Unavailable, self.operation, detail).with_name(self.lock.name.clone());
         match source {

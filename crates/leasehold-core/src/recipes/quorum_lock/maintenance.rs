@@ -70,6 +70,7 @@ impl QuorumMaintenance {
         for (index, guard) in acquired {
             guards[index] = Some(guard);
         }
+
         let members = lock.members.iter().zip(&guards).map(|(member, guard)| {
             let held = guard.as_ref().map(|guard| guard.held().clone());
             CompositeMember::new(member.label.clone(), &member.mutex, held)
@@ -91,6 +92,7 @@ impl QuorumMaintenance {
         pending: FuturesUnordered<MemberRequest>,
     ) -> Self {
         let mut maintenance = Self { state, lock, acquired: Vec::new(), events: FuturesUnordered::new() };
+
         let mut missing: BTreeSet<_> = (0..acquired.len()).collect();
         for request in pending {
             missing.remove(&request.index);
@@ -141,6 +143,7 @@ impl QuorumMaintenance {
             },
             MemberEvent::Ended(index, reason) => {
                 self.acquired[index] = None;
+
                 // Check for every reason, so a loss is always reported.
                 self.state.check_members();
                 if !matches!(reason, LossReason::ForceReleased | LossReason::ShutDown) {
@@ -157,6 +160,7 @@ impl QuorumMaintenance {
         if has_ended {
             return;
         }
+
         let request = MemberRequest::new(&self.lock, index, "lock", AcquireTimeout::Never);
         let acquisition = async move {
             if !delay.is_zero() {
@@ -176,6 +180,7 @@ impl QuorumMaintenance {
             self.acquired[index] = None;
             return;
         }
+
         self.state.request_stop();
         if let Some(guard) = &self.acquired[index] {
             let lost = guard.held().lost();

@@ -190,6 +190,7 @@ impl QuorumLock {
                 mutex: coordinator.mutex(&name),
             })
             .collect();
+
         let refused = |detail: String| {
             Err(Error::new(ErrorKind::InvalidArgument, OPERATION, detail).with_name(name.clone()))
         };
@@ -197,6 +198,7 @@ impl QuorumLock {
             let count = members.len();
             return refused(format!("{count} members tolerate no failure; use at least {MIN_MEMBERS}"));
         }
+
         members.sort_by(|a, b| a.label.cmp(&b.label));
         if let Some(pair) = members.windows(2).find(|pair| pair[0].label == pair[1].label) {
             return refused(format!("two members have the label {:?}", pair[0].label));
@@ -214,6 +216,7 @@ impl QuorumLock {
                 ));
             }
         }
+
         Ok(Self { members: members.into(), name, member_timeout: MEMBER_TIMEOUT })
     }
 
@@ -342,10 +345,12 @@ impl QuorumLock {
             engine.driver.handle().spawn(async move {
                 parent.apply(acquire::acquire_and_reply(lock, operation, timeout, reply)).await;
             });
+
             if let Ok(answer) = answer.await {
                 return answer?.ok_or_else(|| Error::busy(operation).with_name(self.name.clone()));
             }
         }
+
         let gone = LossReason::DriverGone.to_string();
         Err(Error::new(ErrorKind::DriverGone, operation, gone).with_name(self.name.clone()))
     }

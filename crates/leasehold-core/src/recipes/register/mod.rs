@@ -437,6 +437,7 @@ impl<T> Register<T> {
                 if let Err(error) = waited {
                     return Some((Err(error), None));
                 }
+
                 // The view may still have the content that caused the error.
                 view = KeptView::default();
             }
@@ -451,6 +452,7 @@ impl<T> Register<T> {
             self.key.sleep(pause).await;
             failure = self.key.read_record("watch").await.err();
         }
+
         stall.end();
         Ok(())
     }
@@ -468,6 +470,7 @@ impl<T> Register<T> {
             if accepts(now) { Some(now.cloned()) } else { None }
         };
         let stored = self.key.wait_for_register(operation, &path, freshness, check).await?;
+
         let record = RegisterRecord::decode(stored.as_ref());
         let record = record.ok_or_else(|| self.key.corrupt_register(operation))?;
         Ok((stored, self.decoded(operation, &record)?))
@@ -546,6 +549,7 @@ impl<T> Register<T> {
         record: &RegisterRecord,
     ) -> Result<Option<VersionedValue<T>>, Error> {
         let Some(VersionedValue { value, version }) = record.versioned() else { return Ok(None) };
+
         let value = (self.decode)(value).map_err(|error| {
             let expected = std::any::type_name::<T>();
             let detail = format!("the value is not a valid {expected}; use the writer's type, or overwrite");

@@ -219,6 +219,7 @@ impl Admin {
             }
             Ok(())
         };
+
         register.delete_record(OPERATION, check).await
     }
 

@@ -256,6 +256,7 @@ impl<'a> Plan<'a> {
     fn rewind(&mut self) {
         let corrected = self.timeline().after(self.now);
         let former_next = std::mem::replace(&mut self.state.next, corrected);
+
         let rewound = &mut self.state.rewound;
         if let Err(position) = rewound.binary_search(&former_next) {
             rewound.insert(position, former_next);

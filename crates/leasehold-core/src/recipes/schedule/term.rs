@@ -297,6 +297,7 @@ impl<'a> Term<'a> {
                 // The read shows the leader's own writes, and its wait notices all further writes.
                 return Ok(Update::KeepUnconfirmed(planned));
             }
+
             self.unconfirmed = Some(Write { value: value.clone(), reports: plan.reports });
             Ok(Update::Write(value, planned))
         });

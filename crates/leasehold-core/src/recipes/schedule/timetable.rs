@@ -57,6 +57,7 @@ impl Timetable {
         if period > MAX_PERIOD {
             return refuse("the period must be at most 100 years");
         }
+
         Ok(Self(Rule::Every { millis: period.as_millis() as u64 }))
     }
 

@@ -70,6 +70,7 @@ pub(crate) async fn acquire(
     let AcquireOptions { operation, rule, mode, timeout, .. } = options;
     let gate_lock = gate_lock.clone();
     let deadline = Deadline::new(timeout);
+
     // Created here, so a cancellation before the task starts is also counted.
     let recorder = OutcomeRecorder::new(permits, &permits.path(operation)?);
     let gated = GatedAcquire {
@@ -82,6 +83,7 @@ pub(crate) async fn acquire(
         deadline,
         recorder,
     };
+
     let engine = permits.coordinator().engine();
     let parent = CallerSpan::current(engine.origin());
     let task = AbortOnDropHandle::new(engine.spawn(async move { parent.apply(gated.run()).await }));
@@ -128,6 +130,7 @@ impl GatedAcquire {
                 continue;
             };
             self.release_gate(gate_lock).await;
+
             match permit? {
                 Some(permit) if !permit.held().is_held() => {}
                 permit => return Ok(permit),
@@ -150,6 +153,7 @@ impl GatedAcquire {
             if self.timeout == AcquireTimeout::Immediate {
                 return Ok(None);
             }
+
             let condition = WaitForPermit { permits: self.permits.path(self.operation)?, mode: self.mode };
             let deadline = self.deadline.instant();
             let waited = self.permits.wait_for_with_deadline(self.operation, deadline, condition).await?;
@@ -190,6 +194,7 @@ impl Condition for WaitForPermit {
                 revision = contenders.revision();
             })
             .await?;
+
         if admitted {
             return Ok(Some(()));
         }

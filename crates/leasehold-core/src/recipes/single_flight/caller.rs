@@ -71,6 +71,7 @@ impl<'a> Caller<'a> {
             flight.next_ticket += 1;
             false
         });
+
         Self {
             lock,
             operation,
@@ -90,6 +91,7 @@ impl<'a> Caller<'a> {
     pub(super) async fn next_step(&mut self) -> Result<Step, Error> {
         let step = self.wait().await;
         self.stop_waiting();
+
         if let Ok(Step::Load(guard)) = &step {
             guard.mark_delivered();
             self.is_loader = true;
@@ -102,6 +104,7 @@ impl<'a> Caller<'a> {
         let mut sessions = engine.current_session.clone();
         let mut timer = pin!(expired(self.lock, self.deadline));
         let mut is_expired = self.deadline.remaining().is_none();
+
         while !engine.draining.is_cancelled() {
             let mut step = None;
             let mut task = None;
@@ -120,6 +123,7 @@ impl<'a> Caller<'a> {
                 }
                 false
             });
+
             if let Some(step) = step {
                 if events.ended_holds > self.at_last_lookup.ended_holds {
                     self.retries += 1;
@@ -127,6 +131,7 @@ impl<'a> Caller<'a> {
                 self.at_last_lookup = events;
                 return step;
             }
+
             if let Some(task) = task {
                 let lock = self.lock.clone();
                 let operation = self.operation;
@@ -134,6 +139,7 @@ impl<'a> Caller<'a> {
                 let flight = self.seat.flight.clone();
                 Requests { lock, operation, path, flight }.spawn(task);
             }
+
             tokio::select! {
                 biased;
                 () = engine.draining.cancelled() => {}
@@ -152,6 +158,7 @@ impl<'a> Caller<'a> {
     fn decide(&self, flight: &mut Flight, is_expired: bool) -> Option<Result<Step, Error>> {
         let error = |kind, detail| Some(Err(self.lock.error(kind, self.operation, detail)));
         let events = flight.events;
+
         if events.errors > self.at_start.errors {
             return flight.last_error.clone().map(|error| Err(error.with_operation(self.operation)));
         }
@@ -159,6 +166,7 @@ impl<'a> Caller<'a> {
             let detail = "two loads have failed during the wait; their callers got the errors";
             return error(ErrorKind::LoadFailed, detail);
         }
+
         let is_oldest = flight.waiters.first().is_none_or(|first| self.ticket <= *first);
         let grant = if is_oldest { flight.grant.take() } else { None };
         if let Some(guard) = grant {
@@ -171,6 +179,7 @@ impl<'a> Caller<'a> {
         if is_dropped && !awaits_running_try {
             return Some(Ok(Step::GiveUp));
         }
+
         let is_try = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
         let is_busy_try = is_try && flight.phase == Phase::Held;
         if self.has_reply(flight) && (is_expired || is_busy_try) {
@@ -179,6 +188,7 @@ impl<'a> Caller<'a> {
         if is_expired {
             return error(ErrorKind::Unavailable, "the service did not answer in time");
         }
+
         let has_ended = events.ended_holds > self.at_last_lookup.ended_holds;
         let has_hit = events.hits > self.at_last_lookup.hits;
         let should_look_up = (has_hit && !self.is_overdue()) || (has_ended && self.retries < MAX_RETRIES);

@@ -44,6 +44,7 @@ impl Condition for HolderGone {
             first = view.first();
         };
         queue.view(QueueScope::Whole, &mut visit).await?;
+
         let holder = match self.holder {
             Some(attempt) => queue.entry(attempt).await?,
             None => queue.entries().await?.into_iter().next(),

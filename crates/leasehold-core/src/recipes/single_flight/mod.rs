@@ -270,6 +270,7 @@ impl SingleFlight {
             Ok(None) => {}
             Err(error) => return Ok(Err(error)),
         }
+
         let flight = self.clone();
         let patience = Arc::<Patience>::default();
         let call =
@@ -301,6 +302,7 @@ impl SingleFlight {
             Ok(None) => {}
             Err(error) => return Ok(Err(error)),
         }
+
         self.clone().after_miss(OPERATION, path, timeout, Arc::default(), lookup, load).await
     }
 
@@ -327,6 +329,7 @@ impl SingleFlight {
                 Ok(Step::GiveUp) => Some(self.busy_error(operation)),
                 Err(error) => Some(error),
             };
+
             let found = tokio::select! {
                 biased;
                 _ = patience.wait() => return Err(self.busy_error(operation)),
@@ -340,6 +343,7 @@ impl SingleFlight {
                 Ok(None) => {}
                 Err(error) => return Ok(Err(error)),
             }
+
             if let Some(error) = failure {
                 return Err(error);
             }
@@ -359,6 +363,7 @@ impl SingleFlight {
             }
             loaded
         };
+
         let granted = Instant::now();
         let exhausted = async {
             let limit = min_time.max(*patience.wait().await);
@@ -369,6 +374,7 @@ impl SingleFlight {
             value = work_ignoring_stop(guard.held(), work) => value.map_err(|error| error.with_operation(operation))?,
             () = exhausted => return Err(self.busy_error(operation)),
         };
+
         // The value is valid even if the release fails.
         let _ = guard.release().await;
         Ok(value)

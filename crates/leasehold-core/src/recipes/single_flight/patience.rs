@@ -35,6 +35,7 @@ pub(super) async fn detach_on_drop<T: 'static>(
 ) -> T {
     let mut owner =
         DetachOnDrop { engine, call: Some(call), patience, begun, runtime: Handle::try_current().ok() };
+
     poll_fn(|context| {
         let mut call = owner.call.take().expect("an ended call is not polled");
         let poll = call.poll_unpin(context);

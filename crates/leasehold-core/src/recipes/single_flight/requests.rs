@@ -66,6 +66,7 @@ impl Requests {
             Task::Round => self.round(parent).await,
             Task::Probe => self.probe().await,
         };
+
         let mut lost_grant = None;
         self.flight.send_modify(|flight| {
             match task {
@@ -76,6 +77,7 @@ impl Requests {
                 }
                 Task::Probe => flight.is_probing = false,
             }
+
             if let Err(error) = result {
                 flight.events.errors += 1;
                 flight.last_error = Some(error);
@@ -88,6 +90,7 @@ impl Requests {
         if grant.is_none() {
             grant = self.unless_unreachable(self.wait_behind_holder(parent)).await?;
         }
+
         if let Some(grant) = grant {
             self.offer(grant).await;
         }
@@ -107,6 +110,7 @@ impl Requests {
             flight.busy_tries += 1;
             busy_tries = flight.busy_tries;
         });
+
         if busy_tries >= MAX_BUSY_TRIES {
             return parent.apply(self.acquire(AcquireTimeout::Never, None)).await;
         }
@@ -137,6 +141,7 @@ impl Requests {
                 _ => Duration::ZERO,
             };
             flight.busy_tries = 0;
+
             if !flight.waiters.is_empty() {
                 flight.grant = unwanted.take();
             }
@@ -166,6 +171,7 @@ impl Requests {
 
         let doublings = self.flight.borrow().untaken_grants.min(MAX_OFFER_DOUBLINGS);
         sleep(OFFER_TIME * 2_u32.pow(doublings)).await;
+
         let mut untaken = None;
         self.flight.send_if_modified(|flight| {
             untaken = flight.grant.take();
@@ -197,6 +203,7 @@ impl Requests {
         let mut sessions = self.lock.coordinator().engine().current_session.clone();
         let refusal =
             async { sessions.wait_for(|session| session.error.is_some()).await.ok()?.error.clone() };
+
         tokio::select! {
             biased;
             output = wait => output,

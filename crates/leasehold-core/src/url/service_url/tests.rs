@@ -82,6 +82,7 @@ fn no_password_is_ever_shown() {
     let url = ServiceUrl::parse("etcd://me:secret@a/ns?ttl=1s").unwrap();
     assert_eq!(format!("{url} {url:?}"), "etcd://me:…@a/ns ServiceUrl(etcd://me:…@a/ns)");
     assert_eq!(ServiceUrl::parse("redis://:secret@a").unwrap().to_string(), "redis://:…@a");
+
     for bad in [
         "etcd://me:secret%FF@a",
         "etcd:/me:secret@a",
@@ -109,6 +110,7 @@ fn password_can_come_from_outside_the_url() {
         let mut url = ServiceUrl::parse(text).unwrap();
         url.read_password().map(|()| url)
     };
+
     let text = std::env::var("PATH").unwrap();
     let url = read("etcd://me@a?password_env=PATH").unwrap();
     assert_eq!(url.user_and_password().unwrap(), Some(("me", (&text).into())));
@@ -116,6 +118,7 @@ fn password_can_come_from_outside_the_url() {
     assert!(!format!("{url} {url:?}").contains(&text));
     assert_eq!(read("redis://a?password_env=PATH").unwrap().password(), Some(&(&text).into()));
     assert_eq!(read("etcd://me:pw@a").unwrap().password(), Some(&"pw".into()));
+
     for bad in [
         "etcd://me:secret@a?password_env=PATH",
         "etcd://me@a?password_env=PATH&password_file=/x",
@@ -128,6 +131,7 @@ fn password_can_come_from_outside_the_url() {
         assert!(!error.to_string().contains(&text), "{error}");
     }
     assert!(fails("etcd://me@a?password_env=X").contains("password_env"), "the option was not taken");
+
     let mut url = ServiceUrl::parse("a://b?x_env=PATH&y=2&z=1&z_file=/x").unwrap();
     assert_eq!(url.take_secret("x").unwrap(), Some((&text).into()));
     assert_eq!(url.take_secret("y").unwrap(), Some("2".into()));
@@ -254,11 +258,13 @@ proptest! {
             ("option", whole("etcd", "u", "n", &format!("{junk}%FF=1"))),
             (junk.as_str(), whole("etcd", "u", "n", &format!("{junk}=1"))),
         ];
+
         for (part, url) in spoiled {
             let error = fails(&url);
             prop_assert!(error.contains(part), "{}: {}", url, error);
             prop_assert!(!error.contains(&secret), "{}", error);
         }
+
         let alone = ServiceUrl::parse(&whole("etcd", "", "n", "")).unwrap();
         let error = alone.user_and_password().unwrap_err().to_string();
         prop_assert!(error.contains("no user") && !error.contains(&secret), "{}", error);

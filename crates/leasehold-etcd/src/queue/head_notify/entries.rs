@@ -156,6 +156,7 @@ impl WaiterTable {
         if own.is_confirmed() && own.order != notification.head.order {
             return false;
         }
+
         own.predecessor = Predecessor::AtHead(notification.successors);
         self.waiters.mark_changed(&notification.head.attempt, wake_list);
         true

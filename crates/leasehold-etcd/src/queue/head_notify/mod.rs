@@ -169,12 +169,14 @@ impl HeadWaiters {
             may_have_missed_notification: false,
         });
         self.entry_added.notify_waiters();
+
         if !state.running {
             state.running = true;
             state.failure = None;
             let key = self.layout.notification_key(attempt.session_nonce());
             tokio::spawn(self.clone().run(key));
         }
+
         PendingEnqueue { head_waiters: self, attempt, confirmed: false, needs_key: state.key_revision == 0 }
     }
 
@@ -225,16 +227,19 @@ impl HeadWaiters {
         visit: VisitContenders<'_>,
     ) -> Result<(), BackendError> {
         tokio::task::coop::consume_budget().await;
+
         loop {
             if let Some(seen) = self.cached_contenders(attempt)? {
                 visit(&seen);
                 return Ok(());
             }
+
             let _listing = self.listing_lock.lock().await;
             if self.cached_contenders(attempt)?.is_none() {
                 let known = self.state.lock().newest_order();
                 let listing =
                     listing::list(&self.replica_context.connection, READ_QUEUE, self.layout.prefix()).await?;
+
                 // A restored server has an older revision, but its listing is still complete.
                 let revision = keys::revision(listing.revision).unwrap_or_default().max(known);
                 let entries = self.layout.entries(&listing);
@@ -273,12 +278,14 @@ impl HeadWaiters {
                 changed.await;
             }
         };
+
         let watched = async {
             sleep(NOTIFICATION_TIMEOUT).await;
             let Some((slot, order)) = self.locate_entry(own, seen.attempt) else {
                 self.mark_deleted(own, seen.attempt);
                 return Ok(());
             };
+
             let key = self.layout.entry_key(slot);
             let is_urgent = seen.version.is_none();
             entry_watch::watch(&self.replica_context, &key, order, is_urgent, |version| {
@@ -286,12 +293,14 @@ impl HeadWaiters {
                 true
             })
             .await?;
+
             // The same transaction may have written a notification, and the two events can arrive
             // in either order.
             sleep(NOTIFICATION_GRACE).await;
             self.mark_deleted(own, seen.attempt);
             Ok(())
         };
+
         tokio::pin!(notified);
         tokio::select! {
             biased;
@@ -365,6 +374,7 @@ impl HeadWaiters {
             {
                 waiter.predecessor = Predecessor::Unknown;
             }
+
             // Wake even if this session withdrew the entry, because `forget` wakes no task.
             state.waiters.mark_changed(&own, wake_list);
         });
@@ -400,6 +410,7 @@ impl PendingEnqueue<'_> {
             // The key was written together with the entry, or later.
             state.key_revision = state.key_revision.max(revision);
         }
+
         let Some(own) = state.entries.get_mut(&self.attempt) else { return };
         let was_confirmed = own.is_confirmed();
         own.order = order;

@@ -103,13 +103,16 @@ mod tests {
         let slot = KeySlot { class: EntryClass::Exclusive, session: 7, number: 3 };
         let entries: Vec<EntryRef> =
             (1..40).map(|order| EntryRef { attempt: ids.next(), slot, order }).collect();
+
         for successors in [0, 1, MAX_SUCCESSORS] {
             let notification =
                 HeadNotification { head: entries[0], successors: entries[1..=successors].to_vec() };
             assert_eq!(decode(&encode(notification.head, &notification.successors)), Some(notification));
         }
+
         let long = decode(&encode(entries[0], &entries[1..])).expect("extra successors are omitted");
         assert_eq!(long.successors, entries[1..=MAX_SUCCESSORS]);
+
         let attempt = entries[0].attempt;
         let falling = encode(entries[1], &entries[..1]);
         for bad in [

@@ -30,6 +30,7 @@ impl HeadWaiters {
             failure = self.watch_notifications(&key) => failure,
             key_revision = self.wait_until_idle() => return self.delete_notification_key(&key, key_revision).await,
         };
+
         self.update_state(|state, wake_list| {
             state.running = false;
             state.failure = Some(failure);
@@ -61,6 +62,7 @@ impl HeadWaiters {
         let mut turn = Some(self.replica_context.pacer.turn(self.wait_for_waiter()).await);
         let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
         let mut subscription = self.replica_context.watch_mux.watch(range);
+
         loop {
             match subscription.next().await {
                 Some(WatchEvent::Resync) => {
@@ -115,6 +117,7 @@ impl HeadWaiters {
                 .await?;
         let entries = self.layout.entries(&listing);
         let Some((head, behind)) = entries.split_first() else { return Ok(()) };
+
         // An unregistered entry of this session uses the replica. Notifying it would loop forever.
         let is_own = head.attempt.session_nonce() == stray.session_nonce();
         if is_own && !self.state.lock().entries.contains_key(&head.attempt) {
@@ -135,6 +138,7 @@ impl HeadWaiters {
         if revision == 0 {
             return;
         }
+
         let layout = &self.layout;
         let queue_is_empty = Compare::create_revision(layout.prefix(), CompareOp::Equal, 0);
         let queue_is_empty = queue_is_empty.with_range(keys::prefix_end(layout.prefix()));
@@ -175,6 +179,7 @@ impl HeadWaiters {
                     Instant::now() + LINGER
                 }
             };
+
             sleep_until(until).await;
         }
     }

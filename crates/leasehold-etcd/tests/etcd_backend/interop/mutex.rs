@@ -19,6 +19,7 @@ const SOON: Duration = Duration::from_secs(20);
 async fn clients_exclude_each_other_and_token_is_the_revision() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let (mutex, admin) = foreign_mutex_with_admin(&server).await;
+
     let mut last = 0;
     for _ in 0..20 {
         let guard = mutex.try_lock().await.expect("Go has released the lock");
@@ -26,15 +27,18 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
         last = guard.fencing_token().order();
         assert_eq!(request(&mut go, &format!("try {PATH}")).await, "busy");
         guard.release().await.unwrap();
+
         let revision: u64 = go.request(&format!("try {PATH}"), "locked ").await.parse().unwrap();
         assert!(revision > last);
         last = revision;
         assert!(is_busy(mutex.try_lock().await));
+
         let [holder] = &admin.contenders(Recipe::Mutex, PATH).await.unwrap()[..] else {
             panic!("expected a single holder")
         };
         assert!(holder.holds() && holder.details.is_none());
         assert_eq!(holder.fencing_token.order(), revision);
+
         assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
         met.add_acquisitions(2);
     }
@@ -49,12 +53,14 @@ async fn no_increment_is_lost_between_both() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
     std::fs::write(&file, "0").unwrap();
+
     let mut peers = Vec::new();
     for _ in 0..2 {
         let mut peer = go(&server).await;
         peer.send(&format!("increment {PATH} {} {times}", file.display())).await;
         peers.push(peer);
     }
+
     let shared = foreign_path(&server).await;
     let mut tasks = JoinSet::new();
     // Two tasks of the same session must also exclude each other.
@@ -71,6 +77,7 @@ async fn no_increment_is_lost_between_both() {
             }
         });
     }
+
     tasks.join_all().await;
     for peer in &mut peers {
         assert_eq!(peer.line().await.as_deref(), Some("done"));

@@ -20,11 +20,13 @@ async fn leaders_are_seen_by_both_sides() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, "nobody");
+
     let leadership = election.clone().value("ours").campaign().await.unwrap();
     let order = leadership.fencing_token().order();
     assert_eq!(request(&mut go, &format!("leader {PATH}")).await, format!("leader ours {order}"));
     leadership.set_value("ours-2").await.unwrap();
     go.request(&format!("observe {PATH} ours-2"), "observed ").await;
+
     // Go waits behind leasehold.
     go.send(&format!("campaign {PATH} theirs")).await;
     leadership.release().await.unwrap();
@@ -32,11 +34,13 @@ async fn leaders_are_seen_by_both_sides() {
     let leader = election.leader().await.unwrap().expect("Go leads");
     assert_eq!(leader.value(), "theirs");
     assert_eq!(leader.fencing_token().order(), revision);
+
     assert_eq!(request(&mut go, &format!("proclaim {PATH} theirs-2")).await, "proclaimed");
     let mut leaders = election.watch().unwrap();
     let seen =
         async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != "theirs-2") {} };
     timeout(SOON, seen).await.unwrap();
+
     let standing = tokio::spawn(async move { election.clone().value("ours-3").campaign().await.unwrap() });
     assert_eq!(request(&mut go, &format!("resign {PATH}")).await, "resigned");
     let leadership = timeout(SOON, standing).await.unwrap().unwrap();
@@ -49,6 +53,7 @@ async fn leaders_are_seen_by_both_sides() {
 async fn leadership_alternates_with_go() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap().value("ours");
+
     let mut leadership = election.campaign().await.unwrap();
     for _ in 0..handover_rounds() {
         let last = leadership.fencing_token().order();
@@ -57,12 +62,14 @@ async fn leadership_alternates_with_go() {
         leadership.release().await.unwrap();
         let revision: u64 = go.expect("leading ").await.parse().unwrap();
         assert!(last < revision);
+
         let standing = tokio::spawn({
             let election = election.clone().value("ours");
             async move { election.campaign().await.unwrap() }
         });
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         assert!(!standing.is_finished());
+
         assert_eq!(request(&mut go, &format!("resign {PATH}")).await, "resigned");
         leadership = timeout(SOON, standing).await.unwrap().unwrap();
         assert!(revision < leadership.fencing_token().order());
@@ -158,6 +165,7 @@ async fn lock_alternates_with_the_etcd_lock_api() {
     let (mutex, admin) = foreign_mutex_with_admin(&server).await;
     let mut client = Client::connect([server.endpoint()], None).await.unwrap();
     let lease = client.lease_grant(600, None).await.unwrap().id();
+
     for _ in 0..handover_rounds() {
         let guard = mutex.lock().await.unwrap();
         let mut locking = client.clone();
@@ -166,6 +174,7 @@ async fn lock_alternates_with_the_etcd_lock_api() {
         });
         until_there_are_two(async || admin.contenders(Recipe::Mutex, PATH).await.unwrap().len()).await;
         assert!(!theirs.is_finished());
+
         guard.release().await.unwrap();
         let theirs = timeout(SOON, theirs).await.unwrap().unwrap();
         assert!(is_busy(mutex.try_lock().await));
@@ -184,6 +193,7 @@ async fn leadership_alternates_with_the_etcd_election_api() {
     let client = Client::connect([server.endpoint()], None).await.unwrap();
     let lease = client.lease_client().grant(600, None).await.unwrap().id();
     let mut calls = client.election_client();
+
     for turn in 0..handover_rounds() {
         let value = format!("ours-{turn}");
         let leadership = election.clone().value(value.clone()).campaign().await.unwrap();
@@ -191,10 +201,12 @@ async fn leadership_alternates_with_the_etcd_election_api() {
         let seen = seen.kv().expect("ours leads");
         assert_eq!(seen.value(), value.as_bytes());
         assert_eq!(seen.create_revision().cast_unsigned(), leadership.fencing_token().order());
+
         let mut standing = client.election_client();
         let theirs = tokio::spawn(async move { standing.campaign(PATH, "theirs", lease).await.unwrap() });
         until_there_are_two(async || election.candidates().await.unwrap().len()).await;
         assert!(!theirs.is_finished());
+
         leadership.release().await.unwrap();
         let theirs = timeout(SOON, theirs).await.unwrap().unwrap();
         let key = theirs.leader().expect("it leads");
@@ -203,10 +215,12 @@ async fn leadership_alternates_with_the_etcd_election_api() {
             (&leader.value()[..], leader.fencing_token().order()),
             (&b"theirs"[..], key.rev().cast_unsigned())
         );
+
         let proclaims = ProclaimOptions::new().with_leader(key.clone());
         calls.proclaim("theirs-2", Some(proclaims)).await.unwrap();
         assert_eq!(election.leader().await.unwrap().expect("it leads").value(), "theirs-2");
         assert!(is_busy(election.clone().value("ours").try_campaign().await));
+
         calls.resign(Some(ResignOptions::new().with_leader(key.clone()))).await.unwrap();
         met.add_acquisitions(2);
     }

@@ -14,6 +14,7 @@ async fn check_paused_holders_are_ended(database: &Database, endpoint: &str) {
         let old = connect(endpoint, "app").await;
         run(&old, &claim(pause, token(1), false)).await;
         run(&old, &(begin(level, pause, token(1), false) + WRITE)).await;
+
         let mut copy = None;
         let mut statement = None;
         match pause {
@@ -27,6 +28,7 @@ async fn check_paused_holders_are_ended(database: &Database, endpoint: &str) {
             }
             _ => {}
         }
+
         soon(run(&new, &claim(pause, token(2), false))).await;
         drop((copy, statement));
         assert!(old.batch_execute("COMMIT").await.is_err(), "{pause}");
@@ -53,6 +55,7 @@ async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
     // The words of these tokens have different signs.
     let older = FencingToken::new(0, (1 << 31) + 5, 0);
     let newer = token(1 << 32);
+
     for (has_claimed, old_shared, new_shared) in [
         (true, true, false),
         (true, false, true),
@@ -67,6 +70,7 @@ async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
             run(&old, &claim(name, older, old_shared)).await;
         }
         run(&old, &begin(LEVELS[0], name, older, old_shared)).await;
+
         soon(run(&new, &fence(name, newer, new_shared))).await;
         assert!(old.batch_execute("COMMIT").await.is_err(), "{name}");
     }
@@ -77,6 +81,7 @@ async fn a_valid_holder_is_never_ended() {
     let database = Database::start().await;
     let first = database.connect().await;
     let second = database.connect().await;
+
     for (name, inside, waiting, expected) in [
         ("an older token", (token(3), false), (token(2), false), Err("LH001")),
         ("an older epoch", (FencingToken::new(1, 1, 0), false), (token(1 << 40), false), Err("LH001")),
@@ -88,6 +93,7 @@ async fn a_valid_holder_is_never_ended() {
             run(&first, &claim(name, inside.0, inside.1)).await;
         }
         run(&first, &(begin(LEVELS[0], name, inside.0, inside.1) + WRITE)).await;
+
         let commit = async {
             database.until_gate_waits(2).await;
             run(&first, "COMMIT").await;
@@ -96,6 +102,7 @@ async fn a_valid_holder_is_never_ended() {
         let (claimed, ()) = tokio::join!(second.batch_execute(&claim), commit);
         assert_eq!(claimed.as_ref().map_err(sqlstate).copied(), expected, "{name}");
     }
+
     assert_eq!(count(&second, "ledger").await, 5);
 }
 

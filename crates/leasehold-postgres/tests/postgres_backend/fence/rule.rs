@@ -10,6 +10,7 @@ use super::*;
 async fn check_rule(client: &Client) {
     let seed = fastrand::u64(..);
     let mut random = fastrand::Rng::with_seed(seed);
+
     for history in 0..30 {
         let name = format!("n{history}");
         let level = LEVELS[history % 3];
@@ -20,6 +21,7 @@ async fn check_rule(client: &Client) {
                 FencingToken::new(epoch, random.choice([0, 9, 10, 1 << 63]).unwrap(), random.u32(..2));
             let shared = random.bool();
             let expected = if shared { model.check_shared(token) } else { model.check_exclusive(token) };
+
             let outcome = async {
                 if level != LEVELS[0] || random.bool() {
                     let arguments = [
@@ -31,6 +33,7 @@ async fn check_rule(client: &Client) {
                 }
                 client.batch_execute(&begin(level, &name, token, shared)).await
             };
+
             let outcome = outcome.await.map_err(|error| {
                 let reply = error.as_db_error().unwrap();
                 StaleToken::from_sql_error(reply.code().code(), reply.message())

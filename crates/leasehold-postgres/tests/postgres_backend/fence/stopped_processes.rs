@@ -65,6 +65,7 @@ async fn holder() {
     let mutex = leasehold::connect_lazy(&etcd).unwrap().mutex(&table);
     let client = connect(&postgres, "app").await;
     let mut holder = Holder { client, table, level, is_fenced: is_fenced == "true" };
+
     loop {
         let Ok(guard) = mutex.lock().await else { continue };
         let token = guard.fencing_token();
@@ -77,6 +78,7 @@ async fn holder() {
             }
             Ok(())
         };
+
         if let Err(error) = work.await {
             assert!(["LH001", "40001", "57P01", "closed"].contains(&sqlstate(&error)), "{error:?}");
             holder.client = connect(&postgres, "app").await;
@@ -91,6 +93,7 @@ async fn lost_updates(database: &Database, etcd: &EtcdServer, level: &str, is_fe
     let columns = r#"number int, token text COLLATE "C", pid int, id int GENERATED ALWAYS AS IDENTITY"#;
     run(admin, &format!("CREATE TABLE {table} ({columns}); GRANT ALL ON {table} TO app")).await;
     run(admin, &format!("CREATE INDEX ON {table} (number); CREATE INDEX ON {table} (token)")).await;
+
     let url = format!("etcd://{}?ttl=2s", etcd.endpoint());
     let arguments = [&url, &database.server.endpoint(), table, level, &is_fenced.to_string()];
     let workers = [(); 3].map(|()| Worker::start_test("fence::stopped_processes::holder", &arguments));
@@ -102,6 +105,7 @@ async fn lost_updates(database: &Database, etcd: &EtcdServer, level: &str, is_fe
         let repeated = format!("SELECT count(*) - count(DISTINCT number) FROM {table}");
         admin.query_one(&repeated, &[]).await.unwrap().get::<_, i64>(0)
     };
+
     let mut stops = 0;
     loop {
         // The last holder has time for its late write.
@@ -110,22 +114,26 @@ async fn lost_updates(database: &Database, etcd: &EtcdServer, level: &str, is_fe
         if lost().await > 0 || (is_fenced && is_long_enough) || stops == MAX_STOPS_WITHOUT_FENCE {
             break;
         }
+
         let newest = format!("SELECT token, pid FROM {table} ORDER BY token DESC LIMIT 1");
         let newest = admin.query_one(&newest, &[]).await.unwrap();
         let token: &str = newest.get(0);
         let pid: i32 = newest.get(1);
         let holder = workers.iter().find(|worker| worker.pid() == pid.try_into().ok()).unwrap();
+
         sleep(Duration::from_micros(fastrand::u64(..50_000))).await;
         holder.pause();
         until_more(&format!("{table} WHERE token > '{token}'"), 1).await;
         holder.resume();
         stops += 1;
     }
+
     if is_fenced {
         let falling =
             format!("(SELECT token < lag(token) OVER (ORDER BY id) AS falls FROM {table}) AS t WHERE falls");
         assert_eq!(count(admin, &falling).await, 0, "{level}: an older token wrote after a newer token");
     }
+
     eprintln!("{level}: {stops} stops, {} commits, {} lost", count(admin, table).await, lost().await);
     lost().await
 }

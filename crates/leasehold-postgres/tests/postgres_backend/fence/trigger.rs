@@ -15,9 +15,11 @@ async fn only_a_transaction_with_the_exclusive_token_can_write() {
     let trigger = "CREATE TRIGGER fenced BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON ledger
         FOR EACH STATEMENT EXECUTE FUNCTION leasehold.require_fence('a')";
     run(&database.admin, trigger).await;
+
     let client = database.connect().await;
     let fenced = fence("a", token(1), false);
     let unrelated = fence("b", token(1), false);
+
     for write in WRITES {
         for before in [
             "BEGIN".to_owned(),
@@ -30,6 +32,7 @@ async fn only_a_transaction_with_the_exclusive_token_can_write() {
             run(&client, &before).await;
             assert_eq!(failure(&client, write).await, "LH004", "{before}; {write}");
         }
+
         run(&client, &format!("BEGIN; {fenced}; {unrelated}; {write}; COMMIT")).await;
     }
 }

@@ -59,6 +59,7 @@ impl Cluster {
         if let Some(hint) = self.discovered.lock().redirect.take() {
             return Ok(hint);
         }
+
         let ranges = self.slots(dialer, what, limit).await?;
         let found = ranges.into_iter().find(|range| (range.from..=range.to).contains(&self.slot));
         let Some(range) = found else {
@@ -78,6 +79,7 @@ impl Cluster {
         limit: Duration,
     ) -> Result<Vec<Host>, BackendError> {
         let ranges = self.slots(dialer, what, limit).await?;
+
         let mut seen = HashSet::new();
         let mut primaries = Vec::new();
         for range in ranges {
@@ -141,6 +143,7 @@ async fn query_slots(dialer: &Dialer, what: &str, node: &Endpoint) -> Result<Vec
         let message = format!("{what}: Redis at {node} is not a cluster node");
         BackendError::new(BackendErrorKind::InvalidConfig, message).with_source(error)
     })?;
+
     let mut ranges = parse_slots(dialer.advertised_name(node), answer).ok_or_else(|| corrupt(what))?;
     ranges.sort_unstable_by_key(|range| range.from);
     Ok(ranges)
@@ -214,11 +217,13 @@ mod tests {
             slot_reply(201, 300, Value::Nil, 3),
             slot_reply(301, 16_383, text(""), 4),
         ]);
+
         let primaries: Vec<String> = parse_slots("fe80::1", answer)
             .unwrap()
             .into_iter()
             .map(|range| range.primary.to_string())
             .collect();
+
         assert_eq!(primaries, ["10.0.0.1:1", "[::1]:2", "[fe80::1]:3", "[fe80::1]:4"]);
         assert_eq!(parse_slots("a:1", Value::Array(vec![Value::Array(vec![Value::Int(1)])])), None);
         assert_eq!(parse_slots("a:1", text("x")), None);
@@ -228,6 +233,7 @@ mod tests {
     async fn a_moved_redirect_is_used_once() {
         let dialer = Dialer::new(RedisConfig::cluster(["127.0.0.1:1"])).unwrap();
         let cluster = Cluster::new("leasehold");
+
         for (refusal, hint) in
             [("MOVED 1 b:2", "b:2"), ("MOVED 1 :3", "a:3"), ("MOVED 1 fe80::1:4", "[fe80::1]:4")]
         {
@@ -237,6 +243,7 @@ mod tests {
             let error = cluster.primary(&dialer, "test", limit).await.unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Unavailable, "no server listens there");
         }
+
         cluster.on_moved("a:1", "MOVED");
         assert_eq!(cluster.discovered.lock().redirect, None);
     }

@@ -31,6 +31,7 @@ pub(super) async fn majority_response<T: PartialEq>(
     let deadline = Instant::now() + limit;
     let mut tallies = Vec::new();
     let mut failure = None;
+
     loop {
         let is_first = tallies.is_empty() && failure.is_none();
         let reply = if is_first {
@@ -108,17 +109,21 @@ mod tests {
     async fn silent_and_failing_servers_are_skipped() {
         use BackendErrorKind::Unavailable;
         let silent = || pending().boxed();
+
         let began = Instant::now();
         assert_eq!(majority_response([silent(), responds("one"), silent()], LIMIT).await.unwrap(), "one");
         assert_eq!(began.elapsed(), LIMIT);
+
         assert_eq!(
             majority_response([fails(Unavailable), responds("one"), fails(Unavailable)], LIMIT)
                 .await
                 .unwrap(),
             "one"
         );
+
         let slow = tokio::time::sleep(LIMIT * 2).then(|()| responds("late")).boxed();
         assert_eq!(majority_response([silent(), slow], LIMIT).await.unwrap(), "late");
+
         let no_servers: [BoxFuture<Result<&str, _>>; 0] = [];
         let error = majority_response(no_servers, LIMIT).await.unwrap_err();
         assert_eq!(error.kind(), Unavailable);

@@ -54,6 +54,7 @@ impl Topology {
         let begun = Instant::now();
         // A silent sentinel or node must not use up the whole timeout.
         let candidates = self.primary(dialer, what, limit / 3).await?;
+
         let connecting = candidates.connect(|endpoint| self.open(dialer, what, &candidates, endpoint));
         let (endpoint, opened) = if matches!(self, Self::Single) {
             connecting.await?
@@ -83,6 +84,7 @@ impl Topology {
             }
             Self::Single | Self::Sentinel(_) => vec![self.primary(dialer, what, limit / 2).await?],
         };
+
         let inspect = |host: Endpoints| async move {
             let (endpoint, opened) =
                 host.connect(|endpoint| self.open(dialer, what, &host, endpoint)).await?;
@@ -110,19 +112,23 @@ impl Topology {
         endpoint: Endpoint,
     ) -> Result<OpenClient, BackendError> {
         let opened = dialer.open(what, &endpoint).await?;
+
         // Without a choice, the check only costs time: a Redis replica refuses writes or redirects.
         // But sentinels may still name an old primary after its demotion.
         if candidates.known().len() == 1 && !matches!(self, Self::Sentinel(_)) {
             return Ok(opened);
         }
+
         let info = opened.request(redis::cmd("INFO").arg("replication")).await;
         let info = info.map_err(|error| backend_error(what, &endpoint, error, Idempotency::ReadOnly))?;
         let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
+
         // A sentinel has no role. The check of the settings rejects it with a better error.
         let mut roles = info.lines().filter_map(|line| line.strip_prefix("role:"));
         if roles.all(|role| role.trim() == "master") {
             return Ok(opened);
         }
+
         let remedy = match self {
             Self::Single => "name the primary, or its sentinels by redis+sentinel://",
             Self::Sentinel(_) => "a failover may be under way; see what the sentinels say of their primary",
@@ -163,9 +169,11 @@ pub(super) async fn check_single_primary(
         let is_rival = other.primary && other.run_id != settings.run_id;
         if is_rival { Some(endpoint) } else { None }
     };
+
     let others = host.known().into_iter().filter(|endpoint| endpoint != chosen);
     let rivals = join_all(others.map(|endpoint| timeout(limit, rival(endpoint)))).await;
     let Some(rival) = rivals.into_iter().flatten().flatten().next() else { return Ok(()) };
+
     // Transient: a former primary is reconfigured soon after its restart.
     let error = unavailable(format!("{what}: Redis at {chosen} and at {rival} are both primaries"));
     Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or take it out of the name"))

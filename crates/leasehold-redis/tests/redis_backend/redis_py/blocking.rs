@@ -47,6 +47,7 @@ async fn a_thread_and_python_keep_each_other_out() {
 async fn work_is_notified_of_loss_and_panic_releases_the_key() {
     let server = server().await;
     assert!(on_a_thread(&server, |lock| lock.with(|held| held.is_held()).unwrap()).await);
+
     let (locked, is_locked) = tokio::sync::oneshot::channel();
     let endpoint = server.endpoint();
     let working = tokio::task::spawn_blocking(move || {
@@ -56,10 +57,12 @@ async fn work_is_notified_of_loss_and_panic_releases_the_key() {
         })
     });
     soon(is_locked).await.unwrap();
+
     server.command(&["DEL", KEY]).await;
     let error = soon(working).await.unwrap().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
     assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
+
     let panicking = on_a_thread(&server, |lock| {
         let panicked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             lock.with(|_| panic!("panic under the lock")).unwrap();

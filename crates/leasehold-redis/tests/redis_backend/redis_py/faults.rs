@@ -108,13 +108,16 @@ async fn a_silent_server_loses_the_hold_before_the_key_expires() {
     let lock = lock(&proxy.endpoint()).await;
     let mut python = python(&server, 0).await;
     let guard = lock.lock().await.unwrap();
+
     proxy.black_hole();
     python.send(&format!("acquire {KEY} 10 10")).await;
     assert_eq!(soon(guard.lost()).await, LossReason::DeadlinePassed);
+
     // All queries from here on happen after the loss.
     assert!(remaining_ms(&server).await > 0, "the loss is reported before the key expires");
     assert!(!guard.is_held());
     assert_eq!(python.line().await.as_deref(), Some("got"));
+
     // The delayed renewals and the release must not affect Python's key.
     proxy.heal();
     assert!(guard.release().await.unwrap_err().loss_reason().is_some());
@@ -156,17 +159,20 @@ async fn a_hundred_waiters_of_one_process_poll_as_one() {
     let server = server().await;
     let holder = lock(&server.endpoint()).await.ttl(LONG_TTL).lock().await.unwrap();
     let lock = lock(&server.endpoint()).await.ttl(LONG_TTL);
+
     let mut waiters = JoinSet::new();
     for _ in 0..WAITERS {
         let lock = lock.clone();
         waiters.spawn(async move { lock.lock().await.unwrap().release().await.unwrap() });
     }
     sleep(Duration::from_millis(500)).await;
+
     let before = server.command_calls("evalsha").await;
     sleep(Duration::from_secs(1)).await;
     let polls = server.command_calls("evalsha").await - before;
     // A single waiter polls, every 50 to 100 ms.
     assert!((3..=25).contains(&polls), "{polls}");
+
     holder.release().await.unwrap();
     // Each release notifies the next waiter. Polling would take at least 5 s.
     timeout(Duration::from_secs(4), waiters.join_all()).await.expect("local waiters are notified");
@@ -182,6 +188,7 @@ async fn the_guard_behaves_like_every_guard() {
         let ttl = if disturbance == Disturbance::Loss { TTL * 3 } else { LONG_TTL };
         let mut trial = GuardTrial::new(disturbance);
         trial.add(async |name| Lock::lock(&client.lock(name).ttl(ttl)).await).await;
+
         match disturbance {
             Disturbance::None => {
                 assert_free_after_each_drop(async || client.lock("tried").try_lock().await).await
@@ -189,6 +196,7 @@ async fn the_guard_behaves_like_every_guard() {
             Disturbance::Loss => drop(server.command(&["FLUSHALL"]).await),
             Disturbance::Silence => proxy.black_hole(),
         }
+
         for reason in trial.finish().await {
             assert_eq!(reason, LossReason::EntryRemoved);
         }

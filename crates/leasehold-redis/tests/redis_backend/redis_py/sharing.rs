@@ -69,12 +69,14 @@ async fn no_increment_is_lost_across_many_clients() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("number");
     std::fs::write(&path, "0").unwrap();
+
     let mut pythons = Vec::new();
     for _ in 0..2 {
         let mut python = python(&server, 0).await;
         python.send(&format!("increment {KEY} {} {TIMES}", path.display())).await;
         pythons.push(python);
     }
+
     let mut tasks = JoinSet::new();
     for _ in 0..2 {
         // The two tasks of a client queue locally. The clients poll.
@@ -94,6 +96,7 @@ async fn no_increment_is_lost_across_many_clients() {
         }
     }
     soon(tasks.join_all()).await;
+
     for python in &mut pythons {
         assert_eq!(python.line().await.as_deref(), Some("incremented"));
     }
@@ -107,10 +110,12 @@ async fn waiter_respects_python_extend_and_reacquire() {
     let server = server().await;
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;
+
     assert_eq!(request(&mut python, &format!("acquire {KEY} 0.4 0")).await, "got");
     assert_eq!(request(&mut python, "extend 0.6").await, "True");
     let extended = remaining_ms(&server).await;
     assert!((700..=1_000).contains(&extended), "{extended}");
+
     let start = Instant::now();
     let waiting = tokio::spawn({
         let lock = lock.clone();
@@ -118,9 +123,11 @@ async fn waiter_respects_python_extend_and_reacquire() {
     });
     sleep(Duration::from_millis(500)).await;
     assert!(!waiting.is_finished(), "the extension outlasts the original TTL");
+
     assert_eq!(request(&mut python, "reacquire").await, "True");
     let guard = soon(waiting).await.unwrap();
     assert!(start.elapsed() > Duration::from_millis(850), "{:?}", start.elapsed());
+
     // Python sees that it no longer owns the key.
     assert_eq!(request(&mut python, "owned").await, "False");
     for command in ["extend 5", "reacquire", "release"] {
@@ -152,10 +159,12 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
     let server = server().await;
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;
+
     for noticed in [true, false] {
         let guard = lock.lock().await.unwrap();
         server.command(&["DEL", KEY]).await;
         assert_eq!(request(&mut python, &format!("acquire {KEY} 30 0")).await, "got");
+
         if noticed {
             let start = Instant::now();
             assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
@@ -164,10 +173,12 @@ async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
             let work = guard.run_ignoring_stop(std::future::pending::<()>()).await.unwrap_err();
             assert_eq!(work.loss_reason(), Some(LossReason::EntryRemoved), "{work}");
         }
+
         let error = guard.release().await.unwrap_err();
         assert!(error.loss_reason().is_some(), "{error}");
         assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
         assert!(error.to_string().contains(KEY), "{error}");
+
         assert_eq!(request(&mut python, "owned").await, "True");
         assert_eq!(request(&mut python, "release").await, "released");
     }

@@ -19,16 +19,20 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture:
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!guard.is_asked_to_release());
+
     let who = "ops: deployment & more = %\n";
     assert_eq!(admin.admin().ask_to_release(Recipe::Mutex, "one", who).await.expect("asked"), 1);
     assert_eq!(soon("the request arrives", guard.asked_to_release()).await, who);
     assert!(guard.is_asked_to_release() && guard.is_held() && !guard.cancellation_token().is_cancelled());
+
     assert_eq!(admin.admin().ask_to_release(Recipe::Mutex, "one", "somebody else").await.expect("asked"), 1);
     let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     let asked = listed[0].details.as_ref().and_then(|details| details.asked_to_release.as_deref());
     assert_eq!(asked, Some(who), "the first requester is kept");
+
     assert_eq!(guard.run_ignoring_stop(async { 7 }).await.expect("the holder may continue"), 7);
     assert!(!waiting.is_finished());
+
     guard.release().await.expect("released");
     let next = granted("the next is granted", waiting).await;
     assert!(next.is_held() && !next.is_asked_to_release(), "the next holder was not asked");
@@ -39,6 +43,7 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture:
 pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = fixture.node().await;
+
     for round in 0..5 {
         let guard = node.mutex("one").lock().await.expect("locked");
         assert_eq!(
@@ -48,6 +53,7 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: 
         );
         assert_eq!(soon("the request arrives", guard.asked_to_release()).await, "a test");
         guard.release().await.expect("released");
+
         let guard = node.mutex("one").lock().await.expect("locked");
         let admin = admin.admin().grace(TEST_TIMEOUT);
         let asking = admin.force_release(Recipe::Mutex, "one", "a test");
@@ -55,10 +61,12 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: 
             guard.asked_to_release().await;
             guard.release().await
         };
+
         let (broken, released) = soon("the request arrives", async { futures::join!(asking, hearing) }).await;
         released.expect("released");
         assert_eq!(broken.expect("answered"), Released::ByHolder, "{round}");
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -89,10 +97,12 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture
     let admin = fixture.node().await;
     let observer = fixture.observer().await;
     let queue = observer.queue("one");
+
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
         let attempt = queue.entries().await.expect("listed").first().expect("the entry exists").attempt;
         let read = async || queue.entry(attempt).await.expect("read").expect("the entry exists");
+
         let writing = async {
             for number in 0..WRITES {
                 loop {
@@ -109,10 +119,12 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture
                 tokio::task::yield_now().await;
             }
         };
+
         let asking = async { admin.admin().ask_to_release(Recipe::Mutex, "one", "a test").await };
         let ((), asked) =
             soon("the updates and the request complete", async { futures::join!(writing, asking) }).await;
         assert_eq!(asked.expect("asked"), 1);
+
         let value = read().await.value;
         let text = std::str::from_utf8(&value).expect("text");
         let fields: BTreeSet<_> = text.split('&').map(str::to_owned).collect();
@@ -120,10 +132,12 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture
             assert!(fields.contains(&format!("w{number}=x")), "round {round}: {text}");
         }
         assert!(fields.contains("asked=a%20test"), "round {round}: {text}");
+
         assert_eq!(soon("the request arrives", guard.asked_to_release()).await, "a test");
         assert!(guard.is_held());
         guard.release().await.expect("released");
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -148,17 +162,20 @@ pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixtur
 pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = node.admin();
+
     assert_eq!(node.admin().contenders(Recipe::Mutex, "free").await.expect("listed"), []);
     assert_eq!(node.admin().ask_to_release(Recipe::Mutex, "free", "a test").await.expect("answered"), 0);
     assert_eq!(
         node.admin().force_release(Recipe::Mutex, "free", "a test").await.expect("answered"),
         Released::WasFree
     );
+
     let gone: EntryId = new_attempt().to_string().parse().expect("an id");
     let asked = admin.ask_entry_to_release(Recipe::Mutex, "free", gone, "a test").await;
     assert!(!asked.expect("answered"));
     let released = admin.force_release_entry(Recipe::Mutex, "free", gone, "a test").await;
     assert_eq!(released.expect("answered"), Released::WasFree);
+
     for bad in ["", "a\0b", &"x".repeat(MAX_NAME_BYTES + 1)] {
         let errors = [
             node.admin().contenders(Recipe::Mutex, bad).await.map(drop).expect_err("refused"),
@@ -167,6 +184,7 @@ pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: 
         ];
         assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidName; 3]);
     }
+
     let guard = node.mutex("held").lock().await.expect("locked");
     let long = "x".repeat(MAX_NAME_BYTES + 1);
     let errors = [
@@ -174,6 +192,7 @@ pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: 
         node.admin().force_release(Recipe::Mutex, "held", &long).await.map(drop).expect_err("refused"),
     ];
     assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidArgument; 2]);
+
     assert_eq!(node.admin().ask_to_release(Recipe::Mutex, "held", &long[1..]).await.expect("asked"), 1);
     assert_eq!(soon("the full requester name arrives", guard.asked_to_release()).await, long[1..]);
     guard.release().await.expect("released");

@@ -17,20 +17,24 @@ pub(super) async fn an_asked_holder_ends_its_work(fixture: Fixture) {
     let other = fixture.node().await;
     // Allow enough time for a busy machine.
     let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
+
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
+
     let working = async {
         assert_eq!(guard.asked_to_release().await, "a test");
         tokio::time::sleep(Duration::from_millis(20)).await;
         assert!(guard.is_held() && !waiting.is_finished(), "the holder may finish its work");
         guard.release().await.expect("released");
     };
+
     let asking = admin.force_release(Recipe::Mutex, "one", "a test");
     let (released, ()) = soon("the lock is released", async { futures::join!(asking, working) }).await;
     assert_eq!(released.expect("released"), Released::ByHolder);
     assert_eq!(held.lost().await, LossReason::Released);
+
     release_when_granted("the next is granted", waiting).await;
     fixture.wait_until_empty().await;
 }
@@ -45,25 +49,30 @@ pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let admin = fixture.node().await;
+
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let working = spawn(async move { (guard.run_ignoring_stop(std::future::pending::<()>()).await, guard) });
+
     let admin = admin.admin().grace(Duration::ZERO);
     let broken = admin.force_release(Recipe::Mutex, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
+
     let (worked, guard) = joined("the work is dropped", working).await;
     let loss = soon("the loss is reported", held.lost()).await;
     assert!(loss.released_by() == Some("a test") || loss == LossReason::EntryRemoved, "{loss}");
     assert_eq!(worked.expect_err("lost").loss(), Some(&loss));
     assert!(!held.is_held());
+
     let next = granted("the next is granted", waiting).await;
     assert!(next.fencing_token() > held.fencing_token());
     let error = guard.release().await.expect_err("lost");
     assert_eq!(error.loss(), Some(&loss));
     assert!(next.is_held() && next.fencing_token() > held.fencing_token());
     next.release().await.expect("released");
+
     let again = soon("its session lives", node.mutex("one").lock()).await.expect("locked");
     assert!(again.is_held());
     again.release().await.expect("released");
@@ -75,17 +84,21 @@ pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = fixture.node().await;
     let mut killable = fixture.killable_node().await;
+
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(node.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let entry = ids(&admin, "one").await[0];
+
     killable.kill();
     // The TTL is long, so expiry cannot free the lock.
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
+
     let next = granted("the next is granted", waiting).await;
     assert!(next.fencing_token() > guard.fencing_token());
+
     let again = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test").await.expect("answered");
     assert_eq!(again, Released::WasFree, "only the dead holder's entry is targeted");
     assert!(next.is_held());
@@ -99,17 +112,21 @@ pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
     let node = fixture.direct_node().await;
     let admin = fixture.direct_node().await;
     let guard = cut.mutex("one").lock().await.expect("locked");
+
     fixture.service.cut().await;
     let admin = admin.admin().grace(Duration::from_millis(50));
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
+
     let next = soon("the next is granted", node.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token(), "the higher token fences off the old holder");
+
     fixture.service.heal().await;
     let reason = soon("the loss is reported", guard.lost()).await;
     assert_ne!(reason, LossReason::Released);
     assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
     assert!(next.is_held(), "the stale release does not affect the new holder");
+
     next.release().await.expect("released");
     acquire_and_release("the old holder can lock again", cut.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
@@ -121,17 +138,20 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
     let other = fixture.node().await;
     let observer = fixture.observer().await;
     let admin = fixture.node().await.admin();
+
     for round in 0..ROUNDS {
         let guard = node.mutex("one").lock().await.expect("locked");
         let token = guard.fencing_token();
         let waiting = spawn_lock(other.mutex("one"));
         observer.wait_for_len("one", 2).await;
         let entry = ids(&node, "one").await[0];
+
         // The release and the forced release take turns in starting first.
         let head_start = Duration::from_micros(100 * round as u64);
         let is_asked = round % 4 < 2;
         let admin = admin.clone().grace(if is_asked { TEST_TIMEOUT } else { Duration::ZERO });
         let by_entry = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test");
+
         let released = async {
             if round % 2 == 0 {
                 tokio::time::sleep(head_start).await;
@@ -144,6 +164,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
             }
             by_entry.await
         };
+
         let (released, broken) = soon("both end", async { futures::join!(released, broken) }).await;
         let broken = broken.expect("answered");
         match &released {
@@ -154,6 +175,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
             }
             Err(error) => panic!("round {round}: {error}"),
         }
+
         let next = granted("the next is granted", waiting).await;
         assert!(next.fencing_token() > token);
         let listed = other.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
@@ -162,6 +184,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
         assert!(next.is_held(), "round {round}: the next holder is not affected");
         next.release().await.expect("the lock is still held");
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -170,20 +193,24 @@ pub(super) async fn a_waiter_is_removed_and_queues_again(fixture: Fixture) {
     let observer = fixture.observer().await;
     let one = fixture.node().await;
     let other = fixture.node().await;
+
     let held = node.mutex("one").lock().await.expect("locked");
     let first = spawn_lock(one.mutex("one"));
     observer.wait_for_len("one", 2).await;
     let second = spawn_lock(other.mutex("one"));
     observer.wait_for_len("one", 3).await;
+
     let before = ids(&node, "one").await;
     let removed = before[1];
     let released = node.admin().force_release_entry(Recipe::Mutex, "one", removed, "a test").await;
     assert_eq!(released.expect("removed"), Released::ByForce);
+
     wait_until("the waiter enqueues again", async || ids(&node, "one").await.len() == 3).await;
     let after = ids(&node, "one").await;
     assert_eq!(after[..2], [before[0], before[2]], "the others stay in their places");
     assert!(!before.contains(&after[2]), "the waiter has a new entry at the end");
     assert!(held.is_held());
+
     held.release().await.expect("released");
     let next = granted("the second waiter is granted", second).await;
     assert!(!first.is_finished());

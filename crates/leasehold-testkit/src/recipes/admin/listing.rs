@@ -23,6 +23,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     let holder = named("first & = %").await;
     let waiter = named("").await;
     let admin = fixture.node().await;
+
     let begin = SystemTime::now() - Duration::from_secs(1);
     let guard = holder.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(waiter.mutex("one"));
@@ -34,6 +35,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     assert_eq!((first.mode, second.mode), (Mode::Exclusive, Mode::Exclusive));
     assert_eq!(first.fencing_token, guard.fencing_token());
     assert!(second.fencing_token > first.fencing_token && second.entry != first.entry);
+
     for (contender, purpose) in [(first, "first & = %"), (second, "")] {
         let details = contender.details.as_ref().expect("created by leasehold");
         assert_eq!(details.holder, HolderInfo::this_process().with_purpose(purpose));
@@ -42,6 +44,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
         assert_eq!((&details.asked_to_release, &details.released_by_force), (&None, &None));
         assert!(details.value.is_empty());
     }
+
     assert_eq!(
         holder.admin().contenders(Recipe::Mutex, "one").await.expect("listed").len(),
         2,
@@ -53,6 +56,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
     assert_eq!(listed[0].fencing_token, next.fencing_token(), "the grant does not change the token");
+
     next.release().await.expect("released");
     assert_eq!(admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed"), []);
     fixture.wait_until_empty().await;
@@ -67,6 +71,7 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let reading = spawn_read(lock.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 4).await;
+
     let admin = node.admin();
     let listed = admin.contenders(Recipe::RwLock, "one").await.expect("listed");
     let standings: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.state)).collect();
@@ -75,6 +80,7 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     let holds = ContenderState::Holding;
     let waits = ContenderState::Waiting;
     assert_eq!(standings, [(shared, holds), (shared, holds), (exclusive, waits), (shared, waits)]);
+
     assert_eq!(
         admin.contenders(Recipe::Mutex, "one").await.expect("listed"),
         [],
@@ -85,11 +91,13 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     for reader in &readers {
         assert_eq!(soon("both readers receive the request", reader.asked_to_release()).await, "a test");
     }
+
     let broken = admin.grace(Duration::ZERO).force_release(Recipe::RwLock, "one", "a test").await;
     assert_eq!(broken.expect("broken"), Released::ByForce);
     for reader in &readers {
         assert_ne!(soon("the loss is reported to both readers", reader.lost()).await, LossReason::Released);
     }
+
     let writer = granted("the writer is next", writing).await;
     assert!(writer.is_held() && !writer.is_asked_to_release() && !reading.is_finished());
     writer.release().await.expect("released");
@@ -139,6 +147,7 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
     let node = fixture.node().await;
     let admin = node.admin();
     assert_eq!(admin.names(Recipe::Mutex, "").await.expect("listed"), Vec::<String>::new());
+
     let names = ["cache", "cache/a", "cache/ä b", "cachet", "..", "%2F", "/", "Cache/a", "锁"];
     let mut guards = Vec::new();
     for name in names {
@@ -147,18 +156,21 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
     let reader = node.rw_lock("cache/read").read().await.expect("locked");
     let left = node.mutex("cache/left").lock().await.expect("locked");
     left.release().await.expect("released");
+
     let mut all = names;
     all.sort_unstable();
     assert_eq!(admin.names(Recipe::Mutex, "").await.expect("listed"), all);
     assert_eq!(admin.names(Recipe::Mutex, "cache/").await.expect("listed"), ["cache/a", "cache/ä b"]);
     assert_eq!(admin.names(Recipe::Mutex, "cachet").await.expect("listed"), ["cachet"]);
     assert_eq!(admin.names(Recipe::Mutex, "/").await.expect("listed"), ["/"]);
+
     assert_eq!(admin.names(Recipe::RwLock, "").await.expect("listed"), ["cache/read"]);
     for recipe in
         Recipe::ALL.iter().copied().filter(|recipe| ![Recipe::Mutex, Recipe::RwLock].contains(recipe))
     {
         assert_eq!(admin.names(recipe, "").await.expect("listed"), Vec::<String>::new(), "{recipe}");
     }
+
     drop((guards, reader));
     fixture.wait_until_empty().await;
 }
@@ -166,6 +178,7 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
 pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     let node = fixture.node().await;
     let observer = fixture.observer().await;
+
     // Insert foreign data next to the entries, and an entry with a foreign value.
     fixture.service.insert_foreign_data(&fixture.path("one")).await;
     let foreign = fixture.list_keys().await;
@@ -175,6 +188,7 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     observer.queue("one").enqueue(entry).await.expect("placed");
     let waiting = spawn_lock(node.mutex("one"));
     observer.wait_for_len("one", 2).await;
+
     let listed = node.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     let [foreign_client, ours] = &listed[..] else { panic!("two: {listed:?}") };
     assert_eq!(
@@ -183,6 +197,7 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     );
     assert!(foreign_client.to_string().contains("not in leasehold's format"), "{foreign_client}");
     assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
+
     assert_fails_for(
         node.admin().ask_to_release(Recipe::Mutex, "one", "a test").await,
         ErrorKind::Corrupt,
@@ -193,6 +208,7 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
         2,
         "nothing was changed"
     );
+
     let released = node.admin().force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
     release_when_granted("the next is granted", waiting).await;

@@ -27,6 +27,7 @@ pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     let entry = async || mutex.lock().await.expect("locked").fencing_token().order();
     let first_entry = entry().await;
+
     for round in 0..300 {
         let guard = soon("the previous round has released the lock", mutex.lock()).await.expect("locked");
         let leaving = spawn({
@@ -36,10 +37,12 @@ pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
         if round % 2 == 0 {
             tokio::task::yield_now().await;
         }
+
         let behind = spawn({
             let mutex = mutex.clone();
             async move { mutex.lock().await.expect("locked").release().await }
         });
+
         match round % 5 {
             0 => guard.release().await.expect("released"),
             // Drop on a thread without a runtime.
@@ -49,6 +52,7 @@ pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
         joined("the cancelled task ends", leaving).await;
         joined("the next task gets its turn", behind).await.expect("released");
     }
+
     assert_eq!(entry().await, first_entry, "all turns used the same entry");
     drop(mutex);
     fixture.wait_until_empty().await;
@@ -74,8 +78,10 @@ pub(super) async fn nothing_is_left_behind(fixture: Fixture) {
             });
         }
     }
+
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
+
     let mutex = fixture.node().await.mutex("one");
     acquire_and_release("the lock is free", mutex.lock()).await;
     fixture.wait_until_empty().await;

@@ -21,6 +21,7 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
     const MAX_TURNS: u32 = 5;
     let node = fixture.node().await;
     let observer = fixture.observer().await;
+
     for linger in [Duration::ZERO, LONG] {
         let mutex =
             node.mutex("one").cohort(CohortConfig::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
@@ -42,22 +43,26 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
                     }
                 });
             }
+
             for _ in 0..10 {
                 // Enqueue the outside contender only once the cohort is taking turns.
                 turn_count.mark_unchanged();
                 soon("a turn begins", turn_count.changed()).await.expect("the sender is alive");
                 let other =
                     ForeignEntry::enqueue(observer.queue_of(KeyKind::Mutex, "one"), Mode::Exclusive).await;
+
                 let before = *turn_count.borrow();
                 soon("the outside contender reaches the head", other.wait_until_first()).await;
                 let waited = *turn_count.borrow() - before;
                 assert!(waited <= MAX_TURNS, "waited for {waited} turns");
                 other.remove().await;
             }
+
             enough.store(true, Ordering::SeqCst);
             soon("the workers end", workers.join_all()).await;
         }
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -66,6 +71,7 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixt
     let other = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     let plain = other.mutex("one");
+
     let mut last = None;
     for round in 0..10 {
         let guard = mutex.lock().await.expect("locked");
@@ -75,10 +81,12 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixt
             // In every second round, let the lock linger for a while first.
             sleep(Duration::from_millis(100)).await;
         }
+
         let guard = soon("the cohort releases", plain.lock()).await.expect("locked");
         last = Some(guard.fencing_token());
         guard.release().await.expect("released");
     }
+
     // A task of the same process outside the cohort also ends the lingering.
     drop(mutex.lock().await.expect("locked"));
     acquire_and_release("the cohort releases", node.mutex("one").lock()).await;
@@ -89,9 +97,11 @@ pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
+
     drop(mutex.lock().await.expect("locked"));
     assert_eq!(other.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("answered"), 1);
     fixture.wait_until_empty().await;
+
     // The task with the turn receives the request. The hold ends with this turn, even if tasks
     // wait.
     let guard = mutex.lock().await.expect("locked");
@@ -99,10 +109,12 @@ pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
     assert_eq!(other.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("answered"), 1);
     assert_eq!(soon("the holder receives the request", guard.asked_to_release()).await, "a test");
     assert!(guard.is_held() && guard.is_asked_to_release());
+
     let asked = guard.fencing_token();
     guard.release().await.expect("released");
     let next = granted("the wait goes on", waiting).await;
     assert!(next.fencing_token().order() > asked.order() && !next.is_asked_to_release());
+
     drop((next, mutex));
     fixture.wait_until_empty().await;
 }
@@ -111,12 +123,14 @@ pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(fixture: Fixtu
     const MAX_TIME: Duration = Duration::from_millis(600);
     let node = fixture.node().await;
     let mutex = node.mutex("one").cohort(CohortConfig::new().max_time(MAX_TIME).linger(LONG));
+
     let lingers = async {
         loop {
             let before = mutex.lock().await.expect("locked").fencing_token();
             sleep(MAX_TIME * 2).await;
             let after = mutex.lock().await.expect("locked").fencing_token();
             assert!(after > before);
+
             // If the service replies too late, the cohort correctly releases the lock. Try again
             // then.
             if after.order() == before.order() {
@@ -125,6 +139,7 @@ pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(fixture: Fixtu
         }
     };
     soon("the check for other contenders returns in time", lingers).await;
+
     drop(mutex);
     fixture.wait_until_empty().await;
 }

@@ -15,6 +15,7 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
     let mut workers = JoinSet::new();
     let cohorts =
         [CohortConfig::new().max_turns(4), CohortConfig::new().max_turns(7).linger(Duration::from_millis(5))];
+
     for (node, cohort) in cohorts.into_iter().enumerate() {
         let mutex = fixture.node().await.mutex("one").cohort(cohort);
         for _ in 0..TASKS {
@@ -35,6 +36,7 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
             });
         }
     }
+
     let sharing = soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 2 * TASKS * ROUNDS);
     assert!(sharing.contains(&Some(0)) && sharing.contains(&Some(1)), "a cohort had no local handover");
@@ -45,11 +47,13 @@ pub(super) async fn a_lock_that_lingers_takes_no_request(fixture: Fixture) {
     let (node, counts) = fixture.counting_node().await;
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     let checker = ExclusionChecker::default();
+
     for _ in 0..500 {
         let guard = mutex.lock().await.expect("locked");
         checker.hold_briefly(&guard).await;
         guard.release().await.expect("released");
     }
+
     let mut workers = JoinSet::new();
     for _ in 0..50 {
         let mutex = mutex.clone();
@@ -61,6 +65,7 @@ pub(super) async fn a_lock_that_lingers_takes_no_request(fixture: Fixture) {
         });
     }
     soon("all workers finish", workers.join_all()).await;
+
     assert_eq!(checker.hold_count(), 1000);
     assert_eq!((counts.enqueues(), counts.withdrawals()), (1, 0), "all turns used the same entry");
     drop(mutex);

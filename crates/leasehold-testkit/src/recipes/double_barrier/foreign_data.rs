@@ -16,21 +16,25 @@ pub(super) async fn foreign_data_and_spurious_wake_ups_let_no_party_pass(fixture
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     fixture.service.insert_foreign_data(&fixture.path_of(KIND, "one")).await;
     let foreign = fixture.list_keys().await;
     let first = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;
+
     // Parties with a different count are refused, but each wakes the waiting party.
     for _ in 0..5 {
         assert_fails(other.double_barrier("one", 9).enter().await, ErrorKind::Mismatch);
     }
     assert!(!first.is_finished(), "no second party has arrived");
+
     let [first, second] = expect_let_in([first, spawn_enter(&other, 2)]).await;
     let out = spawn_leave(first);
     for _ in 0..5 {
         assert_fails(other.double_barrier("one", 9).enter().await, ErrorKind::Mismatch);
     }
     assert!(!out.is_finished() && second.is_held(), "a party is still inside");
+
     joined("out", spawn_leave(second)).await.expect("left");
     joined("out", out).await.expect("left");
     wait_until("foreign data is unchanged", async || fixture.list_keys().await == foreign).await;
@@ -59,9 +63,11 @@ pub(super) async fn invalid_or_differing_party_counts_are_refused(fixture: Fixtu
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     assert_fails_for(node.double_barrier("one", 0).enter().await, ErrorKind::InvalidArgument, "one");
     assert_fails(node.double_barrier("", 1).enter().await, ErrorKind::InvalidName);
     fixture.wait_until_empty().await;
+
     let first = spawn_enter(&node, 3);
     observer.wait_for_len_of(KIND, "one", 1).await;
     let error = joined("refused", spawn_enter(&other, 2)).await.expect_err("another number");
@@ -69,8 +75,10 @@ pub(super) async fn invalid_or_differing_party_counts_are_refused(fixture: Fixtu
     assert!(error.to_string().contains('3') && error.to_string().contains('2'), "{error}");
     observer.wait_for_len_of(KIND, "one", 1).await;
     assert!(!first.is_finished(), "the first party is not affected");
+
     abort_party(first);
     observer.wait_for_len_of(KIND, "one", 0).await;
+
     // A barrier for a single party works.
     let [alone] = enter_all([&node]).await;
     leave_all([alone]).await;
@@ -81,6 +89,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let pace = Duration::from_micros(150);
+
     // Enter as the only party: raise the count until the future completes.
     for polls in poll_counts() {
         if let Some(inside) = poll_times(node.double_barrier("one", 1).enter(), polls, pace).await {
@@ -92,6 +101,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
         }
     }
     fixture.wait_until_empty().await;
+
     // Enter with a second party. Either both pass, or the second party keeps waiting or gets
     // `PeerLost`. If it keeps waiting, it passes with a new partner.
     for polls in (1..40).chain([80, 160, 320]) {
@@ -100,6 +110,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
             leave_all([inside.expect("let in"), granted("in", waits).await]).await;
             continue;
         }
+
         if let Ok(outcome) = timeout(fixture.service.ttl() / 16, &mut waits).await {
             match outcome.expect("no panic") {
                 // The party passed just as its peer was dropped.
@@ -108,6 +119,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
             }
             continue;
         }
+
         let mut partner = spawn_enter(&node, 2);
         match joined("the party fails or passes with a new partner", waits).await {
             // The waiting party passed, normally with the new partner.
@@ -127,6 +139,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
             }
         }
     }
+
     // Leaving continues after its future is dropped.
     for polls in 1..24 {
         let [a, b] = enter_all([&node, &other]).await;

@@ -40,17 +40,21 @@ pub(super) async fn a_party_that_dies_while_it_waits(fixture: Fixture) {
     let (other, there) = fixture.counting_node().await;
     let observer = fixture.observer().await;
     let mut killable = fixture.killable_node().await;
+
     let dead = spawn_enter(&killable.coordinator, 4);
     observer.wait_for_len_of(KIND, "one", 1).await;
     let waiting = [spawn_enter(&node, 4), spawn_enter(&other, 4)];
     observer.wait_for_len_of(KIND, "one", 3).await;
     wait_until_parties_seen([&here, &there], 3).await;
+
     killable.kill();
     for party in waiting {
         assert_peer_lost(joined("the waiting parties are notified", party).await);
     }
     assert_fails(dead.await.expect("no panic"), ErrorKind::DriverGone);
+
     a_party_dies_before_its_round(&fixture).await;
+
     // All parties enter at once, while the earlier entries may still exist.
     let parties = enter_all([&node, &other, &node, &other]).await;
     leave_all(parties).await;
@@ -64,6 +68,7 @@ async fn a_party_dies_before_its_round(fixture: &Fixture) {
     let other = fixture.node().await;
     let observer = fixture.observer().await;
     observer.wait_for_len_of(KIND, "one", 0).await;
+
     let mut killable = fixture.killable_node().await;
     let [a, b] = enter_all([&node, &other]).await;
     let dead = spawn_enter(&killable.coordinator, 2);
@@ -71,9 +76,11 @@ async fn a_party_dies_before_its_round(fixture: &Fixture) {
     let waits = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 4).await;
     wait_until_parties_seen([&here], 4).await;
+
     killable.kill();
     observer.wait_for_len_of(KIND, "one", 3).await;
     assert!(!waits.is_finished(), "the round before is not over");
+
     leave_all([a, b]).await;
     assert_peer_lost(joined("the waiting party is notified", waits).await);
     assert_fails(dead.await.expect("no panic"), ErrorKind::DriverGone);
@@ -83,6 +90,7 @@ async fn a_party_dies_before_its_round(fixture: &Fixture) {
 pub(super) async fn a_party_that_gives_up(fixture: Fixture) {
     let node = fixture.node().await;
     let observer = fixture.observer().await;
+
     for _ in 0..3 {
         // Use a new counter, which has seen no parties yet.
         let (other, there) = fixture.counting_node().await;
@@ -90,19 +98,23 @@ pub(super) async fn a_party_that_gives_up(fixture: Fixture) {
         let waits = spawn_enter(&other, 3);
         observer.wait_for_len_of(KIND, "one", 2).await;
         wait_until_parties_seen([&there], 2).await;
+
         abort_party(impatient);
         assert_peer_lost(joined("the waiting party is notified", waits).await);
         observer.wait_for_len_of(KIND, "one", 0).await;
+
         // Drop the guard without calling `leave`.
         let [a, b] = enter_all([&node, &other]).await;
         drop(a);
         assert_peer_lost(joined("the leaving party is notified", spawn_leave(b)).await);
+
         // Call `leave`, but drop its future.
         let [a, b] = enter_all([&node, &other]).await;
         assert!(poll_times(a.leave(), 1, Duration::ZERO).await.is_none(), "leaving waits for the peer");
         joined("all are out", spawn_leave(b)).await.expect("the peer has left");
         observer.wait_for_len_of(KIND, "one", 0).await;
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -127,16 +139,19 @@ pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(fixtur
     let (node, here) = fixture.counting_node().await;
     let (other, there) = fixture.counting_node().await;
     let observer = fixture.observer().await;
+
     let lost = spawn_enter(&node, 3);
     let waits = spawn_enter(&other, 3);
     observer.wait_for_len_of(KIND, "one", 2).await;
     // A party that loses its session before this point enqueues again, like any waiter.
     wait_until_parties_seen([&here, &there], 2).await;
+
     fixture.expire(&node).await;
     let error = joined("the loss is reported", lost).await.expect_err("lost");
     assert_eq!(error.kind(), ErrorKind::Lost, "{error}");
     assert!(error.loss_reason().is_some());
     assert_peer_lost(joined("the peer is notified", waits).await);
+
     // Wait for the old entries to disappear, because they specify three parties.
     observer.wait_for_len_of(KIND, "one", 0).await;
     let [a, b] = enter_all([&node, &other]).await;
@@ -145,8 +160,10 @@ pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(fixtur
     soon("the party inside is notified", held.lost()).await;
     assert_fails(joined("an answer", spawn_leave(a)).await, ErrorKind::Lost);
     assert_peer_lost(joined("the peer is notified", spawn_leave(b)).await);
+
     let parties = enter_all([&node, &other]).await;
     leave_all(parties).await;
+
     // A shutdown ends the wait.
     let waits = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;

@@ -16,12 +16,14 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
     let nodes = [fixture.node().await, fixture.node().await];
     let come = Arc::new(AtomicUsize::new(0));
     let out = Arc::new(AtomicUsize::new(0));
+
     let parties: Vec<_> = (0..PARTIES)
         .map(|party| {
             // Two of the parties share a session.
             let barrier = nodes[party % 2].double_barrier("one", PARTIES as u32);
             let come = come.clone();
             let out = out.clone();
+
             spawn(async move {
                 let mut last = 0;
                 for round in 1..=ROUNDS {
@@ -30,6 +32,7 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
                     assert!(come.load(Ordering::SeqCst) >= round * PARTIES, "let in before all have come");
                     assert!(inside.round() > last && inside.is_held());
                     last = inside.round();
+
                     if party == 0 {
                         sleep(Duration::from_millis(3)).await;
                     }
@@ -41,6 +44,7 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
             })
         })
         .collect();
+
     for party in parties {
         assert_eq!(joined("all rounds", party).await, ROUNDS as u64);
     }
@@ -51,27 +55,32 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let node = fixture.node().await;
     let other = fixture.node().await;
+
     let mut passed = 0;
     for round in 0..2 {
         // Use a new observer, because the restart may also end its session.
         let observer = fixture.observer().await;
         let first = spawn_enter(&node, 2);
         observer.wait_for_len_of(KIND, "one", 1).await;
+
         if round == 0 {
             fixture.service.restart().await;
         }
         let mut second = spawn_enter(&other, 2);
+
         // The restart may end the sessions. The round then fails, but no party may hang.
         let assert_peer_lost = |error: Error| {
             let lost = [ErrorKind::Lost, ErrorKind::PeerLost].contains(&error.kind());
             assert!(round == 0 && lost, "{error}");
         };
+
         match joined("an answer", first).await {
             Ok(first) => {
                 let mut leaving_first = spawn_leave(first);
                 if round == 0 {
                     fixture.service.restart().await;
                 }
+
                 // The second party may lose its session at two points:
                 // 1. Before its enqueue returns. The first party passes with the orphaned entry and
                 //    is notified of its loss. The second party enqueues for the next round.
@@ -92,6 +101,7 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
                     }
                     None
                 };
+
                 match soon("the second party passes or is lost", second_in).await {
                     Some(second) => {
                         let outcomes =
@@ -108,8 +118,10 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
                 abort_party(second);
             }
         }
+
         fixture.wait_until_empty().await;
     }
+
     assert!(passed >= 1);
 }
 
@@ -117,9 +129,11 @@ pub(super) async fn extra_parties_wait_for_the_next_round(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let first = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;
     let [first, second] = expect_let_in([first, spawn_enter(&other, 2)]).await;
+
     // Three more parties arrive while the first two are inside.
     let third = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 3).await;
@@ -129,18 +143,22 @@ pub(super) async fn extra_parties_wait_for_the_next_round(fixture: Fixture) {
     observer.wait_for_len_of(KIND, "one", 5).await;
     sleep(fixture.service.ttl() / 4).await;
     assert!(!third.is_finished() && !fourth.is_finished() && !fifth.is_finished(), "the round is not over");
+
     let round = first.round();
     let out = spawn_leave(first);
     sleep(fixture.service.ttl() / 8).await;
     assert!(!out.is_finished() && !third.is_finished(), "a party is still inside");
+
     joined("out", spawn_leave(second)).await.expect("left");
     joined("out", out).await.expect("left");
     let [third, fourth] = expect_let_in([third, fourth]).await;
     assert!(third.round() == fourth.round() && third.round() > round);
     assert!(!fifth.is_finished(), "the fifth party waits for the next round");
+
     leave_all([third, fourth]).await;
     observer.wait_for_len_of(KIND, "one", 1).await;
     leave_all(expect_let_in([fifth, spawn_enter(&other, 2)]).await).await;
+
     // Eight at once: four rounds of two.
     let crowd = [[&node, &other]; 4].concat().into_iter().map(|node| {
         let barrier = node.double_barrier("one", 2);
@@ -154,6 +172,7 @@ pub(super) async fn extra_parties_wait_for_the_next_round(fixture: Fixture) {
     for party in crowd.collect::<Vec<_>>() {
         rounds.push(joined("in and out", party).await.expect("passed"));
     }
+
     rounds.sort_unstable();
     assert!(rounds.chunks(2).all(|pair| pair[0] == pair[1]), "{rounds:?}");
     rounds.dedup();

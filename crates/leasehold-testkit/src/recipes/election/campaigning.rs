@@ -23,6 +23,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     let third = fixture.node().await;
     let fourth = fixture.node().await;
     let leaders = LeaderHistory::default();
+
     let dies = become_leader(&killable.coordinator, "first").await;
     leaders.record(&dies);
     let second_stands = spawn_campaign(&second, "second");
@@ -31,6 +32,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     wait_for_candidates(&observer, 3).await;
     let fourth_stands = spawn_campaign(&fourth, "fourth");
     wait_for_candidates(&observer, 4).await;
+
     let listed = election(&fourth).candidates().await.expect("answered");
     let values: Vec<_> = listed.iter().map(|candidate| candidate.value()).collect();
     assert_eq!(values, [&b"first"[..], b"second", b"third", b"fourth"], "in order");
@@ -40,6 +42,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     killable.kill();
     let expires = wait_until_elected(second_stands).await;
     leaders.record(&expires);
+
     fixture.expire(&second).await;
     let releases = wait_until_elected(third_stands).await;
     // The session was ended externally, not by its deadline, so the notification takes some time.
@@ -47,6 +50,7 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     leaders.record(&releases);
     assert_lost_with_session(reason);
     assert!(expires.release().await.expect_err("lost").loss_reason().is_some());
+
     releases.release().await.expect("released");
     let last = wait_until_elected(fourth_stands).await;
     leaders.record(&last);
@@ -129,18 +133,22 @@ pub(super) async fn release_succeeds_after_a_failed_set_value(fixture: Fixture) 
     let leads = become_leader(&node, "leader").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
+
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
     let error = leads.set_value(too_large).await.expect_err("too large");
     assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
     assert!(error.to_string().starts_with("set_value \"one\" on "), "{error}");
     assert!(leads.is_held());
+
     fixture.service.cut().await;
     let hung = tokio::time::timeout(fixture.service.ttl() / 8, leads.set_value("unheard")).await;
     assert!(hung.is_err(), "the new value stays pending during the cut: {hung:?}");
+
     fixture.service.heal().await;
     assert!(leads.is_held(), "the cut is shorter than the TTL");
     let leader = election(&other).leader().await.expect("answered").expect("a leader exists");
     assert_eq!(leader.fencing_token(), leads.fencing_token());
+
     leads.release().await.expect("releasing succeeds after the errors");
     wait_until_elected(next).await.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -150,6 +158,7 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let session = node.status().borrow().session.clone();
+
     let mut before = become_leader(&node, "leader").await;
     for _ in 0..3 {
         wait_for_candidates(&fixture.observer().await, 1).await;
@@ -158,12 +167,14 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
         assert!(!before.is_held());
         let error = before.set_value("x").await.expect_err("lost");
         assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
+
         let again = become_leader(&node, "again").await;
         assert!(again.fencing_token() > before.fencing_token());
         assert!(before.release().await.expect_err("lost").loss_reason().is_some());
         assert!(again.is_held(), "the stale release does not affect the new leader");
         before = again;
     }
+
     assert_eq!(node.status().borrow().session, session, "all on one session");
     before.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -177,11 +188,13 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let leaders = LeaderHistory::default();
     let stop = CancellationToken::new();
+
     let mut candidates = Vec::new();
     for nth in 0_u32..4 {
         let node = if nth < 3 { fixture.node().await } else { fixture.direct_node().await };
         let leaders = leaders.clone();
         let stop = stop.clone();
+
         candidates.push(spawn(async move {
             let election = election(&node).value("candidate");
             while !stop.is_cancelled() {
@@ -190,6 +203,7 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
                     () = stop.cancelled() => break,
                 };
                 leaders.record(&leadership);
+
                 // Leaderships end by loss, release or drop.
                 let tenure = Duration::from_millis(40 + 90 * u64::from(nth));
                 tokio::select! {
@@ -202,20 +216,24 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
                     _ => drop(leadership.release().await),
                 }
             }
+
             drop(election);
             node
         }));
     }
+
     for _ in 0..2 {
         fixture.service.cut().await;
         sleep(fixture.service.ttl() / 6).await;
         fixture.service.heal().await;
         sleep(fixture.service.ttl() / 6).await;
+
         fixture.service.cut().await;
         sleep(fixture.longer_than_the_ttl()).await;
         fixture.service.heal().await;
         sleep(fixture.service.ttl() / 4).await;
     }
+
     stop.cancel();
     for candidate in candidates {
         let node = soon("the candidate ends", candidate).await.expect("no two leaders");

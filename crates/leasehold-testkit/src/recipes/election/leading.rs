@@ -29,6 +29,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
     let node = fixture.node().await;
     let (begun, mut terms) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
+
     let leading = spawn_lead(election(&node).value("leader"), &stop, move |held| {
         let begun = begun.clone();
         async move {
@@ -36,15 +37,18 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
             held.unless_stopped(pending()).await?
         }
     });
+
     let mut last = None::<Held>;
     for nth in 0..4 {
         let held = soon("the work begins", terms.recv()).await.expect("begun");
         if let Some(last) = last.replace(held.clone()) {
             assert!(!last.is_held() && held.fencing_token() > last.fencing_token());
         }
+
         wait_for_candidates(&fixture.observer().await, 1).await;
         let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
         assert_eq!(leader.value(), "leader");
+
         match nth {
             0 => fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await,
             1 => fixture.expire(&node).await,
@@ -58,6 +62,7 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
         let reason = soon("the term ends", held.lost()).await;
         assert_eq!(reason == LossReason::Released, nth == 3, "{reason:?} in term {nth}");
     }
+
     joined("`lead` ends", leading).await.expect("led");
     assert!(terms.recv().await.is_none(), "no further term was begun");
     fixture.wait_until_empty().await;
@@ -67,6 +72,7 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let other = fixture.node().await;
+
     // Stop first through the shutdown future, then through the coordinator's shutdown.
     for by_coordinator in [false, true] {
         let stop = CancellationToken::new();
@@ -82,9 +88,11 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
                 Ok(())
             }
         });
+
         let held = soon("the work begins", beginning).await.expect("begun");
         let next = spawn_campaign(&other, "next");
         wait_for_candidates(&fixture.observer().await, 2).await;
+
         let shutdown = by_coordinator.then(|| {
             let node = node.clone();
             spawn(async move { node.shutdown(TEST_TIMEOUT).await })
@@ -93,11 +101,13 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
             stop.cancel();
         }
         soon("the work is asked to stop", held.cancellation_token().cancelled()).await;
+
         // The session is still renewed during the shutdown.
         let time = if by_coordinator { fixture.longer_than_the_ttl() } else { QUIET_PERIOD };
         let lost = tokio::time::timeout(time, held.lost()).await;
         assert!(lost.is_err(), "the leadership is kept until the work has ended: {lost:?}");
         assert!(!leading.is_finished() && !next.is_finished());
+
         finish.send(()).expect("the work goes on");
         joined("`lead` ends", leading).await.expect("led");
         assert_eq!(held.lost().await, LossReason::Released, "held to the end of the work");
@@ -106,6 +116,7 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
             shutdown.await.expect("no panic").expect("nothing is held");
         }
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -114,22 +125,27 @@ pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: 
     let other = fixture.node().await;
     let observer = fixture.observer().await;
     let never = pending::<()>;
+
     // The shutdown comes before the campaign, and then during the campaign.
     let work = async |_held: Held| panic!("the work ran without a leadership");
     election(&node).lead(ready(()), work).await.expect("no error");
+
     let leads = become_leader(&other, "leader").await;
     let stop = CancellationToken::new();
     let standing = spawn_lead(election(&node), &stop, work);
     wait_for_candidates(&observer, 2).await;
+
     stop.cancel();
     joined("`lead` ends", standing).await.expect("no error");
     assert_eq!(node.status().borrow().last_failure, None, "the work has not run");
     wait_for_candidates(&observer, 1).await;
     leads.release().await.expect("released");
+
     // The value is refused.
     let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
     let refused = election(&node).value(too_large).lead(never(), work).await;
     assert_fails(refused, ErrorKind::TooLarge);
+
     // The leadership is lost while the work is stopping.
     let begin_endless_work = async |stop: &CancellationToken| {
         let (begun, beginning) = oneshot::channel();
@@ -140,6 +156,7 @@ pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: 
         });
         (leading, soon("the work begins", beginning).await.expect("begun"))
     };
+
     let stop = CancellationToken::new();
     let (leading, held) = begin_endless_work(&stop).await;
     stop.cancel();
@@ -147,10 +164,12 @@ pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: 
     fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
     joined("`lead` ends", leading).await.expect("a shutdown is no error");
     assert_eq!(held.lost().await, LossReason::EntryRemoved);
+
     // The future is dropped.
     let (dropped, held) = begin_endless_work(&CancellationToken::new()).await;
     dropped.abort();
     assert_eq!(soon("released", held.lost()).await, LossReason::Released);
+
     fixture.wait_until_empty().await;
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
 }

@@ -21,29 +21,35 @@ pub(super) async fn every_handle_knows_the_leadership_of_its_coordinator(fixture
     let other = fixture.node().await;
     let handle = election(&node);
     let unrelated = node.election("unrelated");
+
     for way in 0..3 {
         let mut waiting = pin!(handle.wait_until_leader());
         assert!(poll!(&mut waiting).is_pending() && !handle.is_leader());
+
         let leadership = match way {
             0 => handle.clone().campaign().await,
             1 => election(&node).try_campaign().await,
             _ => election(&node).try_campaign_for(TEST_TIMEOUT).await,
         };
         let leadership = leadership.expect("elected");
+
         assert!(handle.is_leader() && !unrelated.is_leader() && !election(&other).is_leader());
         assert_eq!(own_token(&node), Some(leadership.fencing_token()));
         let held = soon("the waiter is woken", waiting).await.expect("leads");
         assert_eq!(held.fencing_token(), leadership.fencing_token());
+
         // A failed campaign of the same coordinator changes nothing.
         assert!(is_busy(handle.try_campaign().await) && handle.is_leader());
         leadership.release().await.expect("released");
         assert_eq!(soon("the hold ends", held.lost()).await, LossReason::Released);
         fixture.wait_until_empty().await;
     }
+
     let leader = election(&node);
     let leading = spawn(async move { leader.lead(pending::<()>(), |_held| pending()).await });
     let held = soon("`lead` is elected", handle.wait_until_leader()).await.expect("leads");
     assert_eq!(own_token(&node), Some(held.fencing_token()));
+
     leading.abort();
     soon("the hold ends", held.lost()).await;
     assert!(!handle.is_leader());

@@ -24,9 +24,11 @@ pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
     let leads = become_leader(&node, "").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
+
     let token = leads.fencing_token();
     let mut stream = election(&other).watch().expect("a valid name");
     assert_eq!(next_value(&mut stream).await, b"");
+
     for value in [&b"plain"[..], b"", b"\0\xff&value=x=\n%", &[b'x'; 10_000]] {
         leads.set_value(value.to_vec()).await.expect("published");
         let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
@@ -35,9 +37,11 @@ pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
     }
     assert!(leads.is_held() && !next.is_finished());
     assert_eq!(leads.fencing_token(), token);
+
     let held = leads.held();
     leads.release().await.expect("released");
     assert_eq!(held.lost().await, LossReason::Released);
+
     let next = wait_until_elected(next).await;
     fixture.expire(&other).await;
     soon("the loss is reported", next.lost()).await;
@@ -55,6 +59,7 @@ pub(super) async fn values_are_published_in_order(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let leads = become_leader(&node, "0").await;
+
     let mut stream = election(&other).watch().expect("a valid name");
     let watching = spawn(async move {
         let mut seen = Vec::new();
@@ -64,14 +69,17 @@ pub(super) async fn values_are_published_in_order(fixture: Fixture) {
         }
         seen
     });
+
     // `join_all` first polls the futures in this order.
     let all = join_all((1..=MANY).map(|nth| leads.set_value(nth.to_string())));
     for outcome in soon("all are published", all).await {
         outcome.expect("published");
     }
+
     assert_eq!(value(&node).await, MANY.to_string().as_bytes());
     let seen = joined("the last is seen", watching).await;
     assert!(seen.is_sorted_by(|a, b| a < b), "the values arrive in order: {seen:?}");
+
     leads.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -85,6 +93,7 @@ pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) 
         let leads = leads.clone();
         spawn(async move { leads.set_value(value).await })
     };
+
     fixture.service.cut().await;
     let second = set_value("second");
     sleep(fixture.service.ttl() / 8).await;
@@ -92,6 +101,7 @@ pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) 
     fixture.service.heal().await;
     joined("the value is published", second).await.expect("published");
     assert_eq!(value(&other).await, b"second");
+
     fixture.service.cut_replies().await;
     let third = set_value("third");
     sleep(fixture.service.ttl() / 8).await;
@@ -99,6 +109,7 @@ pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) 
     fixture.service.heal().await;
     joined("the value is confirmed", third).await.expect("published");
     assert_eq!(value(&other).await, b"third");
+
     assert!(leads.is_held());
     drop(leads);
     fixture.wait_until_empty().await;
@@ -128,6 +139,7 @@ pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture
     let node = fixture.node().await;
     let other = fixture.node().await;
     let pace = Duration::from_micros(150);
+
     let leads = become_leader(&node, "start").await;
     for polls in poll_counts() {
         let before = value(&node).await;
@@ -135,6 +147,7 @@ pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture
         let done = poll_times(leads.set_value(dropped.clone()), polls, pace).await;
         let now = value(&node).await;
         assert!(now == before || now == dropped.as_bytes(), "{:?}", String::from_utf8_lossy(&now));
+
         // A polled call continues, but never overwrites a later value.
         let later = format!("after {polls}");
         leads.set_value(later.clone()).await.expect("published");
@@ -144,6 +157,7 @@ pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture
             break;
         }
     }
+
     // After a single poll, the value is published in the background. A call that completes
     // in its first poll does not show this, so retry then.
     let mut stream = election(&other).watch().expect("a valid name");
@@ -155,6 +169,7 @@ pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture
     wait_for_leader(&mut stream, Some(&unwatched)).await;
     drop(stream);
     leads.release().await.expect("released");
+
     for polls in poll_counts() {
         let leads = become_leader(&node, "releases").await;
         // Dropping the unpolled future drops the guard.

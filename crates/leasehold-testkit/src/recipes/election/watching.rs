@@ -16,15 +16,18 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
     let other = fixture.node().await;
     assert!(election(&node).leader().await.expect("answered").is_none());
     assert!(election(&node).candidates().await.expect("answered").is_empty());
+
     let mut stream = election(&node).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none(), "the first state has no leader");
     let quiet = tokio::time::timeout(fixture.service.ttl() / 8, stream.next()).await;
     assert!(quiet.is_err(), "nothing has changed: {quiet:?}");
     fixture.wait_until_empty().await;
+
     let leads = become_leader(&other, "somebody").await;
     let seen = next(&mut stream).await.expect("a leader exists");
     assert_eq!((&seen.value()[..], seen.fencing_token()), (&b"somebody"[..], leads.fencing_token()));
     assert_eq!(election(&other).leader().await.expect("answered"), Some(seen));
+
     leads.release().await.expect("released");
     assert!(next(&mut stream).await.is_none());
     assert!(election(&other).leader().await.expect("answered").is_none());
@@ -38,6 +41,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     let watcher = fixture.node().await;
     let mut lazy = election(&watcher).watch().expect("a valid name");
     let mut eager = election(&watcher).watch().expect("a valid name");
+
     let following = spawn(async move {
         let mut tokens: Vec<FencingToken> = Vec::new();
         let mut last = None;
@@ -48,6 +52,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
         }
         tokens
     });
+
     let mut last = None;
     for nth in 0..BURST {
         let leads = become_leader(&node, "one of many").await;
@@ -59,11 +64,13 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
             leads.release().await.expect("released");
         }
     }
+
     let tokens = joined("the newest is seen", following).await;
     assert!(tokens.is_sorted(), "no earlier leader reappears: {tokens:?}");
     let seen = wait_for_leader(&mut lazy, Some("newest")).await;
     let leads = last.expect("the last candidate leads");
     assert_eq!(seen.map(|leader| leader.fencing_token()), Some(leads.fencing_token()));
+
     // A dropped future loses no state: the next call returns the state.
     leads.set_value("one more").await.expect("published");
     let mut polls = 0;
@@ -74,6 +81,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
         }
     };
     assert_eq!(seen.expect("a leader exists").value(), "one more");
+
     leads.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -85,13 +93,16 @@ pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     let session = watcher.status().borrow().session.clone();
     let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
+
     // Compact first with a connected watch, then with a watch that is cut off and lags behind.
     become_leader(&leader, "gone").await.release().await.expect("released");
     fixture.service.compact().await;
     let mut leads = become_leader(&leader, "first").await;
     wait_for_leader(&mut stream, Some("first")).await;
+
     let waits = spawn_campaign(&watcher, "waits");
     wait_for_candidates(&fixture.observer().await, 2).await;
+
     fixture.service.cut().await;
     for value in ["a", "b", "newest"] {
         leads.set_value(value).await.expect("published");
@@ -100,6 +111,7 @@ pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     fixture.service.heal().await;
     wait_for_leader(&mut stream, Some("newest")).await;
     assert!(!waits.is_finished());
+
     // Repeat with a change of leader during the cut.
     waits.abort();
     wait_for_candidates(&fixture.observer().await, 1).await;
@@ -108,9 +120,11 @@ pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     leads = become_leader(&leader, "another").await;
     fixture.service.compact().await;
     fixture.service.heal().await;
+
     let seen = wait_for_leader(&mut stream, Some("another")).await.expect("a leader exists");
     assert_eq!(seen.fencing_token(), leads.fencing_token());
     assert_eq!(watcher.status().borrow().session, session, "on one session");
+
     leads.release().await.expect("released");
     wait_for_leader(&mut stream, None).await;
     drop(stream);
@@ -123,9 +137,11 @@ pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture
     let leader = fixture.direct_node().await;
     let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
+
     fixture.expire(&watcher).await;
     let leads = become_leader(&leader, "first").await;
     wait_for_leader(&mut stream, Some("first")).await;
+
     // Cut for longer than the TTL.
     let mut status = watcher.status();
     fixture.service.cut().await;
@@ -133,12 +149,14 @@ pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture
     leads.set_value("second").await.expect("published");
     fixture.service.heal().await;
     wait_for_leader(&mut stream, Some("second")).await;
+
     // End the leader's session. There is no leader until the node campaigns again.
     fixture.expire(&leader).await;
     wait_for_leader(&mut stream, None).await;
     drop(leads);
     let leads = become_leader(&leader, "third").await;
     wait_for_leader(&mut stream, Some("third")).await;
+
     leads.release().await.expect("released");
     drop(stream);
     fixture.wait_until_empty().await;
@@ -151,11 +169,13 @@ pub(super) async fn watchers_tolerate_a_restart_of_the_service(fixture: Fixture)
     let mut stream = election(&watcher).watch().expect("a valid name");
     let leads = become_leader(&leader, "before").await;
     wait_for_leader(&mut stream, Some("before")).await;
+
     fixture.service.restart().await;
     // The restart may end the leadership, but not the stream.
     drop(leads);
     let leads = become_leader(&leader, "after").await;
     wait_for_leader(&mut stream, Some("after")).await;
+
     drop(leads);
     wait_for_leader(&mut stream, None).await;
     for node in [watcher, leader] {
@@ -172,21 +192,25 @@ pub(super) async fn a_release_during_a_cut_is_not_missed(fixture: Fixture) {
     let session = cut_off.status().borrow().session.clone();
     let mut stream = election(&cut_off).watch().expect("a valid name");
     let leaders = LeaderHistory::default();
+
     for _ in 0..3 {
         let leads = become_leader(&leader, "goes").await;
         leaders.record(&leads);
         wait_for_leader(&mut stream, Some("goes")).await;
         let next = spawn_campaign(&cut_off, "next");
         wait_for_candidates(&fixture.observer().await, 2).await;
+
         fixture.service.cut().await;
         leads.release().await.expect("released");
         fixture.service.heal().await;
+
         let next = wait_until_elected(next).await;
         leaders.record(&next);
         wait_for_leader(&mut stream, Some("next")).await;
         next.release().await.expect("released");
         wait_for_leader(&mut stream, None).await;
     }
+
     assert_eq!(cut_off.status().borrow().session, session, "the cut is shorter than the TTL");
     drop(stream);
     fixture.wait_until_empty().await;
@@ -197,6 +221,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
     let node = fixture.node().await;
     let other = fixture.node().await;
     let reader = fixture.node().await;
+
     let seen = Arc::new(AtomicBool::new(false));
     let done = Arc::new(AtomicBool::new(false));
     let reading = spawn({
@@ -216,6 +241,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
             tokens
         }
     });
+
     let come_and_go = async |node: &Coordinator| {
         let mut rounds = 0;
         while rounds < LEAST_ROUNDS || !(seen.load(Ordering::SeqCst) || reading.is_finished()) {
@@ -227,6 +253,7 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
         }
     };
     tokio::join!(come_and_go(&node), come_and_go(&other));
+
     done.store(true, Ordering::SeqCst);
     let tokens = joined("the reader ends", reading).await;
     assert!(tokens.is_sorted(), "no earlier leader reappears: {tokens:?}");
@@ -240,6 +267,7 @@ pub(super) async fn a_stream_ends_with_its_coordinator(fixture: Fixture) {
     let mut stream = election(&node).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
     let mut unread = election(&node).watch().expect("a valid name");
+
     // The stream keeps the session alive.
     let mut status = node.status();
     let handle = node.clone();
@@ -247,10 +275,12 @@ pub(super) async fn a_stream_ends_with_its_coordinator(fixture: Fixture) {
     let waiting = spawn(async move { (stream.next().await, stream) });
     sleep(fixture.service.ttl() / 8).await;
     assert!(status.borrow_and_update().is_healthy() && !waiting.is_finished());
+
     handle.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let (end, mut stream) = joined("the stream ends", waiting).await;
     assert!(end.is_none() && stream.next().await.is_none(), "the stream stays ended");
     soon("an unread stream ends", async { while unread.next().await.is_some() {} }).await;
+
     let mut late = handle.election(NAME).watch().expect("a valid name");
     assert!(soon("a stream created after the shutdown ends", late.next()).await.is_none());
     assert_fails(handle.election(NAME).leader().await, ErrorKind::Closed);

@@ -16,6 +16,7 @@ use crate::polls::{poll_counts, poll_times};
 pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
+
     let (begun, beginning) = oneshot::channel();
     let (fail, failing) = oneshot::channel::<()>();
     let once = node.once("billing");
@@ -28,6 +29,7 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
         .await
     });
     soon("the work begins", beginning).await.expect("begun");
+
     let second = spawn({
         let once = other.once("billing");
         async move { run(&once, async { "second" }).await }
@@ -35,6 +37,7 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
     fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
     assert_pending("the first run is in progress", node.once("billing").wait()).await;
     assert!(!second.is_finished());
+
     fail.send(()).expect("the work is waiting");
     assert_eq!(joined("the failure is returned", first).await.expect("answered"), Err("no luck"));
     let second = joined("the second runs", second).await.expect("done");
@@ -49,15 +52,18 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
     let other = fixture.node().await;
     let mut runner = Runner::start(&killable.coordinator);
     let held = runner.wait_until_started().await;
+
     let second = spawn({
         let once = other.once("billing");
         async move { once.run(|held| async move { Ok::<_, Infallible>(held.fencing_token().to_string()) }).await }
     });
     fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
+
     killable.kill();
     let second = joined("the second runs", second).await.expect("answered").expect("done");
     assert!(second.ran_here());
     assert!(*second.result() > held.fencing_token().to_string(), "under a higher token");
+
     // The dead runner's work finishes, but cannot record a completion.
     let error = runner.finish_with("first").await.expect_err("the driver has stopped");
     assert!(matches!(error.kind(), ErrorKind::Lost | ErrorKind::DriverGone), "{error}");
@@ -83,9 +89,11 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixtur
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
+
     for (round, by) in ["hand", "its session's end"].into_iter().enumerate() {
         let [first, second] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let queue = fixture.path_of(KeyKind::OnceRun, &format!("billing/{round}"));
+
         // The work ends just after the entry is deleted. The runner may not have noticed yet.
         let lost = run(&first, async {
             match by {
@@ -94,6 +102,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixtur
             }
             "first"
         });
+
         assert_fails_for(soon("the run fails", lost).await, ErrorKind::Lost, "billing");
         assert_eq!(second.completion().await.expect("read"), None, "nothing is recorded");
         assert!(soon("the second runs", run(&second, async { "second" })).await.expect("done").ran_here());
@@ -109,24 +118,29 @@ pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
         .enable_all()
         .build()
         .expect("a runtime");
+
     let node = fixture.connect(fixture.builder().runtime(runtime.handle().clone())).await;
     let other = fixture.direct_node().await;
     let mut runner = Runner::start(&node);
     let held = runner.wait_until_started().await;
+
     let (resume, paused) = std::sync::mpsc::channel::<()>();
     runtime.spawn(async move {
         // Block the runtime's only thread.
         let _ = paused.recv();
     });
+
     let second =
         soon("the second runs", run(&other.once("billing"), async { "second" })).await.expect("done");
     assert!(second.ran_here());
     assert!(!held.is_held(), "the local deadline has passed");
+
     let ended = runner.finish_with("first");
     tokio::pin!(ended);
     if tokio::time::timeout(Duration::from_millis(50), &mut ended).await.is_ok_and(|ended| ended.is_ok()) {
         panic!("a paused runner has completed");
     }
+
     drop(resume);
     assert_eq!(expect_completed(&other.once("billing")).await.result(), "second");
     soon("the resumed node sees the completion", async {
@@ -134,6 +148,7 @@ pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
     })
     .await;
     assert_eq!(expect_completed(&node.once("billing")).await.result(), "second");
+
     drop(node);
     runtime.shutdown_background();
 }
@@ -142,15 +157,18 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
     let pace = Duration::from_micros(300);
+
     for polls in poll_counts() {
         let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(polls.to_string()));
         let finished = poll_times(run(&mine, async { "mine" }), polls, pace).await;
         let done = soon("the lock is available", run(&theirs, async { "theirs" })).await.expect("done");
         assert_eq!(done.result(), if done.ran_here() { "theirs" } else { "mine" });
+
         if let Some(mine) = finished {
             assert!(mine.expect("done").ran_here() && !done.ran_here());
             break;
         }
+
         sleep(pace * 10).await;
         assert_eq!(
             expect_completed(&mine).await.result(),
@@ -158,5 +176,6 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
             "the recorded result does not change"
         );
     }
+
     fixture.wait_until_empty().await;
 }

@@ -16,6 +16,7 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let mut runner = Runner::start(&nodes[0]);
     runner.wait_until_started().await;
+
     let insist = |node: &Coordinator| {
         let once = node.once("billing");
         // Retry if the entry is lost or the outcome of the completion is unknown.
@@ -28,14 +29,17 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
             }
         })
     };
+
     let others = [insist(&nodes[1]), insist(&nodes[2])];
     let only_waiting = spawn({
         let once = nodes[1].once("billing");
         async move { once.wait().await }
     });
     fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 3).await;
+
     fixture.service.restart().await;
     let first = runner.finish_with("first").await;
+
     let mut done = Vec::new();
     for other in others {
         done.push(joined("every caller gets the result", other).await);
@@ -44,11 +48,13 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
     // If the restart outlasts the TTL, the first runner loses its entry and another runner
     // completes.
     done.extend(first);
+
     assert!(
         done.iter()
             .all(|each| each.result() == done[0].result() && each.completed_at() == done[0].completed_at())
     );
     assert!(done.iter().filter(|each| each.ran_here()).count() <= 1);
+
     for node in &nodes {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
@@ -62,6 +68,7 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
         let node = fixture.node().await;
         let name = format!("stops: {stops}");
         let witness = node.mutex("witness").lock().await.expect("locked");
+
         let (begun, beginning) = oneshot::channel();
         let (finish, finishing) = oneshot::channel();
         let once = node.once(&name);
@@ -75,6 +82,7 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
             }
             Ok::<_, Error>("first")
         });
+
         let shutdown = async {
             beginning.await.expect("begun");
             node.shutdown(TEST_TIMEOUT).await.expect("the work has ended");
@@ -84,8 +92,10 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
             drop(witness);
             let _ = finish.send(());
         };
+
         let (ran, (), ()) =
             soon("the shutdown waits", async { tokio::join!(running, shutdown, relay) }).await;
+
         let next = run(&other.once(&name), async { "second" }).await.expect("done");
         if stops {
             assert_fails(ran.expect("the work has run"), ErrorKind::Stopped);
@@ -96,6 +106,7 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
         }
         assert_fails(run(&node.once("next"), async { "" }).await, ErrorKind::Closed);
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -103,6 +114,7 @@ pub(super) async fn a_completion_over_lost_replies(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
+
     for round in 0..3 {
         let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let cut = Notify::new();
@@ -111,12 +123,14 @@ pub(super) async fn a_completion_over_lost_replies(fixture: Fixture) {
             sleep(fixture.service.ttl() / 10).await;
             fixture.service.heal().await;
         };
+
         let running = run(&mine, async {
             fixture.service.cut_replies().await;
             cut.notify_one();
             "mine"
         });
         let (ran, ()) = soon("the first run returns", async { tokio::join!(running, healing) }).await;
+
         let done = soon("the second run returns", run(&theirs, async { "theirs" })).await.expect("done");
         match ran {
             Ok(mine) => assert!(mine.ran_here() && done.result() == "mine"),

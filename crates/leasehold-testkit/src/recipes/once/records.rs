@@ -39,10 +39,12 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
     for job in &kept {
         run(job, async { "kept" }).await.expect("done");
     }
+
     let order = |id: u32| node.once(format!("order-{id}")).occurrence("x").retention(Duration::ZERO);
     for id in 0..12 {
         assert!(run(&order(id), async { "" }).await.expect("done").ran_here());
     }
+
     let next = Cell::new(0_u32);
     wait_until("the records of the orders are removed", async || {
         let job = node.once("billing").occurrence(next.replace(next.get() + 1).to_string());
@@ -50,6 +52,7 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
         node.admin().stored(Stored::Record, "order-").await.expect("listed").is_empty()
     })
     .await;
+
     for (job, expires) in kept.iter().zip([false, true, false, false]) {
         assert_eq!(expect_completed(job).await.expires_at().is_some(), expires, "{job:?}");
     }
@@ -62,15 +65,18 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
     let other = fixture.node().await;
     let job = other.once("billing");
     assert_eq!(history_of(&job).await, [""; 0]);
+
     let done = run(&node.once("billing").occurrence("a/b"), async { "42" }).await.expect("done");
     for similar in [node.once("billing/a").occurrence("b"), node.once("billing2"), node.once("bill")] {
         run(&similar, async { "" }).await.expect("done");
     }
+
     let mut runner = Runner::start(&node);
     runner.wait_until_started().await;
     // A read of a queue need not show the latest writes of another session.
     wait_until("the runner is listed", async || history_of(&job).await == ["a/b completed", "- running"])
         .await;
+
     let states: Vec<_> = job.history().await.expect("listed").into_iter().map(|found| found.state).collect();
     let [OccurrenceState::Completed(completed), OccurrenceState::Running(running)] = &states[..] else {
         panic!("{states:?}");
@@ -79,8 +85,10 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
     assert_eq!((completed.completed_at(), completed.duration()), (done.completed_at(), done.duration()));
     assert_eq!(completed.expires_at(), None);
     assert_eq!(running.details.as_ref().expect("leasehold's entry").holder.host, "hôte 7");
+
     assert_eq!(history_of(&job.occurrence("a/b")).await, ["a/b completed"]);
     assert_eq!(history_of(&job.occurrence("a")).await, [""; 0]);
+
     runner.finish_with("").await.expect("done");
     assert!(history_of(&job).await.contains(&"- completed".to_owned()));
 }

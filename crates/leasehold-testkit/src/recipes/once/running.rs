@@ -15,6 +15,7 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, join
 pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let runs = AtomicUsize::new(0);
+
     let all = nodes.iter().cycle().take(24).map(async |node| {
         let work = async {
             runs.fetch_add(1, Ordering::SeqCst);
@@ -24,10 +25,12 @@ pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
         run(&node.once("billing"), work).await.expect("done")
     });
     let done = soon("every caller gets the result", join_all(all)).await;
+
     assert_eq!(runs.load(Ordering::SeqCst), 1);
     assert_eq!(done.iter().filter(|done| done.ran_here()).count(), 1);
     assert!(done.iter().all(|each| each.result() == "42 bills\n\0"));
     assert!(done.iter().all(|each| each.completed_at() == done[0].completed_at()));
+
     for node in &nodes {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
@@ -40,22 +43,27 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     let today = node.once("billing").occurrence("2026-11-23");
     assert_eq!(today.completion().await.expect("read"), None);
     assert_fails(today.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
+
     let waiting = spawn({
         let theirs = other.once("billing").occurrence("2026-11-23");
         async move { theirs.wait().await }
     });
+
     let every_byte: Vec<u8> = (0..=255).collect();
     let done = run(&today, async { every_byte.clone() }).await.expect("done");
     assert!(done.ran_here());
     assert_eq!(done.result().as_ref(), every_byte);
     let waited = joined("the waiter gets the result", waiting).await.expect("the wait succeeds");
+
     // Simulate a node with a late clock, for which the day begins only now.
     let theirs = expect_completed(&other.once("billing").occurrence("2026-11-23")).await;
     assert_eq!((theirs.result(), theirs.completed_at()), (done.result(), done.completed_at()));
     assert_eq!(waited, theirs);
+
     let tried =
         today.try_run(|_held| async { Err::<Bytes, _>("it is done already") }).await.expect("answered");
     assert_eq!(tried, Ok(theirs));
+
     // The plain name, another occurrence and another name are all independent.
     for other in
         [node.once("billing"), node.once("billing").occurrence("2026-11-24"), node.once("2026-11-23")]
@@ -71,16 +79,19 @@ pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
     let other = fixture.node().await;
     let mut runner = Runner::start(&node);
     runner.wait_until_started().await;
+
     for node in [&node, &other] {
         let once = node.once("billing");
         let tried = once.try_run(|_held| async { Err::<Bytes, _>("another one runs it") });
         assert_fails(soon("an answer", tried).await, ErrorKind::Busy);
     }
+
     assert!(runner.finish_with("done").await.expect("done").ran_here());
     let once = other.once("billing");
     let tried = once.try_run(|_held| async { Err::<Bytes, _>("it is done") });
     let done = tried.await.expect("answered").expect("the work does not run again");
     assert_eq!(done.result(), "done");
+
     let failed =
         other.once("other").try_run(|_held| async { Err::<Bytes, _>("no luck") }).await.expect("answered");
     assert_eq!(failed, Err("no luck"));
@@ -111,11 +122,13 @@ pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
         // An invalid name can never complete, so waiting must fail too.
         assert_fails_for(once.wait_for(TEST_TIMEOUT).await, ErrorKind::InvalidName, once.name());
     }
+
     let once = node.once("large");
     let error = run(&once, async { vec![0; Once::MAX_RESULT_BYTES + 1] }).await.expect_err("too large");
     assert_eq!((error.kind(), error.name()), (ErrorKind::TooLarge, Some("large")), "{error}");
     assert!(error.to_string().contains(&Once::MAX_RESULT_BYTES.to_string()), "{error}");
     assert_eq!(once.completion().await.expect("read"), None, "nothing is recorded");
+
     let largest = run(&once, async { vec![0; Once::MAX_RESULT_BYTES] }).await.expect("done");
     assert!(largest.ran_here());
     fixture.wait_until_empty().await;

@@ -82,14 +82,17 @@ async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
         })
         .await
     };
+
     register.write("old").await.expect("written");
     scenario.back_up().await;
     let version = register.write("new").await.expect("written");
     let _ = wait_for("new").await;
+
     let changed = spawn({
         let register = register.clone();
         async move { register.changed(version).await }
     });
+
     let _ = tokio::join!(scenario.restore(), wait_for("old"));
     let changed = joined("the change is reported", changed).await.expect("read");
     assert_eq!(changed.expect("the register exists").value, "old");

@@ -13,6 +13,7 @@ use crate::recipes::common::UpdateTally;
 pub(super) async fn a_counter_is_exact_under_contention(fixture: Fixture) {
     const ROUNDS: i64 = 8;
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+
     let tasks = nodes.iter().flat_map(|node| [node.counter("one"), node.counter("one")]).enumerate().map(
         |(task, counter)| async move {
             let mut sums = Vec::new();
@@ -25,6 +26,7 @@ pub(super) async fn a_counter_is_exact_under_contention(fixture: Fixture) {
         },
     );
     let sums = soon("all have added", join_all(tasks)).await.concat();
+
     assert_eq!(sums.len() as i64, 6 * ROUNDS);
     let total = 3 * ROUNDS * (5 - 3);
     assert_eq!(nodes[0].counter("one").add(1).await.expect("added"), total + 1);
@@ -37,6 +39,7 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
     let nodes = [fixture.node().await, fixture.node().await];
     let sound = fixture.direct_node().await;
     let disturbed = nodes.each_ref().map(|node| node.counter("one"));
+
     let mut updates = UpdateTally::default();
     for _ in 0..4 {
         let counter = sound.counter("one");
@@ -46,11 +49,13 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
                 sleep(Duration::from_millis(5)).await;
             }
         };
+
         let add = async |counter: &Counter| counter.add(1).await;
         let adding = updates.run_over_lost_replies(&fixture, Duration::from_millis(3), &disturbed, add);
         tokio::join!(adding, soon("the direct additions are answered", others));
         updates.applied += 5;
     }
+
     updates.assert_explains(sound.counter("one").read().await.expect("read"));
     // No request in flight can be applied after this addition.
     updates.assert_explains(sound.counter("one").add(1).await.expect("added") - 1);
@@ -62,15 +67,19 @@ pub(super) async fn a_counter_rejects_overflow_and_non_numeric_values(fixture: F
     assert_eq!(counter.read().await.expect("read"), 0);
     assert_eq!(counter.add(0).await.expect("added"), 0);
     assert_eq!(node.register("one").read().await.expect("read"), None, "nothing was to be written");
+
     counter.compare_and_set(0, i64::MAX).await.expect("answered");
     assert_fails(counter.compare_and_set(0, 5).await, ErrorKind::Conflict);
     counter.compare_and_set(i64::MAX, i64::MAX).await.expect("answered");
+
     assert_fails_for(counter.add(1).await, ErrorKind::InvalidArgument, "one");
     assert_eq!(counter.read().await.expect("read"), i64::MAX);
+
     counter.compare_and_set(i64::MAX, i64::MIN).await.expect("answered");
     assert_fails(counter.add(-1).await, ErrorKind::InvalidArgument);
     assert_eq!(counter.add(i64::MAX).await.expect("added"), -1);
     assert_eq!(node.register("one").read().await.expect("read").expect("written").value, "-1");
+
     for foreign in ["", "1.5", "x", "9223372036854775808"] {
         node.register("one").write(foreign).await.expect("written");
         assert_fails(counter.read().await, ErrorKind::Corrupt);

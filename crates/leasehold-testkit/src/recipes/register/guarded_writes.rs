@@ -14,10 +14,12 @@ pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
     let register = node.register("one");
+
     let guard = node.mutex("one").lock().await.expect("locked");
     let version = register.write_held(&guard, "held").await.expect("written");
     let next = register.compare_and_set_held(&guard, version, "still held").await.expect("written");
     assert_fails(register.compare_and_set_held(&guard, version, "stale").await, ErrorKind::Conflict);
+
     let expected = Some(VersionedValue { value: "still held".into(), version: next });
     // `before` lists the errors that are allowed until the holder learns of the loss.
     let refused = async |held: &leasehold_core::Held, before: &[ErrorKind]| {
@@ -38,18 +40,22 @@ pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
         }
         assert_eq!(register.read().await.expect("read"), expected);
     };
+
     // The guard belongs to another coordinator.
     let foreign = other.mutex("theirs").lock().await.expect("locked");
     assert_fails(register.write_held(&foreign, "foreign").await, ErrorKind::InvalidArgument);
     assert_eq!(register.read().await.expect("read"), expected);
+
     // An administrator removes the entry. The holder may not have noticed yet.
     fixture.service.remove_queue(&fixture.path("one")).await;
     refused(&guard, &[]).await;
+
     // The lock is released.
     let guard = node.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");
     refused(&held, &[]).await;
+
     // The session ends. The holder may not have noticed yet. If the service also closes the
     // connection, a write in flight is indeterminate.
     let guard = node.rw_lock("one").read().await.expect("locked");
@@ -62,6 +68,7 @@ pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
+
     for round in 0..5_u32 {
         let guard = node.mutex("one").lock().await.expect("locked");
         let register = node.register("one");
@@ -73,16 +80,20 @@ pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
                 }
             }
         });
+
         let next = spawn_lock(other.mutex("one"));
         fixture.observer().await.wait_for_len("one", 2).await;
         sleep(Duration::from_millis(u64::from(round) * 3)).await;
+
         fixture.expire(&node).await;
         let next = granted("the next is granted", next).await;
         let version = other.register("one").write_held(&next, "second").await.expect("written");
+
         let error = joined("the first is refused", writing).await;
         // A reply may be lost with the session. If the write was applied, it came before the next
         // holder's write.
         assert!(matches!(error.kind(), ErrorKind::Lost | ErrorKind::Indeterminate), "{error}");
+
         sleep(QUIET_PERIOD / 10).await;
         let seen = other.register("one").read().await.expect("read");
         assert_eq!(seen, Some(VersionedValue { value: "second".into(), version }));
@@ -93,6 +104,7 @@ pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
 pub(super) async fn a_holder_can_write_during_a_shutdown(fixture: Fixture) {
     let node = fixture.node().await;
     let guard = node.mutex("one").lock().await.expect("locked");
+
     let waiting = spawn({
         let register = node.register("two");
         async move { register.changed(0).await }
@@ -107,6 +119,7 @@ pub(super) async fn a_holder_can_write_during_a_shutdown(fixture: Fixture) {
             seen
         }
     });
+
     soon("the shutdown waits for the work", node.shutdown(TEST_TIMEOUT)).await.expect("the work has ended");
     let seen = working.await.expect("no panic").expect("written");
     assert_eq!(seen.value, "last word");

@@ -63,27 +63,33 @@ pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
         node.register("one").write_held(held, "in time").await.expect("written");
         sent.take_first()
     };
+
     let mut conditions = Vec::new();
     conditions.push(write(&node.mutex("mutex").lock().await.expect("locked")).await);
     conditions.push(write(&node.rw_lock("reader").read().await.expect("locked")).await);
     conditions.push(write(&node.semaphore("permits", 3).acquire().await.expect("acquired")).await);
     conditions.push(write(&node.election("leader").value("value").campaign().await.expect("elected")).await);
+
     let cohort = node.mutex("cohort").cohort(CohortConfig::new());
     drop(cohort.lock().await.expect("locked"));
     conditions.push(write(&cohort.lock().await.expect("locked")).await);
     drop(cohort);
+
     let both = MultiLock::new().member("here", node.mutex("first")).member("here", node.mutex("second"));
     let both = both.lock().await.expect("locked");
     for member in both.members() {
         conditions.push(write(&member.held().expect("a hold")).await);
     }
     drop(both);
+
     let ran = node.once("job").run(|_held| async { Ok::<_, Infallible>("done") }).await;
     assert!(ran.expect("recorded").is_ok());
     conditions.push(sent.take_first());
+
     let inside = node.double_barrier("step", 1).enter().await.expect("entered");
     inside.leave().await.expect("left");
     conditions.push(sent.take_first());
+
     fixture.wait_until_empty().await;
     for held in conditions {
         // Stands for an enqueue that arrives after its retry.

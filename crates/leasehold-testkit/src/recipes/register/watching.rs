@@ -11,16 +11,19 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixtu
     let other = fixture.direct_node().await;
     let register = node.register("one");
     let theirs = other.register("one");
+
     let mut watch = register.watch().expect("a valid name");
     assert_eq!(soon("the current value", watch.next()).await.expect("goes on").expect("read"), None);
     assert_pending("nothing has changed", watch.next()).await;
     assert_pending("nothing has changed", register.changed(0)).await;
+
     for disturb in ["nothing", "a cut", "a restart", "a lost session"] {
         let before = theirs.read().await.expect("read").map_or(0, |seen| seen.version);
         let changed = spawn({
             let register = register.clone();
             async move { register.changed(before).await }
         });
+
         match disturb {
             "a cut" => fixture.service.cut().await,
             "a restart" => fixture.service.restart().await,
@@ -29,6 +32,7 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixtu
         }
         let version = write_after_outage("written", &theirs, disturb).await;
         fixture.service.heal().await;
+
         let expected = VersionedValue { value: disturb.into(), version };
         let changed = joined("the change is reported", changed).await.expect("the wait goes on");
         assert_eq!(changed.expect("written").value, disturb);
@@ -37,6 +41,7 @@ pub(super) async fn watch_continues_across_cuts_restarts_and_lost_sessions(fixtu
         })
         .await;
     }
+
     soon("the coordinator is shut down", node.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
     let error =
         soon("the shutdown is reported", watch.next()).await.expect("an error first").expect_err("closed");

@@ -20,6 +20,7 @@ pub(super) async fn versions_and_conditions(fixture: Fixture) {
     let theirs = other.register("one");
     assert_eq!(mine.read().await.expect("read"), None);
     assert_fails(mine.compare_and_set(7, "early").await, ErrorKind::Conflict);
+
     let mut last = 0;
     let every_byte: Vec<u8> = (0..=255).collect();
     for value in [Bytes::from_static(b"first"), Bytes::new(), every_byte.into(), Bytes::from_static(b"\n\n")]
@@ -32,6 +33,7 @@ pub(super) async fn versions_and_conditions(fixture: Fixture) {
         assert_eq!(mine.read().await.expect("read"), Some(VersionedValue { value, version }));
         last = version;
     }
+
     let version = theirs.write("whatever is there").await.expect("written");
     assert!(version > last, "{version} after {last}");
     let seen =
@@ -75,6 +77,7 @@ pub(super) async fn updates_under_contention_are_exact(fixture: Fixture) {
     const UPDATES: u64 = 10;
     let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
     let computed = AtomicU64::new(0);
+
     let registers = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]);
     let tasks = registers.map(async |register| {
         for _ in 0..UPDATES {
@@ -86,6 +89,7 @@ pub(super) async fn updates_under_contention_are_exact(fixture: Fixture) {
         }
     });
     soon("all have updated", join_all(tasks)).await;
+
     let updates = 2 * nodes.len() as u64 * UPDATES;
     let seen = nodes[0].register("one").update(|_| None).await.expect("read");
     assert_eq!(seen, Updated::Declined);
@@ -99,10 +103,12 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
     let other = fixture.direct_node().await;
     let register = node.register("one");
     let rival = other.register("one");
+
     // A write from inside the closure always causes a conflict. The closure may block, because the
     // driver has its own thread.
     let interfere =
         || futures::executor::block_on(rival.update(plus_one)).expect("updated").written().expect("written");
+
     let mut runs = 0;
     let updated = register.update(|seen| {
         runs += 1;
@@ -113,6 +119,7 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
     });
     let written = soon("the update eventually succeeds", updated).await.expect("updated").written();
     assert_eq!((number(written.as_ref()), runs), (4, 4));
+
     for acquire_timeout in [Duration::ZERO, SHORT_TIMEOUT] {
         let mut runs = 0;
         let mut last = None;
@@ -121,12 +128,14 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
             last = Some(interfere());
             plus_one(seen)
         });
+
         assert_fails(soon("the update times out", outrun).await, ErrorKind::Conflict);
         assert!(runs == 1 || !acquire_timeout.is_zero(), "one try: {runs}");
         let last = last.expect("the closure ran");
         assert_eq!(rival.read().await.expect("read"), Some(last.clone()), "nothing was written");
         let _ = soon("the write is visible", register.changed(last.version - 1)).await.expect("read");
     }
+
     let before = register.read().await.expect("read");
     assert_eq!(register.update(|_| None).await.expect("answered"), Updated::Declined);
     assert_eq!(register.read().await.expect("read"), before);
@@ -136,9 +145,11 @@ pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let node = fixture.node().await;
     let other = fixture.direct_node().await;
+
     other.register("one").write("before").await.expect("written");
     other.register("two").write("before").await.expect("written");
     let version = node.register("two").read().await.expect("read").expect("written").version;
+
     fixture.service.cut_replies().await;
     let blind = node.register("one");
     let conditional = node.register("two");
@@ -146,6 +157,7 @@ pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
         soon("an answer", blind.write("after")),
         soon("an answer", conditional.compare_and_set(version, "after")),
     );
+
     let errors = [("one", blind.expect_err("no reply")), ("two", conditional.expect_err("no reply"))];
     for (name, error) in &errors {
         // `Unavailable` means that the connection was already broken, so the request was not sent.
@@ -155,6 +167,7 @@ pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
             (Some(*name), error.kind() == ErrorKind::Unavailable)
         );
     }
+
     fixture.service.heal().await;
     for (name, error) in errors {
         let seen = other.register(name).read().await.expect("read").expect("written").value;
@@ -164,6 +177,7 @@ pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
             !applied || error.kind() == ErrorKind::Indeterminate,
             "applied, but reported as failed: {error}"
         );
+
         soon("writes succeed again", async { while node.register(name).write("again").await.is_err() {} })
             .await;
     }
@@ -179,12 +193,14 @@ pub(super) async fn bad_names_and_values_are_refused(fixture: Fixture) {
         assert_fails_for(register.changed(0).await, ErrorKind::InvalidName, name);
         assert_fails_for(node.counter(name).add(1).await, ErrorKind::InvalidName, name);
     }
+
     let large = Bytes::from(vec![b'x'; node.capabilities().max_value_bytes]);
     let register = node.register("large");
     assert_fails(register.write(large.clone()).await, ErrorKind::TooLarge);
     assert_fails(register.compare_and_set(0, large.clone()).await, ErrorKind::TooLarge);
     assert_fails(register.update(|_| Some(large.clone())).await, ErrorKind::TooLarge);
     assert_eq!(register.read().await.expect("read"), None);
+
     let fits = large.slice(1024..);
     register.write(fits.clone()).await.expect("written");
     assert_eq!(register.read().await.expect("read").expect("written").value, fits);
@@ -214,6 +230,7 @@ pub(super) async fn a_dropped_update_is_applied_at_most_once(fixture: Fixture) {
     let node = fixture.node().await;
     let counter = node.counter("one");
     let pace = Duration::from_micros(300);
+
     let mut before = 0;
     for polls in poll_counts() {
         let finished = poll_times(counter.add(1), polls, pace).await;
@@ -223,10 +240,12 @@ pub(super) async fn a_dropped_update_is_applied_at_most_once(fixture: Fixture) {
             (before + 1..=before + 2).contains(&after),
             "{after} after {before}, dropped after {polls} polls"
         );
+
         if let Some(sum) = finished {
             assert_eq!((sum.expect("added"), after), (before + 1, before + 2));
             break;
         }
+
         sleep(pace * 10).await;
         assert_eq!(counter.read().await.expect("read"), after, "no late update is applied");
         before = after;

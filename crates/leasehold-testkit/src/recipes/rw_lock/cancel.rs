@@ -35,6 +35,7 @@ pub(super) async fn timeout_while_waiting(fixture: Fixture) {
     let other = fixture.node().await;
     let observer = fixture.observer().await;
     let held = node.rw_lock("one").write().await.expect("locked");
+
     let reader = other.rw_lock("one");
     let writer = other.rw_lock("one");
     let reader = spawn(async move { reader.try_read_for(SHORT_TIMEOUT).await });
@@ -42,9 +43,11 @@ pub(super) async fn timeout_while_waiting(fixture: Fixture) {
     let writer = spawn(async move { writer.try_write_for(SHORT_TIMEOUT).await });
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let behind = spawn_read(node.rw_lock("one"));
+
     assert_timed_out(joined("the time runs out", reader).await);
     assert_timed_out(joined("the time runs out", writer).await);
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
+
     held.release().await.expect("released");
     release_when_granted("the lock is available", behind).await;
     let free = other.rw_lock("one").try_write_for(Duration::from_secs(9)).await;

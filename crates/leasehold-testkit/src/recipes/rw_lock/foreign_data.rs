@@ -11,23 +11,28 @@ pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
     let node = fixture.node().await;
     let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
+
     for announced in [false, true] {
         let mode = Mode::Permits { count: 1, limit: 9, granted: announced };
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::RwLock, "one"), mode).await;
         assert!(is_busy(lock.try_read().await));
         assert!(is_busy(lock.try_write().await));
+
         let mut reader = spawn_read(lock.clone());
         observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
         let mut writer = spawn_write(lock.clone());
         observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
         assert_still_waiting("a reader was granted behind an entry of another mode", &mut reader).await;
+
         foreign.remove().await;
         let reader = granted("the reader is granted after the removal", reader).await;
         assert_still_waiting("a writer beside a reader", &mut writer).await;
+
         reader.release().await.expect("released");
         release_when_granted("the writer is granted", writer).await;
         observer.wait_for_len_of(KeyKind::RwLock, "one", 0).await;
     }
+
     fixture.wait_until_empty().await;
 }
 
@@ -54,10 +59,12 @@ pub(super) async fn bad_names_are_refused(fixture: Fixture) {
         assert_fails_for(lock.try_write().await, ErrorKind::InvalidName, bad);
         assert_fails_for(lock.with_write(|_held| async {}).await, ErrorKind::InvalidName, bad);
     }
+
     // Different recipes with the same name are independent.
     let lock = node.rw_lock("one").try_write().await.expect("free");
     let mutex = node.mutex("one").try_lock().await.expect("the mutex is free");
     let permit = node.semaphore("one", 1).try_acquire().await.expect("the semaphore is free");
+
     lock.release().await.expect("released");
     mutex.release().await.expect("released");
     permit.release().await.expect("released");

@@ -30,18 +30,22 @@ pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
     let holder = fixture.node().await;
     let loser = fixture.node().await;
     let later = fixture.node().await;
+
     let held = holder.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(loser.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let writer = spawn_write(later.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
+
     // The reader enqueues again at the end of the queue, in a new session.
     fixture.expire_and_wait_for_new_session(&loser).await;
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     assert!(!reader.is_finished() && !writer.is_finished());
+
     held.release().await.expect("released");
     let writer = granted("the writer behind the lost reader is next", writer).await;
     assert!(!reader.is_finished(), "the waiter lost its position");
+
     let token = writer.fencing_token();
     writer.release().await.expect("released");
     let reader = granted("the wait went on", reader).await;
@@ -55,15 +59,18 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let reader = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
+
     fixture.expire(&node).await;
     let writer = granted("the writer is next", writer).await;
     soon("the loss is reported", reader.lost()).await;
     assert!(!reader.is_held() && writer.is_held());
     assert!(reader.release().await.expect_err("lost").loss_reason().is_some());
     assert!(writer.is_held(), "the stale release does not affect the writer");
+
     // End the writer's session too.
     let behind = spawn_read(node.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
@@ -72,6 +79,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     soon("the loss is reported", writer.lost()).await;
     assert!(behind.fencing_token() > writer.fencing_token());
     assert!(writer.release().await.expect_err("lost").loss_reason().is_some());
+
     behind.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -81,6 +89,7 @@ pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
     let fixture = fixture.with_cuts();
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let concurrency = ConcurrencyCounter::new(ALL);
+
     let held = nodes[0].rw_lock("one").write().await.expect("locked");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
@@ -101,12 +110,14 @@ pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
         })
         .collect();
     fixture.observer().await.wait_for_len_of(KeyKind::RwLock, "one", 7).await;
+
     fixture.service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {
         joined("every waiter is granted", waiter).await;
     }
     acquire_and_release("free again", nodes[0].rw_lock("one").write()).await;
+
     for node in &nodes {
         node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }

@@ -19,6 +19,7 @@ pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
     const ROUNDS: usize = 6;
     let concurrency = ConcurrencyCounter::new(ALL);
     let checker = ExclusionChecker::default();
+
     let mut workers = JoinSet::new();
     for worker in 0..12 {
         let lock = fixture.node().await.rw_lock("one");
@@ -42,6 +43,7 @@ pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
             }
         });
     }
+
     soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 12 * ROUNDS / 3);
     fixture.wait_until_empty().await;
@@ -50,6 +52,7 @@ pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
 pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
     let one = fixture.node().await.rw_lock("one");
     let other = fixture.node().await.rw_lock("one");
+
     // Use readers from the same session and from different sessions.
     let readers =
         [one.read().await, one.read().await, other.read().await].map(|guard| guard.expect("locked"));
@@ -58,11 +61,13 @@ pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
     for guard in readers {
         guard.release().await.expect("released");
     }
+
     let writer = soon("the readers are gone", other.write()).await.expect("locked");
     assert!(is_busy(one.try_read().await), "a writer is there");
     assert!(is_busy(other.try_read().await), "a writer also excludes its own session");
     assert!(is_busy(one.try_write().await));
     writer.release().await.expect("released");
+
     let sum = one.with_read(|held| async move { u32::from(held.is_held()) + 1 }).await.expect("done");
     assert_eq!(one.with_write(|_held| async { sum + 1 }).await.expect("done"), 3);
     fixture.wait_until_empty().await;
@@ -72,6 +77,7 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
     let observer = fixture.observer().await;
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].rw_lock("one").write().await.expect("locked");
+
     let (entered, mut order) = mpsc::unbounded_channel();
     let queue = ['r', 'r', 'w', 'r', 'w', 'w', 'r', 'r', 'r', 'w'];
     for (place, kind) in queue.into_iter().enumerate() {
@@ -87,11 +93,13 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
         });
         observer.wait_for_len_of(KeyKind::RwLock, "one", place + 2).await;
     }
+
     held.release().await.expect("released");
     let mut places = Vec::new();
     for _ in queue {
         places.push(soon("the next is granted", order.recv()).await.expect("a place"));
     }
+
     // Adjacent readers may be granted in any order. Readers and writers follow the queue order.
     let groups = [0..2, 2..3, 3..4, 4..5, 5..6, 6..9, 9..10];
     for group in groups {
@@ -106,6 +114,7 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
     let node = fixture.node().await;
     let observer = fixture.observer().await;
     let written = Arc::new(AtomicBool::new(false));
+
     let mut readers = JoinSet::new();
     for _ in 0..2 {
         let node = fixture.node().await;
@@ -124,16 +133,19 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
             });
         }
     }
+
     // This reader keeps the lock busy until the writer has enqueued.
     let first = node.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(node.rw_lock("one"));
     // The queue holds this reader, the writer, and the six readers behind the writer.
     observer.wait_for_len_of(KeyKind::RwLock, "one", 8).await;
+
     first.release().await.expect("released");
     let writer = granted("the writer is granted", writer).await;
     written.store(true, Ordering::SeqCst);
     let token = writer.fencing_token();
     writer.release().await.expect("released");
+
     for tokens in soon("the readers go on", readers.join_all()).await {
         assert!(!tokens.is_empty());
         for (reader, after) in tokens {
@@ -151,9 +163,11 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     let one = fixture.node().await.rw_lock("one");
     let other = fixture.node().await.rw_lock("one");
     let observer = fixture.observer().await;
+
     let reader = one.try_read().await.expect("free");
     let beside = other.try_read().await.expect("free for readers");
     beside.release().await.expect("released");
+
     let writer = spawn_write(other.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let before = fixture.list_keys().await.len();
@@ -164,11 +178,13 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
         assert!(is_busy(lock.try_write_for(Duration::ZERO).await));
     }
     assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
+
     // `try_read` must not succeed at any moment of the handover.
     let (released, tried) = tokio::join!(reader.release(), one.try_read());
     released.expect("released");
     assert!(is_busy(tried), "the try overtook the writer");
     release_when_granted("the writer is granted", writer).await;
+
     let again = other.try_write().await.expect("free again");
     again.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -179,6 +195,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
     let (node, counts) = fixture.counting_node().await;
     let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
+
     let (entered, mut guards) = mpsc::unbounded_channel();
     let read = |count: usize| {
         for _ in 0..count {
@@ -189,6 +206,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
             });
         }
     };
+
     // The queue: a holding writer, readers, a second writer, more readers.
     let first = lock.write().await.expect("locked");
     read(READERS);
@@ -198,6 +216,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
     read(READERS);
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2 * READERS + 2).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
+
     let before = counts.wake_ups();
     let woken = || counts.wake_ups() - before;
     let mut readers = async || {
@@ -208,17 +227,21 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
         held.sort_by_key(|guard| guard.fencing_token());
         held
     };
+
     first.release().await.expect("released");
     let held = readers().await;
     assert_eq!(woken(), READERS, "only the granted readers are woken");
+
     for guard in held {
         guard.release().await.expect("released");
     }
     let second = granted("the second writer is granted", second).await;
     assert_eq!(woken(), READERS + 1, "only its predecessor wakes the writer");
+
     second.release().await.expect("released");
     let held = readers().await;
     assert_eq!(woken(), 2 * READERS + 1);
+
     for guard in held {
         guard.release().await.expect("released");
     }
@@ -230,6 +253,7 @@ pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let writer = node.rw_lock("one").write().await.expect("locked");
     let mut waiting = Vec::new();
     for place in 0..6 {
@@ -237,15 +261,18 @@ pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
         waiting.push(spawn_read(from.rw_lock("one")));
         observer.wait_for_len_of(KeyKind::RwLock, "one", place + 2).await;
     }
+
     // Cancel a reader in the middle. The later readers do not depend on it.
     waiting.remove(2).abort();
     observer.wait_for_len_of(KeyKind::RwLock, "one", 6).await;
+
     writer.release().await.expect("released");
     let mut held = Vec::new();
     for reader in waiting {
         held.push(granted("all readers hold at once", reader).await);
     }
     assert!(held.iter().all(|guard| guard.is_held()));
+
     drop(held);
     fixture.wait_until_empty().await;
 }
@@ -255,17 +282,20 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
     let other = fixture.node().await;
     let observer = fixture.observer().await;
     let lock = node.rw_lock("one");
+
     // Cancel a writer between two readers. Both readers then share the lock.
     let reader = lock.read().await.expect("locked");
     let gives_up = spawn_write(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let behind = spawn_read(lock.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
+
     gives_up.abort();
     let behind = granted("the reader goes on", behind).await;
     assert!(reader.is_held());
     behind.release().await.expect("released");
     reader.release().await.expect("released");
+
     // Cancel a writer behind a holding writer. The reader must now wait for the holder.
     let writer = lock.write().await.expect("locked");
     observer.wait_for_len_of(KeyKind::RwLock, "one", 1).await;
@@ -273,15 +303,18 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     let mut behind = spawn_read(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
+
     gives_up.abort();
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     assert_still_waiting("a reader beside a writer", &mut behind).await;
+
     // Cancel the waiting reader. The writer behind it must keep waiting.
     let mut last = spawn_write(lock.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     behind.abort();
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     assert_still_waiting("two writers", &mut last).await;
+
     writer.release().await.expect("released");
     release_when_granted("the last writer is granted", last).await;
     fixture.wait_until_empty().await;

@@ -18,6 +18,7 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 3);
     let held = semaphore.acquire_many(2).await.expect("acquired");
+
     for _ in 0..5 {
         // Cancel both the first waiter and a later waiter.
         let first = spawn_waiter(&observer, &semaphore, 2, 2).await;
@@ -26,10 +27,12 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
         first.abort();
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 1).await;
+
         let one = semaphore.try_acquire().await.expect("no waiter remains");
         one.release().await.expect("released");
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 1).await;
     }
+
     assert!(held.is_held());
     held.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -78,8 +81,10 @@ pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
             });
         }
     }
+
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
+
     let all = fixture.node().await.semaphore("one", 2).try_acquire_many(2).await;
     all.expect("everything is free").release().await.expect("released");
     fixture.wait_until_empty().await;

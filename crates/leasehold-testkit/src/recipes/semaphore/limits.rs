@@ -17,17 +17,21 @@ pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Ar
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     // Use the new limit in another session and in the old holder's session.
     for new in [other.semaphore("one", 5), node.semaphore("one", 5)] {
         let old = node.semaphore("one", 3).acquire().await.expect("acquired");
         let kept = new.try_acquire().await.expect("within both limits");
         assert!(is_busy(new.try_acquire_many(2).await));
+
         // This request alone exceeds the old limit.
         let mut large = spawn_waiter(&observer, &new, 4, 3).await;
         assert_still_waiting("the old limit is exceeded", &mut large).await;
+
         old.release().await.expect("released");
         let large = expect_granted("the new limit is reached", large).await;
         assert!(is_busy(new.try_acquire().await));
+
         kept.release().await.expect("released");
         large.release().await.expect("released");
         fixture.wait_until_empty().await;
@@ -41,22 +45,28 @@ pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<
     let observer = fixture.observer().await;
     let old = node.semaphore("one", 5);
     let new = other.semaphore("one", 3);
+
     let three = old.acquire_many(3).await.expect("acquired");
     let one = old.acquire().await.expect("acquired");
     assert!(is_busy(new.try_acquire().await));
+
     let cancelled = spawn_waiter(&observer, &new, 1, 3).await;
     let mut behind = spawn_waiter(&observer, &old, 1, 4).await;
     assert_still_waiting("the old limit overtook the new limit", &mut behind).await;
+
     cancelled.abort();
     let behind = expect_granted("the limit leaves with its entry", behind).await;
     observer.wait_for_len_of(KeyKind::Semaphore, "one", 3).await;
+
     let mut waiting = spawn_waiter(&observer, &new, 1, 4).await;
     assert_still_waiting("the new limit is exceeded", &mut waiting).await;
+
     // This holder is not the waiter's predecessor.
     three.release().await.expect("a smaller limit revokes no permit");
     let granted = expect_granted("within the new limit", waiting).await;
     assert!(is_busy(old.try_acquire().await), "the new limit binds old clients");
     assert!(one.is_held() && behind.is_held());
+
     drop((one, behind, granted));
     fixture.wait_until_empty().await;
 }
@@ -65,6 +75,7 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let (node, counts) = fixture.counting_node().await;
     let acquire_timeout = Duration::from_secs(9);
+
     for (limit, count) in [(0, 0), (0, 1), (3, 0), (3, 4), (1, u32::MAX)] {
         let semaphore = node.semaphore("one", limit);
         assert_eq!((semaphore.name(), semaphore.limit()), ("one", limit));
@@ -76,6 +87,7 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
             assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidArgument, Some("one")), "{error}");
         }
     }
+
     let none = node.semaphore("one", 0);
     for error in [
         none.acquire().await.expect_err("refused"),
@@ -85,11 +97,14 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
     ] {
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
     }
+
     let bad_name = node.semaphore("a\0b", 1);
     assert_eq!(bad_name.acquire().await.expect_err("refused").kind(), ErrorKind::InvalidName);
     assert_eq!(bad_name.try_acquire().await.expect_err("refused").kind(), ErrorKind::InvalidName);
+
     assert_eq!((counts.enqueues(), counts.reads()), (0, 0), "no request was sent");
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
+
     let largest = node.semaphore("one", u32::MAX).acquire_many(u32::MAX).await.expect("acquired");
     assert!(is_busy(node.semaphore("one", u32::MAX).try_acquire().await));
     largest.release().await.expect("released");
@@ -101,6 +116,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
     let node = fixture.node().await;
     let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 3);
+
     for mode in [Mode::Exclusive, Mode::Shared] {
         // Put the foreign entry at the head of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
@@ -109,20 +125,24 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
         let mut second = spawn_waiter(&observer, &semaphore, 1, 3).await;
         assert_still_waiting("granted behind an entry of another mode", &mut first).await;
         assert_still_waiting("granted behind an entry of another mode", &mut second).await;
+
         foreign.remove().await;
         let first = expect_granted("the entry is deleted", first).await;
         let second = expect_granted("the entry is deleted", second).await;
+
         // Put the foreign entry in the middle of the queue.
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
         let mut third = spawn_waiter(&observer, &semaphore, 1, 4).await;
         drop(first);
         assert_still_waiting("granted behind an entry of another mode", &mut third).await;
+
         foreign.remove().await;
         let third = expect_granted("the entry is deleted", third).await;
         assert!(second.is_held());
         drop((second, third));
         observer.wait_for_len_of(KeyKind::Semaphore, "one", 0).await;
     }
+
     fixture.wait_until_empty().await;
 }
 

@@ -16,10 +16,12 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
     let node = fixture.node().await;
     let other = fixture.node().await;
     let observer = fixture.observer().await;
+
     let lost = [node.semaphore("one", 3).acquire().await, node.semaphore("one", 3).acquire().await];
     let lost = lost.map(|permit| permit.expect("acquired"));
     let kept = other.semaphore("one", 3).acquire().await.expect("acquired");
     let waiting = spawn_waiter(&observer, &other.semaphore("one", 3), 2, 4).await;
+
     fixture.expire(&node).await;
     let waited = expect_granted("both permits came back", waiting).await;
     assert!(kept.is_held() && waited.is_held());
@@ -28,6 +30,7 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
         assert!(!permit.is_held());
         assert!(permit.release().await.expect_err("lost").loss_reason().is_some());
     }
+
     drop((kept, waited));
     fixture.wait_until_empty().await;
 }
@@ -53,9 +56,11 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestServ
     let holder = fixture.node().await;
     let loser = fixture.node().await;
     let later = fixture.node().await;
+
     let held = holder.semaphore("one", 2).acquire_many(2).await.expect("acquired");
     let losing = spawn_waiter(&observer, &loser.semaphore("one", 2), 1, 2).await;
     let behind = spawn_waiter(&observer, &later.semaphore("one", 2), 2, 3).await;
+
     let mut sessions = loser.status();
     let lost = sessions.borrow_and_update().session.clone();
     fixture.expire(&loser).await;
@@ -63,9 +68,11 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestServ
         .await
         .expect("open");
     observer.wait_for_len_of(KeyKind::Semaphore, "one", 3).await;
+
     held.release().await.expect("released");
     let behind = expect_granted("the next waiter is granted", behind).await;
     assert!(!losing.is_finished(), "the waiter lost its position");
+
     behind.release().await.expect("released");
     let last = expect_granted("the wait went on", losing).await;
     assert!(last.is_held());
@@ -96,6 +103,7 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_cuts();
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let concurrency = ConcurrencyCounter::new(3);
+
     let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
@@ -111,11 +119,13 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
         })
         .collect();
     fixture.observer().await.wait_for_len_of(KeyKind::Semaphore, "one", 7).await;
+
     service.restart().await;
     let _ = held.release().await;
     for waiter in waiting {
         soon("every waiter is granted", waiter).await.expect("no panic");
     }
+
     let all = soon("free again", nodes[0].semaphore("one", 3).acquire_many(3)).await.expect("acquired");
     all.release().await.expect("released");
     for node in &nodes {
@@ -130,6 +140,7 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     let other = fixture.node().await;
     let near = node.semaphore("one", 3);
     let far = other.semaphore("one", 3);
+
     // Release a permit after its loss.
     let lost = near.acquire().await.expect("acquired");
     let kept = far.acquire_many(2).await.expect("acquired");
@@ -137,11 +148,13 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     soon("the loss is reported", lost.lost()).await;
     let third = soon("the lost permit is free again", far.acquire()).await.expect("acquired");
     assert!(lost.release().await.expect_err("lost").loss_reason().is_some());
+
     let mut waiting = spawn_acquire(near.clone(), 1);
     assert_still_waiting("a lost permit was given back twice", &mut waiting).await;
     third.release().await.expect("released");
     let released = expect_granted("given back once", waiting).await;
     released.release().await.expect("released");
+
     // Drop a permit after its loss.
     let dropped = near.acquire().await.expect("acquired");
     fixture.expire(&node).await;
@@ -150,6 +163,7 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     let again = soon("a permit is free", near.acquire()).await.expect("acquired");
     assert!(is_busy(far.try_acquire().await), "no second permit is free");
     assert!(kept.is_held() && again.is_held());
+
     kept.release().await.expect("released");
     assert!(is_busy(far.try_acquire_many(3).await), "two are free, and not three");
     drop(again);

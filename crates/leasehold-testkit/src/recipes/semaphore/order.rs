@@ -20,6 +20,7 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
     let observer = fixture.observer().await;
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
     let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
+
     let (entered, mut order) = mpsc::unbounded_channel();
     // No two neighbours fit within the limit together, so the grants are sequential.
     let counts = [2, 2, 3, 1, 3, 2, 2, 3, 1];
@@ -33,6 +34,7 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
         });
         observer.wait_for_len_of(KeyKind::Semaphore, "one", place + 2).await;
     }
+
     held.release().await.expect("released");
     for place in 0..counts.len() {
         assert_eq!(soon("the next is granted", order.recv()).await, Some(place));
@@ -47,20 +49,24 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
     let observer = fixture.observer().await;
     let near = node.semaphore("one", 3);
     let far = other.semaphore("one", 3);
+
     let held = near.acquire().await.expect("acquired");
     let mut large = spawn_waiter(&observer, &far, 3, 2).await;
     let mut small = spawn_waiter(&observer, &near, 1, 3).await;
     let mut last = spawn_waiter(&observer, &far, 2, 4).await;
+
     // Two permits are free, but the large request is first in the queue.
     for semaphore in [&near, &far] {
         assert!(is_busy(semaphore.try_acquire().await));
     }
     assert_still_waiting("a small request overtook a large one", &mut small).await;
     assert!(!large.is_finished());
+
     held.release().await.expect("released");
     let large_permit = soon("the large request is granted first", &mut large).await.expect("no panic");
     assert_still_waiting("granted without a free permit", &mut small).await;
     assert_still_waiting("granted without a free permit", &mut last).await;
+
     large_permit.release().await.expect("released");
     let small = expect_granted("both fit", small).await;
     let last = expect_granted("both fit", last).await;
@@ -74,6 +80,7 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
     let node = fixture.node().await;
     let observer = fixture.observer().await;
     let done = Arc::new(AtomicBool::new(false));
+
     let mut workers = JoinSet::new();
     for _ in 0..2 {
         let node = fixture.node().await;
@@ -92,14 +99,17 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
             });
         }
     }
+
     // This permit blocks the large request until all workers wait behind it.
     let first = node.semaphore("one", 4).acquire().await.expect("acquired");
     let large = spawn_waiter(&observer, &node.semaphore("one", 4), 4, 8).await;
+
     first.release().await.expect("released");
     let large = expect_granted("the large request is granted", large).await;
     done.store(true, Ordering::SeqCst);
     let token = large.fencing_token();
     large.release().await.expect("released");
+
     for tokens in soon("the small requests continue", workers.join_all()).await {
         for (small, after) in tokens {
             assert_eq!(small > token, after, "{small:?} and {token:?} were not granted in token order");
@@ -111,6 +121,7 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
 pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+
     for round in 0..10 {
         let name = format!("round {round}");
         // Six concurrent calls each request two of the four permits.
@@ -124,6 +135,7 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
                 .extend(soon("a try answers", tried).await.expect("no panic").optional().expect("answered"));
         }
         assert_eq!(permits.len(), 2, "the limit is reached and not exceeded");
+
         let before = fixture.list_keys().await.len();
         for node in &nodes {
             assert!(is_busy(node.semaphore(&name, 4).try_acquire().await));
@@ -131,11 +143,13 @@ pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService
             assert!(is_busy(node.semaphore(&name, 4).try_acquire_for(acquire_timeout).await));
         }
         assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
+
         for permit in permits {
             permit.release().await.expect("released");
         }
         let all = nodes[1].semaphore(&name, 4).try_acquire_many(4).await;
         all.expect("everything is free again").release().await.expect("released");
     }
+
     fixture.wait_until_empty().await;
 }

@@ -39,6 +39,7 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     const LIMIT: u32 = 3;
     let fixture = Fixture::new(&service);
     let concurrency = ConcurrencyCounter::new(LIMIT);
+
     let mut workers = JoinSet::new();
     for _ in 0..3 {
         let node = fixture.node().await;
@@ -60,8 +61,10 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
             });
         }
     }
+
     soon("the limit is reached, and all have held", workers.join_all()).await;
     assert_eq!(concurrency.peak(), LIMIT);
+
     // Reach the limit again with `try_acquire`.
     let semaphore = fixture.node().await.semaphore("one", LIMIT);
     let mut permits = Vec::new();
@@ -69,10 +72,12 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
         permits.push(semaphore.try_acquire().await.expect("free"));
     }
     assert!(is_busy(semaphore.try_acquire().await));
+
     let mut tokens: Vec<_> = permits.iter().map(|permit| permit.fencing_token()).collect();
     tokens.dedup();
     assert!(tokens.len() == permits.len() && tokens.is_sorted(), "{tokens:?}");
     drop(permits);
+
     let sum = semaphore.with(|held| async move { u32::from(held.is_held()) + 1 }).await.expect("done");
     assert_eq!(sum, 2);
     fixture.wait_until_empty().await;
@@ -92,12 +97,14 @@ async fn contend_with_limits(fixture: &Fixture, limits: [u32; 3]) {
                     let count = 1 + (node * 2 + task * 3 + round) % limit;
                     let permit = semaphore.acquire_many(count).await.expect("acquired");
                     assert_eq!((permit.count(), permit.is_held()), (count, true));
+
                     {
                         let mut holders = holders.lock();
                         holders.insert((node, task), (count, limit));
                         let total: u32 = holders.values().map(|(count, _)| count).sum();
                         assert!(holders.values().all(|(_, limit)| total <= *limit), "{:?}", *holders);
                     }
+
                     tokio::time::sleep(Duration::from_millis(2)).await;
                     holders.lock().remove(&(node, task));
                     permit.release().await.expect("released");
@@ -105,6 +112,7 @@ async fn contend_with_limits(fixture: &Fixture, limits: [u32; 3]) {
             });
         }
     }
+
     soon("all workers finish", workers.join_all()).await;
 }
 

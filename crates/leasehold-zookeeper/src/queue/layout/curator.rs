@@ -52,6 +52,7 @@ fn prefix_with_uuid(recipe: Recipe, mode: Mode, uuid: &str) -> String {
         rest = others;
         group
     });
+
     format!("{PROTECTED_PREFIX}{}{}", groups.join("-"), marker(recipe, mode))
 }
 
@@ -61,6 +62,7 @@ pub(super) fn parse_name(recipe: Recipe, child: &str) -> Option<NodeName> {
     if !groups.iter().map(|group| group.len()).eq(GROUPS) {
         return None;
     }
+
     let mut modes = recipe.modes();
     let (mode, number) = modes.find_map(|mode| Some((mode, rest.strip_prefix(marker(recipe, mode))?)))?;
     let sequence = sequence::parse(number)?;
@@ -125,6 +127,7 @@ mod tests {
         let entrance = directory(semaphore.for_gate_lock());
         assert_eq!((&*permits.path, permits.layout), ("/a/b/leases", Layout::Curator(Recipe::Semaphore(5))));
         assert_eq!((&*entrance.path, entrance.layout), ("/a/b/locks", Layout::Curator(Recipe::Mutex)));
+
         let attempt = AttemptIds::new().unwrap().next();
         let two = Mode::Permits { count: 2, limit: 5, granted: false };
         let others = Mode::Permits { count: 1, limit: 4, granted: false };
@@ -141,6 +144,7 @@ mod tests {
             (Recipe::Semaphore(5), LEASE),
             (Recipe::Election, LATCH),
         ];
+
         for (recipe, known) in known {
             let others = [
                 "",

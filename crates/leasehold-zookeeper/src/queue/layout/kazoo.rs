@@ -42,6 +42,7 @@ fn parse_entry(child: &str) -> Option<NodeName> {
     let (uuid, rest) = child.split_at_checked(UUID_CHARS)?;
     let modes = [Mode::Exclusive, Mode::Shared];
     let (mode, number) = modes.into_iter().find_map(|mode| Some((mode, rest.strip_prefix(marker(mode))?)))?;
+
     let sequence = sequence::parse(number)?;
     Some(NodeName { attempt: uuid::to_attempt(uuid, sequence)?, mode, original_zxid: None, sequence })
 }
@@ -102,6 +103,7 @@ mod tests {
                 assert_eq!(parse_name(recipe, &foreign_node), Child::Foreign, "{foreign_node}");
             }
         }
+
         for ignored in ["", "settings", "x-1", "lock-123456789é", UUID, "123456789"] {
             assert_eq!(parse_name(Recipe::Mutex, ignored), Child::Ignored, "{ignored}");
         }

@@ -64,9 +64,11 @@ pub(crate) fn parse_node(namespace: &Namespace, path: &str) -> Option<OwnEntry> 
         }
         Some(OwnEntry { queue, attempt: name.attempt })
     };
+
     if let Some(queue) = KeyPath::parse_queue(namespace, directory.strip_prefix('/')?) {
         return in_queue(queue);
     }
+
     // The entries of a semaphore are one level below its path.
     let paths = [Some(directory), directory.rsplit_once('/').map(|(parent, _)| parent)];
     let layouts = SUPPORTED_LAYOUTS.iter().map(|(client, kind)| ForeignQueueLayout::new(*client, *kind));
@@ -168,6 +170,7 @@ impl From<Option<NodeName>> for Child {
 impl Layout {
     fn of(foreign: Option<ForeignQueueLayout>) -> Self {
         let Some(foreign) = foreign else { return Layout::Native };
+
         let recipe = match foreign.kind {
             KeyKind::Mutex => Recipe::Mutex,
             KeyKind::RwLock => Recipe::RwLock,
@@ -176,6 +179,7 @@ impl Layout {
             KeyKind::Election => Recipe::Election,
             _ => return Layout::Unsupported,
         };
+
         match foreign.client {
             ClientLayout::Curator => Layout::Curator(recipe),
             ClientLayout::Kazoo if foreign.kind != KeyKind::Semaphore => Layout::Kazoo(recipe),

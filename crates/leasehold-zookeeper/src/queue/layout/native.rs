@@ -31,6 +31,7 @@ pub(super) fn parse_name(text: &str) -> Option<NodeName> {
         Some((origin, sequence)) => (Some(parse_original_zxid(origin)?), sequence.strip_prefix('-')?),
         None => (None, rest),
     };
+
     Some(NodeName {
         attempt: attempt.parse().ok()?,
         mode: mode.parse().ok()?,
@@ -75,6 +76,7 @@ mod tests {
     fn foreign_node_names_are_rejected() {
         let id = "0123456789abcdef0123456789abcdef";
         assert!(parse_name(&format!("{id}-x-0000000007")).is_some());
+
         for foreign in [
             String::new(),
             "lock-0000000001".into(),

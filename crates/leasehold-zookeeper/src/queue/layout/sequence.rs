@@ -9,6 +9,7 @@ pub(super) fn format(sequence: i32) -> String {
 pub(super) fn parse(text: &str) -> Option<i32> {
     let sequence = text.parse::<i32>().ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
+
     // Avoid formatting for a comparison: this runs for every contender in every listing.
     let has_only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
     let has_right_length = text.len() == 10 || (text.len() == 11 && sequence <= -1_000_000_000);
@@ -33,6 +34,7 @@ mod tests {
         ] {
             assert_eq!((format(sequence).as_str(), parse(expected)), (expected, Some(sequence)));
         }
+
         for other in
             ["", "7", "000000007", "00000000007", "+000000007", "-000000000", "2147483648", "-2147483649"]
         {

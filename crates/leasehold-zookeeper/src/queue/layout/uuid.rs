@@ -50,6 +50,7 @@ mod tests {
         let ours = AttemptIds::new().unwrap().next();
         assert_eq!(from_attempt(ours, 7), ours.to_string());
         assert_eq!(to_attempt(&ours.to_string(), 7), Some(ours));
+
         let theirs = "0f8fad5bd9cb469fa16570867728950e";
         let first = to_attempt(theirs, 7).unwrap();
         let second = to_attempt(theirs, 8).unwrap();

@@ -30,6 +30,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     });
     wait_for_children(&outside, &path, 2).await;
     assert!(!standing.is_finished());
+
     let nodes = children(&outside, &path).await;
     let word = if layout == ClientLayout::Curator { "-latch-" } else { "__lock__" };
     assert!(nodes.len() == 2 && nodes.iter().all(|node| matches_layout(layout, node, word)), "{nodes:?}");
@@ -44,8 +45,10 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     let leadership = soon(standing).await.unwrap();
     assert!(leadership.fencing_token() > theirs.fencing_token());
     assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), "ours");
+
     assert_eq!(peer.request(&format!("stand {path} again")).await, "standing");
     assert_eq!(peer.request("lead 300").await, "waiting");
+
     let proclaimed = leadership.set_value("ours-too").await;
     if layout == ClientLayout::Curator {
         // After a proclamation, Curator's `LeaderLatch` would wait forever.
@@ -58,6 +61,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
         assert_eq!(peer.request("participants").await, "ours-too again");
     }
     assert!(leadership.is_held());
+
     leadership.release().await.unwrap();
     assert_eq!(peer.request("lead 10000").await, "leading");
     soon(async { while leaders.next().await.unwrap().is_none_or(|leader| leader.value() != "again") {} })
@@ -69,15 +73,18 @@ async fn leadership_alternates_between_clients(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
     let election = coordinator(&endpoint).await.at(layout, &path).election().unwrap().value("ours");
     let stand = format!("stand {path} theirs");
+
     let mut leadership = election.campaign().await.unwrap();
     for _ in 0..handover_rounds() {
         let last = leadership.fencing_token();
         assert_eq!(peer.request(&stand).await, "standing");
         assert_eq!(peer.request("lead 0").await, "waiting");
         assert!(leadership.is_held());
+
         leadership.release().await.unwrap();
         assert_eq!(peer.request("lead 10000").await, "leading");
         assert!(is_busy(election.try_campaign().await));
+
         let standing = tokio::spawn({
             let election = election.clone().value("ours");
             async move { election.campaign().await.unwrap() }

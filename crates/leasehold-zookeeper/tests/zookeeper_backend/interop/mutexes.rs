@@ -84,12 +84,14 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
     std::fs::write(&file, "0").unwrap();
+
     let mut peers = Vec::new();
     for _ in 0..2 {
         let mut peer = Peer::start(layout, &endpoint).await;
         peer.send(&format!("increment mutex {path} {} {TIMES}", file.display())).await;
         peers.push(peer);
     }
+
     let mut tasks = JoinSet::new();
     for _ in 0..2 {
         // Two tasks of the same session queue like separate clients.
@@ -109,6 +111,7 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
         }
     }
     tasks.join_all().await;
+
     let mut interop = peers[0].record_interop("mutex");
     for peer in &mut peers {
         assert_eq!(peer.line().await, "incremented");
@@ -124,6 +127,7 @@ async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: Cl
     let endpoint = server.endpoint();
     let outside = raw_client(&server.endpoint()).await;
     directory(&outside, "/app").await;
+
     let rows = [("/app", None, "/app"), ("", Some("team"), "/team"), ("/app", Some("team"), "/app/team")];
     for (chroot, namespace, root) in
         rows.into_iter().take(if layout == ClientLayout::Curator { 3 } else { 1 })
@@ -132,6 +136,7 @@ async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: Cl
         assert_eq!(peer.request("acquire mutex /theirs 10000").await, "got");
         let ours = leasehold::connect(&format!("zookeeper://app:pw@{endpoint}?root={root}")).await.unwrap();
         assert!(is_busy(ours.at(layout, "/theirs").mutex().unwrap().try_lock().await));
+
         let guard = ours.at(layout, "/locks/ours").mutex().unwrap().lock().await.unwrap();
         assert_eq!(peer.request("acquire mutex /locks/ours 300").await, "busy");
         guard.release().await.unwrap();

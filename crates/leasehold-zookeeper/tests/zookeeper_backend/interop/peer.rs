@@ -56,6 +56,7 @@ impl Peer {
             }
             other => panic!("{other} is not a ZooKeeper layout"),
         };
+
         let version = worker.expect("ready").await;
         Self { library, version, worker }
     }

@@ -20,6 +20,7 @@ async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
     let endpoint = server().await.endpoint();
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
+
     for (layout, stranger) in [
         (ClientLayout::Curator, KAZOO_NODE),
         (ClientLayout::Curator, NATIVE_NODE),
@@ -33,6 +34,7 @@ async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
         let path = path();
         directory(&outside, &path).await;
         create_foreign_node(&outside, &path, stranger).await;
+
         let mutex = ours.at(layout, &path).mutex().unwrap();
         for error in
             [mutex.lock().await.map(drop).unwrap_err(), mutex.try_lock().await.map(drop).unwrap_err()]
@@ -40,6 +42,7 @@ async fn foreign_node_is_named_in_the_error_and_no_entry_stays() {
             assert_error(&error, ErrorKind::Corrupt, &path, stranger);
         }
         assert_eq!(children(&outside, &path).await, [stranger]);
+
         // The lock works once the foreign node is deleted.
         outside.delete(&format!("{path}/{stranger}"), None).await.unwrap();
         mutex.lock().await.unwrap().release().await.unwrap();
@@ -68,6 +71,7 @@ async fn nodes_that_kazoo_ignores_are_ignored() {
 async fn real_programs_of_both_libraries_are_not_mixed() {
     let endpoint = server().await.endpoint();
     let ours = coordinator(&endpoint).await;
+
     for (layout, other) in
         [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
     {
@@ -76,6 +80,7 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
         assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "got");
         let error = ours.at(layout, &path).mutex().unwrap().lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
+
         // Different recipes cannot share a path either, if the library names their nodes
         // differently.
         let election = ours.at(other, &path).election().unwrap().value("ours");
@@ -95,6 +100,7 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
     let endpoint = server().await.endpoint();
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
+
     for (layout, other) in
         [(ClientLayout::Curator, ClientLayout::Kazoo), (ClientLayout::Kazoo, ClientLayout::Curator)]
     {
@@ -103,6 +109,7 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
         let guard = mutex.lock().await.unwrap();
         let waiting = spawn_lock(mutex.clone());
         wait_for_children(&outside, &path, 2).await;
+
         let mut peer = Peer::start(other, &endpoint).await;
         assert_eq!(
             peer.request(&format!("acquire mutex {path} 0")).await,
@@ -111,9 +118,11 @@ async fn real_programs_of_another_library_that_come_later_end_the_wait() {
         );
         let error = mutex.try_lock().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
+
         guard.release().await.unwrap();
         let error = soon(waiting).await.unwrap().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Corrupt, "{error:?}");
+
         assert_eq!(peer.request(&format!("release mutex {path}")).await, "released");
         soon(mutex.lock()).await.unwrap().release().await.unwrap();
     }

@@ -104,18 +104,21 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let [read, write] = ["read", "write"].map(|kind| format!("acquire {kind} {path} 0"));
     let [read_no_more, write_no_more] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
+
     let mut last = None;
     for _ in 0..handover_rounds() / 2 {
         let writer = lock.try_write().await.expect("the peer has released the lock");
         assert!(last < Some(writer.fencing_token()));
         assert_eq!(peer.request(&read).await, "busy");
         writer.release().await.unwrap();
+
         assert_eq!(peer.request(&read).await, "got");
         assert!(is_busy(lock.try_write().await));
         let reader = lock.try_read().await.expect("readers share the lock");
         last = Some(reader.fencing_token());
         assert_eq!(peer.request(&read_no_more).await, "released");
         reader.release().await.unwrap();
+
         assert_eq!(peer.request(&write).await, "got");
         assert!(is_busy(lock.try_read().await));
         assert_eq!(peer.request(&write_no_more).await, "released");
@@ -131,6 +134,7 @@ async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
     let file = dir.path().join("number");
     std::fs::write(&file, "0").unwrap();
     peer.send(&format!("increment write {path} {} {TIMES}", file.display())).await;
+
     let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let mut tasks = JoinSet::new();
     for writes in [true, false, false] {
@@ -157,6 +161,7 @@ async fn no_reader_sees_a_partial_write(layout: ClientLayout) {
             }
         });
     }
+
     tasks.join_all().await;
     assert_eq!(peer.line().await, "incremented");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), (2 * TIMES).to_string());
@@ -182,6 +187,7 @@ async fn a_writer_that_becomes_a_reader_is_waited_for() {
     let endpoint = server().await.endpoint();
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
+
     // A queue listing is cached briefly. Try pauses both shorter and longer than this time.
     for pause in [0, 5, 10, 20, 30, 40, 80] {
         let path = path();
@@ -189,17 +195,20 @@ async fn a_writer_that_becomes_a_reader_is_waited_for() {
         create_foreign_node(&outside, &path, WRITER).await;
         let lock = ours.at(ClientLayout::Curator, &path).rw_lock().unwrap();
         let waiting = tokio::spawn(async move { lock.write().await.unwrap() });
+
         let ours_is_there = async {
             while children(&outside, &path).await.len() < 2 {
                 sleep(Duration::from_millis(1)).await;
             }
         };
         soon(ours_is_there).await;
+
         sleep(Duration::from_millis(pause)).await;
         create_foreign_node(&outside, &path, READER).await;
         outside.delete(&format!("{path}/{WRITER}"), None).await.unwrap();
         sleep(Duration::from_millis(150)).await;
         assert!(!waiting.is_finished(), "after {pause} ms: a writer beside a reader");
+
         outside.delete(&format!("{path}/{READER}"), None).await.unwrap();
         soon(waiting).await.unwrap().release().await.unwrap();
     }

@@ -15,6 +15,7 @@ use super::semaphores::{CURATOR, SharedSemaphore, waiting};
 async fn cancellation_between_the_steps_leaves_nothing() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
+
     // Cancel the holder of the gate lock and its successor, in both orders.
     for first in [0, 1] {
         let mut both = [waiting(&semaphore), waiting(&semaphore)];
@@ -27,8 +28,10 @@ async fn cancellation_between_the_steps_leaves_nothing() {
             assert!(dropped.await.unwrap_err().is_cancelled());
         }
     }
+
     assert!(is_busy(semaphore.try_acquire_for(Duration::from_secs(2)).await));
     wait_for_semaphore_nodes(&outside, &path, 0, 1).await;
+
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     semaphore.try_acquire().await.expect("the permit is free").release().await.unwrap();
     wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
@@ -59,19 +62,23 @@ async fn cancellation_at_any_moment_leaves_no_node() {
 async fn contender_with_unnoticed_entry_loss_does_not_block() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     let held = semaphore.acquire().await.unwrap();
+
     // The peer holds the gate lock and waits with a permit node. Delete its gate lock node, as if
     // its session had expired in a pause before the permit node was created.
     peer.send(&format!("acquire semaphore-1 {path} 20000")).await;
     wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
     let place = children(&outside, &format!("{path}/locks")).await.remove(0);
     outside.delete(&format!("{path}/locks/{place}"), None).await.unwrap();
+
     let behind = waiting(&semaphore);
     wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
+
     // If leasehold's waiter had a permit node too, the two waiters would deadlock.
     held.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
     sleep(Duration::from_millis(200)).await;
     assert!(!behind.is_finished());
+
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     soon(behind).await.unwrap().release().await.unwrap();
     interop.add_acquisitions(3);
@@ -84,17 +91,20 @@ async fn removed_waiter_enqueues_again() {
     let held = semaphore.acquire().await.unwrap();
     let first = waiting(&semaphore);
     wait_for_semaphore_nodes(&outside, &path, 1, 1).await;
+
     let place = children(&outside, &format!("{path}/locks")).await.remove(0);
     peer.send(&format!("acquire semaphore-1 {path} 20000")).await;
     wait_for_semaphore_nodes(&outside, &path, 2, 1).await;
     outside.delete(&format!("{path}/locks/{place}"), None).await.unwrap();
     // The waiter re-enqueues behind the peer, which gets the gate lock and creates a permit node.
     wait_for_semaphore_nodes(&outside, &path, 2, 2).await;
+
     held.release().await.unwrap();
     assert_eq!(peer.line().await, "got");
     assert!(!first.is_finished());
     assert_eq!(peer.request(&format!("release semaphore-1 {path}")).await, "released");
     let permit = soon(first).await.unwrap();
+
     // A permit is lost when its node is deleted.
     let node = children(&outside, &format!("{path}/leases")).await.remove(0);
     outside.delete(&format!("{path}/leases/{node}"), None).await.unwrap();
@@ -109,6 +119,7 @@ async fn a_session_that_ends_in_either_step_is_never_a_grant() {
     let path = path();
     let outside = raw_client(&endpoint).await;
     let semaphore = |ours: &leasehold::Coordinator| ours.at(CURATOR, &path).semaphore(1).unwrap();
+
     let held = semaphore(&holder).acquire().await.unwrap();
     let first = coordinator(&endpoint).await;
     let second = coordinator(&endpoint).await;
@@ -116,23 +127,27 @@ async fn a_session_that_ends_in_either_step_is_never_a_grant() {
     wait_for_semaphore_nodes(&outside, &path, 1, 1).await;
     let in_line = waiting(&semaphore(&second));
     wait_for_semaphore_nodes(&outside, &path, 2, 1).await;
+
     let owner = async |directory: &str| {
         let mut nodes = children(&outside, &format!("{path}/{directory}")).await;
         nodes.sort_by(|a, b| a[a.len() - 10..].cmp(&b[b.len() - 10..]));
         let stat = outside.check_stat(&format!("{path}/{directory}/{}", nodes[0])).await.unwrap().unwrap();
         format!("{:#x}", stat.ephemeral_owner)
     };
+
     // End the session of the gate lock's holder twice. Each waiter re-enqueues with a new session.
     for _ in 0..2 {
         end_zookeeper_session(&endpoint, &owner("locks").await).await.unwrap();
         wait_for_semaphore_nodes(&outside, &path, 2, 1).await;
         assert!(held.is_held() && !waits.is_finished() && !in_line.is_finished());
     }
+
     // The permit's holder also loses its session, and is notified.
     end_zookeeper_session(&endpoint, &owner("leases").await).await.unwrap();
     assert_eq!(soon(held.lost()).await, LossReason::SessionEnded);
     let permit = soon(waits).await.unwrap();
     assert!(!in_line.is_finished());
+
     permit.release().await.unwrap();
     soon(in_line).await.unwrap().release().await.unwrap();
     wait_for_semaphore_nodes(&outside, &path, 0, 0).await;
@@ -144,6 +159,7 @@ async fn foreign_node_in_either_directory_is_named_in_the_error() {
     let endpoint = server().await.endpoint();
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
+
     for (directory, stranger) in [
         ("locks", "0f8fad5bd9cb469fa16570867728950e__lock__0000000000"),
         ("locks", "settings"),
@@ -154,6 +170,7 @@ async fn foreign_node_in_either_directory_is_named_in_the_error() {
         let at = format!("{path}/{directory}");
         self::directory(&outside, &at).await;
         create_foreign_node(&outside, &at, stranger).await;
+
         let semaphore = ours.at(CURATOR, &path).semaphore(3).unwrap();
         for error in [
             semaphore.acquire().await.map(drop).unwrap_err(),
@@ -162,6 +179,7 @@ async fn foreign_node_in_either_directory_is_named_in_the_error() {
             assert_error(&error, ErrorKind::Corrupt, &path, stranger);
         }
         assert_eq!(children(&outside, &at).await, [stranger]);
+
         outside.delete(&format!("{at}/{stranger}"), None).await.unwrap();
         semaphore.acquire().await.unwrap().release().await.unwrap();
     }

@@ -104,6 +104,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
     let endpoint = server().await.endpoint();
     let path = path();
     let dir = tempfile::tempdir().unwrap();
+
     let mut peers = Vec::new();
     for _ in 0..2 {
         let mut peer = Peer::start(CURATOR, &endpoint).await;
@@ -111,6 +112,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
         peers.push(peer);
     }
     let mut interop = peers[0].record_interop(RECIPE);
+
     // Each peer keeps its first permit until it has seen three in use.
     let two = soon(async {
         loop {
@@ -122,6 +124,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
         }
     })
     .await;
+
     let semaphore = coordinator(&endpoint).await.at(CURATOR, &path).semaphore(3).unwrap();
     let third = semaphore.acquire().await.unwrap();
     let file = dir.path().join("third");
@@ -129,6 +132,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
     until(async || !two.iter().any(|file| file.exists())).await;
     std::fs::remove_file(&file).unwrap();
     third.release().await.unwrap();
+
     let mut tasks = JoinSet::new();
     for session in 0..2 {
         // Two tasks of the same session queue like separate clients.
@@ -138,6 +142,7 @@ async fn limit_of_three_is_reached_and_never_exceeded() {
             tasks.spawn(max_concurrent_holders(semaphore.clone(), dir.path().to_owned(), file, TIMES));
         }
     }
+
     let mut most = tasks.join_all().await.into_iter().max().unwrap();
     for peer in &mut peers {
         let line = peer.line().await;
@@ -174,6 +179,7 @@ async fn first_come_first_served_across_clients() {
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
     let semaphore = ours.at(CURATOR, &path).semaphore(1).unwrap();
+
     let held = semaphore.acquire().await.unwrap();
     first.send(&format!("acquire semaphore-1 {path} 30000")).await;
     wait_for_semaphore_nodes(&outside, &path, 1, 2).await;
@@ -182,14 +188,17 @@ async fn first_come_first_served_across_clients() {
     last.send(&format!("acquire semaphore-1 {path} 30000")).await;
     wait_for_semaphore_nodes(&outside, &path, 3, 2).await;
     assert!(is_busy(semaphore.try_acquire().await));
+
     held.release().await.unwrap();
     assert_eq!(first.line().await, "got");
     sleep(Duration::from_millis(200)).await;
     assert!(!second.is_finished());
+
     assert_eq!(first.request(&format!("release semaphore-1 {path}")).await, "released");
     let permit = soon(second).await.unwrap();
     sleep(Duration::from_millis(200)).await;
     assert!(permit.is_held());
+
     permit.release().await.unwrap();
     assert_eq!(last.line().await, "got");
     interop.add_acquisitions(4);

@@ -45,6 +45,7 @@ async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
     let path = path();
     directory(&outside, &path).await;
     let mutex = ours.at(layout, &path).mutex().unwrap();
+
     // Kazoo itself does not see the last two.
     for number in ["2147483647", "-2147483648", "-1000000000", "-999999999", "-000000001"] {
         let name = match layout {
@@ -53,6 +54,7 @@ async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
         };
         create_foreign_node(&outside, &path, &name).await;
         assert!(is_busy(mutex.try_lock().await), "{name}");
+
         let waiting = spawn_lock(mutex.clone());
         sleep(Duration::from_millis(200)).await;
         assert!(!waiting.is_finished(), "{name}");
@@ -71,10 +73,12 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
     let mut interop = peer.record_interop("mutex");
     let at = ours.at(layout, &path);
     let mutex = at.mutex().unwrap();
+
     let guard = mutex.lock().await.unwrap();
     let nodes = children(&outside, &path).await;
     assert!(nodes.len() == 1 && nodes[0].ends_with(&format!("{LAST:010}")), "{nodes:?}");
     assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "busy");
+
     peer.send(&format!("acquire mutex {path} 10000")).await;
     wait_for_children(&outside, &path, 2).await;
     guard.release().await.unwrap();
@@ -92,6 +96,7 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
         assert_refused(error, &path);
     }
     assert_eq!(children(&outside, &path).await, [""; 0]);
+
     // Another directory still works.
     let next = ours.at(layout, format!("{path}-2")).mutex().unwrap();
     next.lock().await.unwrap().release().await.unwrap();
@@ -109,6 +114,7 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
     let mutex = at.mutex().unwrap();
     let acquire = format!("acquire mutex {path} 0");
     let release = format!("release mutex {path}");
+
     // These nodes get `i32::MAX - 1` and `i32::MAX`, where the counter stops.
     assert_eq!(first.request(&acquire).await, "got");
     assert_eq!(second.request(&acquire).await, "busy");
@@ -121,16 +127,19 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
             assert_eq!(second.request(&acquire).await, "got");
         }
     }
+
     // All further numbers are equal. Kazoo finds no predecessor, so both peers hold the lock.
     // Curator uses the order of the listing.
     let both = first.request(&acquire).await == "got";
     assert!(both || layout == ClientLayout::Curator);
     assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
     assert!(is_busy(mutex.try_lock().await));
+
     assert_eq!(second.request(&release).await, "released");
     if both {
         assert_eq!(first.request(&release).await, "released");
     }
+
     if layout == ClientLayout::Kazoo {
         for peer in [&mut first, &mut second] {
             assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
@@ -142,6 +151,7 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
             assert_eq!(peer.request("resign").await, "resigned");
         }
     }
+
     wait_for_children(&outside, &path, 0).await;
     assert_refused(at.election().unwrap().value("ours").campaign().await.map(drop).unwrap_err(), &path);
 }

@@ -43,6 +43,7 @@ fn waiting_in_asynchronous_code_panics() {
         tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap(),
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap(),
     ];
+
     for runtime in runtimes {
         let says = |panic| assert!(message(panic).contains("Cannot block the current thread"));
         let refused = |call: &dyn Fn()| says(catch_unwind(AssertUnwindSafe(call)).unwrap_err());
@@ -63,12 +64,14 @@ fn waiting_in_asynchronous_code_panics() {
             refused(&|| drop(coordinator.admin().names(Recipe::Mutex, "")));
             refused(&|| assert!(wait_for(ready(()), TIMEOUT).is_none()));
             refused(&|| drop(coordinator.shutdown(TIMEOUT)));
+
             let mutex = coordinator.mutex("one");
             let task = tokio::spawn(async move { drop(mutex.lock()) });
             says(task.await.unwrap_err().into_panic());
         });
         assert!(service.keys("").is_empty(), "no request reached the service");
     }
+
     assert!(!is_busy(coordinator.mutex("one").try_lock()), "the coordinator still works");
 }
 
@@ -79,6 +82,7 @@ fn guard_is_released_in_async_code_too() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let dropped = mutex.lock().unwrap();
     let released = open(&service).mutex("two").lock().unwrap();
+
     let other = open(&service);
     let election = other.election("one");
     let group = other.group("one");
@@ -87,6 +91,7 @@ fn guard_is_released_in_async_code_too() {
     let streams = (election.watch().unwrap(), group.watch().unwrap(), group.events().unwrap());
     let persistent = group.join_persistent("").unwrap();
     let leadership = other.election("two").campaign().unwrap();
+
     runtime.block_on(async {
         drop((dropped, streams));
         catch_unwind(AssertUnwindSafe(|| released.release())).unwrap_err();

@@ -19,11 +19,13 @@ fn threads_enter_and_leave_together() {
     let service = MemoryService::new();
     let come = AtomicU64::new(0);
     let done = AtomicU64::new(0);
+
     thread::scope(|scope| {
         for _ in 0..PARTIES {
             scope.spawn(|| {
                 let barrier = open(&service).double_barrier("one", PARTIES);
                 assert_eq!((barrier.name(), barrier.parties()), ("one", PARTIES));
+
                 let mut last = 0;
                 for round in 1..=ROUNDS {
                     let all = round * u64::from(PARTIES);
@@ -32,6 +34,7 @@ fn threads_enter_and_leave_together() {
                     assert_eq!(come.load(Ordering::SeqCst), all, "all parties are in the same round");
                     assert!(guard.round() > last && guard.is_held() && guard.held().is_held());
                     last = guard.round();
+
                     done.fetch_add(1, Ordering::SeqCst);
                     guard.leave().unwrap();
                     assert!(done.load(Ordering::SeqCst) >= all);
@@ -39,6 +42,7 @@ fn threads_enter_and_leave_together() {
             });
         }
     });
+
     assert_eq!(done.into_inner(), ROUNDS * u64::from(PARTIES));
 }
 
@@ -50,8 +54,10 @@ fn dropped_guard_fails_other_parties_with_peer_lost() {
         thread::spawn(move || barrier.enter().unwrap())
     });
     let [one, two] = entering.map(|entering| entering.join().unwrap());
+
     drop(one);
     assert_eq!(two.leave().unwrap_err().kind(), ErrorKind::PeerLost);
+
     let barrier = open(&service).double_barrier("two", 2);
     let waited = wait_for(barrier.as_async().enter(), SHORT_TIMEOUT);
     assert!(waited.is_none(), "the second party has not arrived");
@@ -59,6 +65,7 @@ fn dropped_guard_fails_other_parties_with_peer_lost() {
         open(&service).double_barrier("two", 0).enter().unwrap_err().kind(),
         ErrorKind::InvalidArgument
     );
+
     // A party that timed out does not block the next round.
     let admin = open(&service).admin();
     let deadline = Instant::now() + TIMEOUT;

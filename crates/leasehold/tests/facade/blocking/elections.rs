@@ -26,9 +26,11 @@ fn next_candidate_leads_after_the_leader_releases() {
     let one = open(&service).election("one");
     let two = open(&service).election("one").value("second");
     assert_eq!(one.leader().unwrap(), None);
+
     let first = one.clone().value("first").campaign().unwrap();
     assert!(is_busy(two.try_campaign()));
     assert!(is_busy(two.try_campaign_for(SHORT_TIMEOUT)));
+
     let standing = thread::spawn({
         let two = two.clone().value("second");
         move || two.campaign().unwrap()
@@ -37,12 +39,14 @@ fn next_candidate_leads_after_the_leader_releases() {
         thread::yield_now();
     }
     assert!(one.is_leader() && !two.is_leader() && two.held().is_none());
+
     first.set_value("still the first").unwrap();
     let leader = two.leader().unwrap().unwrap();
     assert_eq!(
         (&leader.value()[..], leader.fencing_token()),
         (&b"still the first"[..], first.fencing_token())
     );
+
     let token = first.fencing_token();
     first.release().unwrap();
     let held = two.wait_until_leader().unwrap();
@@ -51,9 +55,11 @@ fn next_candidate_leads_after_the_leader_releases() {
     assert!(second.is_held() && second.fencing_token() > token);
     second.release().unwrap();
     wait_until_empty(&service);
+
     let leadership = one.clone().value("again").try_campaign_for(TIMEOUT).unwrap();
     drop(leadership);
     wait_until_empty(&service);
+
     assert_eq!(open(&service).election("\0").campaign().unwrap_err().kind(), ErrorKind::InvalidName);
 }
 
@@ -91,6 +97,7 @@ fn lead_campaigns_again_after_an_error_a_panic_and_a_loss() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let election = coordinator.election("one").value("me");
+
     let mut tokens = Vec::new();
     let shutdown = CancellationToken::new();
     let led = election.lead(shutdown.cancelled(), |held| {
@@ -105,6 +112,7 @@ fn lead_campaigns_again_after_an_error_a_panic_and_a_loss() {
         wait(held.unless_stopped(pending()))?
     });
     led.unwrap();
+
     assert!(tokens.len() == 4 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     assert_eq!(coordinator.status().borrow().last_failure.as_ref().unwrap().error, "on purpose");
     wait_until_empty(&service);

@@ -37,22 +37,27 @@ fn members_come_change_and_go() {
     let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("expected a join") };
     assert_eq!((joined.id(), &joined.value()[..]), (membership.id(), &b"a"[..]));
     assert_eq!(states.next_for(TIMEOUT).unwrap().expect("in time"), [joined]);
+
     membership.set_value("b").unwrap();
     let Some(GroupEvent::Changed(changed)) = events.next() else { panic!("expected a change") };
     assert_eq!((changed.id(), &changed.value()[..]), (membership.id(), &b"b"[..]));
+
     let another = one.join("c").unwrap();
     let Some(GroupEvent::Joined(joined)) = events.next() else { panic!("expected a second join") };
     assert_eq!(joined.id(), another.id());
     assert_eq!(values(&two.members().unwrap()), [b"b", b"c"]);
+
     membership.release().unwrap();
     let Some(GroupEvent::Left(left)) = events.next() else { panic!("expected a departure") };
     assert_eq!(left, changed);
+
     drop(another);
     let Ok(Some(GroupEvent::Left(left))) = events.next_for(TIMEOUT) else {
         panic!("expected a second departure")
     };
     assert_eq!(left, joined);
     wait_until_empty(&service);
+
     assert_eq!(open(&service).group("\0").join("").unwrap_err().kind(), ErrorKind::InvalidName);
     assert_eq!(open(&service).group("\0").watch().unwrap_err().kind(), ErrorKind::InvalidName);
 }
@@ -84,19 +89,23 @@ fn persistent_membership_rejoins_after_a_loss() {
     let group = coordinator.group("one");
     let persistent = group.join_persistent("a").unwrap();
     let first = persistent.id().unwrap();
+
     let mut states = watching.group("one").watch().unwrap();
     let mut until = |reached: &dyn Fn(&[Member]) -> bool| states.find(|state| reached(state)).unwrap();
     until(&|state| state.iter().any(|member| member.id() == first));
+
     expire(&service, &coordinator);
     persistent.set_value("b");
     let again = until(&|state| values(state) == [b"b"]);
     assert_ne!(again[0].id(), first, "another membership");
+
     // Observers may see the new membership before its own task does.
     let deadline = Instant::now() + TIMEOUT;
     while persistent.id() != Some(again[0].id()) {
         assert!(Instant::now() < deadline, "{:?}", persistent.id());
         thread::yield_now();
     }
+
     persistent.release().unwrap();
     assert_eq!(watching.group("one").members().unwrap(), []);
 
@@ -128,6 +137,7 @@ fn items_are_divided_among_threads() {
     const ITEMS: [&str; 5] = ["a", "b", "c", "d", "e"];
     let service = MemoryService::new();
     let coordinators: [Coordinator; 2] = [open(&service), open(&service)];
+
     let (worked, works) = mpsc::channel();
     let (stops, runs): (Vec<_>, Vec<_>) = coordinators
         .iter()
@@ -150,10 +160,12 @@ fn items_are_divided_among_threads() {
         })
         .unzip();
     drop(worked);
+
     let mut owned = BTreeSet::new();
     while owned.len() < ITEMS.len() {
         owned.insert(works.recv_timeout(TIMEOUT).unwrap().0);
     }
+
     stops.into_iter().for_each(|stop| stop.send(()).unwrap());
     runs.into_iter().for_each(|run| run.join().unwrap().unwrap());
     wait_until_empty(&service);

@@ -22,6 +22,7 @@ fn threads_exclude_each_other() {
     let service = MemoryService::new();
     let number = AtomicU64::new(0);
     let tokens = StdMutex::new(Vec::<FencingToken>::new());
+
     thread::scope(|scope| {
         for _ in 0..THREADS {
             scope.spawn(|| {
@@ -39,6 +40,7 @@ fn threads_exclude_each_other() {
             });
         }
     });
+
     assert_eq!(number.into_inner(), THREADS * ROUNDS);
     let tokens = tokens.into_inner().unwrap();
     assert!(tokens.windows(2).all(|pair| pair[0] < pair[1]), "in the order of the grants");
@@ -50,6 +52,7 @@ fn a_waiting_thread_is_granted_when_another_releases() {
     let coordinator = blocking::connect("memory://").unwrap();
     let mutex = coordinator.mutex("a waiting thread");
     let guard = mutex.lock().unwrap();
+
     let (granted, grants) = mpsc::channel();
     let waiting = thread::spawn({
         let mutex = mutex.clone();
@@ -60,6 +63,7 @@ fn a_waiting_thread_is_granted_when_another_releases() {
         }
     });
     assert!(grants.recv_timeout(Duration::from_millis(100)).is_err(), "the lock is still held");
+
     let first = guard.fencing_token();
     guard.release().unwrap();
     assert!(grants.recv_timeout(TIMEOUT).unwrap() > first);
@@ -139,6 +143,7 @@ fn a_panic_in_the_work_gives_up_the_lock() {
 fn a_shutdown_waits_for_the_threads_that_hold() {
     let service = MemoryService::new();
     let coordinator = open(&service);
+
     let (holding, held) = mpsc::channel();
     let working = thread::spawn({
         let mutex = coordinator.mutex("one");
@@ -151,9 +156,11 @@ fn a_shutdown_waits_for_the_threads_that_hold() {
         }
     });
     held.recv_timeout(TIMEOUT).unwrap();
+
     coordinator.shutdown(TIMEOUT).unwrap();
     assert!(working.join().unwrap().unwrap(), "held until the work had ended");
     assert_eq!(coordinator.mutex("one").lock().unwrap_err().kind(), ErrorKind::Closed);
+
     let stubborn = open(&service);
     let guard = stubborn.mutex("one").lock().unwrap();
     assert!(

@@ -14,15 +14,18 @@ fn registers_and_counters_of_several_threads() {
     let service = MemoryService::new();
     let register = open(&service).register("one");
     let counter = open(&service).counter("two");
+
     assert_eq!(register.read().unwrap(), None);
     let version = register.write("a").unwrap();
     assert_eq!(register.compare_and_set(version + 1, "b").unwrap_err().kind(), ErrorKind::Conflict);
+
     let changed = thread::spawn({
         let register = register.clone();
         move || register.changed(version).unwrap().unwrap()
     });
     assert!(register.compare_and_set(version, "b").unwrap() > version);
     assert_eq!(&changed.join().unwrap().value[..], b"b");
+
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| (0..10).for_each(|_| assert!(counter.add(1).unwrap() > 0)));
@@ -31,6 +34,7 @@ fn registers_and_counters_of_several_threads() {
     assert_eq!(counter.read().unwrap(), 40);
     counter.compare_and_set(40, 7).unwrap();
     assert_eq!(counter.compare_and_set(40, 8).unwrap_err().kind(), ErrorKind::Conflict);
+
     let coordinator = open(&service);
     let held = coordinator.mutex("one").lock().unwrap();
     coordinator.register("one").write_held(&held, "in time").unwrap();
@@ -46,10 +50,12 @@ fn threads_meet_at_barriers_and_latches() {
     let coordinator = open(&service);
     let barrier = coordinator.barrier("one");
     let latch = coordinator.latch("two", 2);
+
     barrier.set().unwrap();
     assert!(barrier.is_set().unwrap());
     assert_eq!(barrier.wait_for(SHORT_TIMEOUT).unwrap_err().kind(), ErrorKind::TimedOut);
     assert_eq!(latch.wait_for(SHORT_TIMEOUT).unwrap_err().kind(), ErrorKind::TimedOut);
+
     thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -61,6 +67,7 @@ fn threads_meet_at_barriers_and_latches() {
         barrier.lift().unwrap();
         latch.wait().unwrap();
     });
+
     assert_eq!(latch.count().unwrap(), 0);
     assert!(latch.reset().unwrap());
 }
@@ -74,12 +81,14 @@ fn stored_names_are_listed_and_deleted() {
     let barrier = coordinator.barrier("one");
     let latch = coordinator.latch("one", 1);
     let double_barrier = coordinator.double_barrier("one", 1);
+
     let version = register.write("a").unwrap();
     counter.add(1).unwrap();
     barrier.set().unwrap();
     latch.count_down().unwrap();
     double_barrier.enter().unwrap().leave().unwrap();
     assert_eq!(coordinator.admin().stored(Stored::Register, "").unwrap(), ["one", "two"]);
+
     assert_eq!(barrier.delete().unwrap_err().kind(), ErrorKind::InUse);
     barrier.lift().unwrap();
     register.compare_and_delete(version).unwrap();
@@ -94,6 +103,7 @@ fn stored_names_are_listed_and_deleted() {
 fn once_runs_the_work_on_only_one_thread() {
     let service = MemoryService::new();
     let runs = AtomicU64::new(0);
+
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -108,16 +118,19 @@ fn once_runs_the_work_on_only_one_thread() {
         }
     });
     assert_eq!(runs.into_inner(), 1);
+
     let once = open(&service).once("one");
     assert_eq!(
         once.wait_for(SHORT_TIMEOUT).unwrap_err().kind(),
         ErrorKind::TimedOut,
         "a different occurrence was completed"
     );
+
     assert_eq!(once.try_run(|_| Err::<&str, _>("failed")).unwrap().unwrap_err(), "failed");
     assert!(once.completion().unwrap().is_none());
     assert!(once.occurrence("today").wait().is_ok());
     assert_eq!(once.history().unwrap().len(), 1);
+
     assert!(once.occurrence("today").delete().unwrap());
     let done = once.occurrence("today").run(|_| std::io::Result::Ok(())).unwrap().unwrap();
     assert!(done.ran_here() && done.result().is_empty());

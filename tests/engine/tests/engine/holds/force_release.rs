@@ -24,24 +24,29 @@ async fn force_release_tolerates_every_lost_reply() {
                 let holder = if hanging { node_over(&backend).await } else { node(&service).await };
                 let admin = node(&service).await;
                 let next = node(&service).await;
+
                 let guard = holder.mutex("one").lock().await.unwrap();
                 let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
                 sleep(millis(100)).await;
                 if hanging {
                     backend.cut();
                 }
+
                 let calls = disturb(&service, &admin, only_at(nth, fault, || {}));
                 let label = format!("{fault:?} of call {nth}, hanging: {hanging}");
                 let admin = admin.admin().grace(secs(1));
                 let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect(&label);
                 assert_eq!(released, Released::ByForce, "{label}");
+
                 let fresh = waiting.await.unwrap();
                 assert!(fresh.fencing_token() > guard.fencing_token(), "{label}");
+
                 // Wait past the delayed requests and the holder's TTL.
                 sleep(TTL * 2).await;
                 assert!(fresh.is_held() && entries(&service) == 1, "{label}: the next holder is unaffected");
                 let reason = if hanging { LossReason::DeadlinePassed } else { LossReason::ForceReleased };
                 assert_eq!(guard.lost().await, reason, "{label}");
+
                 if calls.load(Ordering::SeqCst) < nth {
                     assert!(nth > 3, "{label}: all calls were disturbed");
                     break;
@@ -114,6 +119,7 @@ async fn administration_of_a_service_that_does_not_answer() {
         Operation::Entries | Operation::Queues => Fault::LoseRequest,
         _ => Fault::None,
     });
+
     let admin = node.admin();
     let kind = |outcome: Result<(), Error>| outcome.unwrap_err().kind();
     let outcomes = [
@@ -124,12 +130,15 @@ async fn administration_of_a_service_that_does_not_answer() {
     ];
     assert_eq!(outcomes, [ErrorKind::Unavailable; 4]);
     assert!(guard.is_held() && !guard.is_asked_to_release());
+
     inject(&service, Operation::UpdateEntry, Fault::LoseRequest);
     let asked = kind(admin.ask_to_release(Recipe::Mutex, "one", "a test").await.map(drop));
     assert_eq!(asked, ErrorKind::Indeterminate, "the request was sent but got no reply");
+
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.unwrap();
     assert_eq!(released, Released::ByForce, "the entry is removed without being marked");
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
+
     service.clear_on_call();
     let guard = node.mutex("one").lock().await.unwrap();
     node.shutdown(Duration::ZERO).await.unwrap_err();

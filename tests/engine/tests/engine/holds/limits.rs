@@ -54,14 +54,17 @@ async fn a_release_that_races_the_maximum() {
     let at = secs(5);
     let mut released = 0;
     let mut passed = 0;
+
     for offset in 0..=40_u64 {
         let (service, [node]) = service_with_nodes().await;
         let mutex = node.mutex("one").max_hold(at);
         let guard = mutex.lock().await.unwrap();
         let held = guard.held();
+
         sleep(at - millis(2) + Duration::from_micros(offset * 100)).await;
         let outcome = guard.release().await;
         let reason = held.lost().await.reason();
+
         match outcome {
             Ok(()) => {
                 released += 1;
@@ -73,9 +76,11 @@ async fn a_release_that_races_the_maximum() {
             }
             other => panic!("{offset}: {other:?}"),
         }
+
         node.shutdown(secs(1)).await.unwrap();
         assert!(service.is_empty());
     }
+
     assert!(released > 0 && passed > 0, "both were seen: {released} and {passed}");
 }
 
@@ -88,6 +93,7 @@ async fn a_minimum_hold_keeps_the_entry() {
         let held = guard.held();
         let next = spawn_lock(other.mutex("one"));
         sleep(secs(10)).await;
+
         let start = Instant::now();
         if dropped {
             drop(guard);
@@ -96,12 +102,14 @@ async fn a_minimum_hold_keeps_the_entry() {
             outcome.unwrap();
             assert_about(took, secs(20));
         }
+
         assert!(!held.is_held(), "the hold has ended; only the entry remains");
         assert_eq!(held.lost().await, LossReason::Released);
         let next = next.await.unwrap().unwrap();
         assert_about(start.elapsed(), secs(20));
         drop(next);
         sleep(TICK).await;
+
         // A hold longer than the minimum is released immediately.
         let guard = mutex.lock().await.unwrap();
         sleep(secs(31)).await;
@@ -119,9 +127,11 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
         let holder = node(&service).await;
         let guard = holder.mutex("one").min_hold(secs(3600)).lock().await.unwrap();
         sleep(secs(1)).await;
+
         let releasing = tokio::spawn(guard.release());
         sleep(secs(1)).await;
         assert!(!releasing.is_finished() && entries(&service) == 1);
+
         let start = Instant::now();
         match ending {
             "expiry" => {
@@ -135,6 +145,7 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
                 assert_eq!(released, Released::ByForce);
             }
         }
+
         let reason = lost(releasing.await.unwrap());
         assert_about(start.elapsed(), Duration::ZERO);
         match ending {
@@ -146,6 +157,7 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
             "removal" => assert_eq!(reason, Some(LossReason::EntryRemoved)),
             _ => assert_eq!(reason, Some(LossReason::ForceReleased)),
         }
+
         let next = other.mutex("one").try_lock().await.expect("free");
         next.release().await.unwrap();
         assert_eq!(entries(&service), 0);
@@ -207,6 +219,7 @@ async fn limits_that_cannot_work_are_refused() {
     let (service, [node]) = service_with_nodes().await;
     let mutex = node.mutex("one");
     let refused = |outcome: Result<_, Error>| outcome.map(drop).unwrap_err();
+
     for (limited, says) in [
         (mutex.clone().max_hold(Duration::ZERO), "zero"),
         (mutex.clone().min_hold(secs(2)).max_hold(secs(1)), "shorter than the minimum"),
@@ -222,6 +235,7 @@ async fn limits_that_cannot_work_are_refused() {
         }
     }
     assert_eq!(entries(&service), 0);
+
     let same = mutex.min_hold(secs(2)).max_hold(secs(2)).lock().await.unwrap();
     let (outcome, took) = timed(same.release()).await;
     outcome.unwrap();

@@ -142,10 +142,12 @@ async fn work_that_ignores_a_release_request_is_dropped_and_blocks_for_a_ttl() {
             }
             sleep(secs(60)).await;
         };
+
         let work = async |run, held: Held| match run {
             0 => pending().await,
             _ => held.unless_stopped(pending()).await?,
         };
+
         let gaps = gaps(&starts(&node, recipe, ask, work).await);
         assert_eq!(gaps.len(), 1, "{recipe}");
         assert_about(gaps[0], secs(5) + DEFAULT_GRACE + TTL);
@@ -400,6 +402,7 @@ async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
         tokio::task::yield_now().await;
         black_box(&mut buffer);
     }
+
     let (_service, [node]) = service_with_ttl(TTL * 60).await;
     let task = async move {
         let with = async |_| {
@@ -407,6 +410,7 @@ async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
             node.mutex("one").with(|_| captured).await?;
             node.mutex("one").with(async |held| held.run_ignoring_stop(job()).await).await?
         };
+
         let done = Notify::new();
         let once = async |_| {
             node.once("one").run(with).await??;
@@ -415,6 +419,7 @@ async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
         };
         node.election("one").lead(done.notified(), once).await
     };
+
     assert!(size_of_val(&task) < SIZE / 4, "{} bytes", size_of_val(&task));
     tokio::spawn(task).await.unwrap().unwrap();
 }

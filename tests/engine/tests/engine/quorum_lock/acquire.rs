@@ -19,10 +19,12 @@ async fn bad_sets_are_refused() {
     let set = |labels: [&'static str; 3], nodes: [&Coordinator; 3]| {
         QuorumLock::new(labels.into_iter().zip(nodes.map(Clone::clone)), "x")
     };
+
     let a = &nodes[0];
     let b = &nodes[1];
     let c = &nodes[2];
     let sibling = a.to_builder().connect().await.unwrap();
+
     let bad = [
         (QuorumLock::new([("a", a.clone()), ("b", b.clone())], "x"), "at least 3"),
         (QuorumLock::new(Vec::<(&str, Coordinator)>::new(), "x"), "0 members"),
@@ -35,8 +37,10 @@ async fn bad_sets_are_refused() {
         assert_eq!((error.kind(), error.name()), (ErrorKind::InvalidArgument, Some("x")), "{error}");
         assert!(error.to_string().contains(says), "{error}");
     }
+
     let error = QuorumLock::new(["a", "b", "c"].into_iter().zip(nodes.clone()), "a\0").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidName, "{error}");
+
     let lock = QuorumLock::new(["d", "c", "b", "a"].into_iter().zip(nodes), "x").unwrap();
     assert_eq!((lock.majority(), lock.labels().collect::<Vec<_>>()), (3, vec!["a", "b", "c", "d"]));
 }
@@ -57,6 +61,7 @@ async fn deadline_is_safe_if_majorities_share_a_safe_member() {
             }
             nodes.push(builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap());
         }
+
         let promised = Contender::over(nodes).lock.capabilities();
         assert_eq!(promised.safe_deadline, is_safe, "{unsafe_members} of {members}");
         assert!(!promised.durable_tokens && !promised.fifo && !promised.conditional_writes);
@@ -70,16 +75,20 @@ async fn holder_acquires_and_releases_all_members() {
         let members = Members::paused(count);
         let one = members.contender().await;
         let other = members.contender().await;
+
         let guard = one.lock_all().await;
         assert_eq!(held(&guard), vec![true; count], "members beyond the majority are acquired too");
         assert!(guard.is_held());
         assert!(is_busy(other.lock.try_lock().await));
+
         let max_wait = millis(1234);
         let start = Instant::now();
         assert!(is_busy(other.lock.try_lock_for(max_wait).await));
         assert!(start.elapsed() >= max_wait && start.elapsed() <= max_wait + SLACK);
+
         guard.release().await.unwrap();
         members.assert_no_leftovers().await;
+
         let sum = other.lock.with(|held| async move { u32::from(held.is_held()) + 1 }).await.unwrap();
         assert_eq!(sum, 2);
         members.assert_no_leftovers().await;
@@ -94,14 +103,17 @@ async fn a_hung_minority_is_given_up_on() {
         let one = members.contender().await;
         let other = members.contender().await;
         hung.iter().for_each(|at| members.0[*at].pause());
+
         let start = Instant::now();
         let guard = one.lock.lock().await.unwrap();
         assert!(start.elapsed() <= SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
         let alive: Vec<_> = (0..count).map(|at| !hung.contains(&at)).collect();
         assert_eq!(held(&guard), alive);
+
         // All responsive members are held, which is enough to report contention.
         assert!(is_busy(other.lock.try_lock().await));
         assert!(start.elapsed() <= SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
+
         let waiting = tokio::spawn(async move { other.lock.lock().await });
         tokio::time::sleep(MEMBER_TIMEOUT * 2).await;
         let start = Instant::now();
@@ -111,13 +123,16 @@ async fn a_hung_minority_is_given_up_on() {
             "the release waited too long for hung members: {:?}",
             start.elapsed()
         );
+
         let guard = soon(waiting).await.unwrap().unwrap();
         assert!(start.elapsed() <= MEMBER_TIMEOUT + SLACK, "{hung:?} of {count}: {:?}", start.elapsed());
+
         // After the members resume, each pending entry is either held or withdrawn.
         hung.iter().for_each(|at| members.0[*at].resume());
         members.until_entries(&vec![1; count]).await;
         wait_until_idle().await;
         assert_eq!(held(&guard), vec![true; count]);
+
         guard.release().await.unwrap();
         members.assert_no_leftovers().await;
     }
@@ -193,6 +208,7 @@ async fn members_that_are_closed_do_not_count() {
 async fn a_grant_counts_only_while_it_is_held() {
     let members = Members::paused(3);
     let one = members.contender().await;
+
     let session = one.session(0);
     let first = members.0[0].clone();
     members.0[2].pause();
@@ -204,13 +220,16 @@ async fn a_grant_counts_only_while_it_is_held() {
         }
         Fault::None
     });
+
     let tried = one.lock.try_lock().await;
     let error = tried.expect_err("one member is left");
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+
     members.0[1].clear_on_call();
     members.0[2].resume();
     let guard = soon(one.lock.lock()).await.unwrap();
     assert!(guard.is_held());
+
     guard.release().await.unwrap();
     members.assert_no_leftovers().await;
 }

@@ -15,6 +15,7 @@ async fn cancelled_while_the_lock_is_free() {
     let members = Members::real(3);
     let one = members.contender().await;
     let other = members.contender().await;
+
     for patient in [false, true] {
         for polls in poll_counts() {
             let granted = if patient {
@@ -24,6 +25,7 @@ async fn cancelled_while_the_lock_is_free() {
             };
             let is_granted = granted.is_some();
             drop(granted);
+
             soon(other.lock.lock()).await.unwrap().release().await.unwrap();
             members.assert_no_leftovers().await;
             if is_granted {
@@ -38,6 +40,7 @@ async fn cancelled_while_the_lock_is_free() {
 async fn cancelled_while_the_lock_is_busy() {
     let members = Members::real(3);
     let [one, other, third] = &members.contenders(3).await[..] else { panic!("three") };
+
     for polls in (1..30).chain([60, 120, 240]) {
         let held = other.lock.lock().await.unwrap();
         assert!(
@@ -46,10 +49,12 @@ async fn cancelled_while_the_lock_is_busy() {
         );
         let max_wait = Duration::from_secs(30);
         assert!(poll_times(one.lock.try_lock_for(max_wait), polls, POLL_INTERVAL).await.is_none());
+
         held.release().await.unwrap();
         soon(third.lock.lock()).await.unwrap().release().await.unwrap();
         members.assert_no_leftovers().await;
     }
+
     // Two members are busy. The waiter may already hold the third.
     for busy in [[0, 1], [1, 2], [0, 2]] {
         for polls in (1..20).chain([60, 120]) {
@@ -57,10 +62,12 @@ async fn cancelled_while_the_lock_is_busy() {
             for at in busy {
                 guards.push(other.nodes[at].mutex("x").lock().await.unwrap());
             }
+
             assert!(
                 poll_times(one.lock.lock(), polls, POLL_INTERVAL).await.is_none(),
                 "granted without a majority"
             );
+
             for guard in guards {
                 guard.release().await.unwrap();
             }

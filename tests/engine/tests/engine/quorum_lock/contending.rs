@@ -27,10 +27,12 @@ async fn a_split_is_resolved_without_a_delay() {
                 _ => Fault::None,
             });
         }
+
         let checker = ExclusionChecker::default();
         let start = Instant::now();
         let tasks = contenders.iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), 1));
         soon(try_join_all(tasks)).await.unwrap();
+
         assert_eq!(checker.hold_count(), count);
         // Each contender tries all members, enqueues at most once per member, and releases. No
         // timeout elapses.
@@ -56,9 +58,11 @@ async fn contenders_that_see_different_members() {
                 _ => Fault::None,
             });
         }
+
         let checker = ExclusionChecker::default();
         let tasks = contenders.iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), ROUNDS));
         tokio::time::timeout(secs(600), try_join_all(tasks)).await.expect("no contender hangs").unwrap();
+
         assert_eq!(checker.hold_count(), count * ROUNDS);
         members.assert_no_leftovers().await;
     }
@@ -95,31 +99,37 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
             let members = Members::paused(count);
             let greedy = members.contender().await;
             let patient = members.contender().await;
+
             // Delay the waiter on one member, so that `greedy` arrives there first.
             let session = patient.session(slow);
             members.0[slow].on_call(move |call| match call.operation {
                 Operation::Enqueue if call.session.as_ref() == Some(&session) => Fault::Delay(millis(5)),
                 _ => Fault::None,
             });
+
             let guard = greedy.lock_all().await;
             let waiting = patient.spawn_lock();
             sleep(MEMBER_TIMEOUT).await;
             guard.release().await.unwrap();
+
             let mut passed = 0;
             while !waiting.is_finished() {
                 let Some(guard) = greedy.lock.try_lock().await.optional().unwrap() else {
                     sleep(millis(1)).await;
                     continue;
                 };
+
                 passed += 1;
                 assert!(passed <= most, "{count} members, slow at {slow}: passed {passed} times");
                 sleep(millis(10)).await;
                 guard.release().await.unwrap();
             }
+
             passed_most = passed_most.max(passed);
             drop(waiting.await.unwrap());
             members.assert_no_leftovers().await;
         }
+
         assert!(passed_most > 0, "{count} members: the test never caused overtaking");
     }
 }
@@ -131,19 +141,23 @@ async fn waiters_move_on_when_the_first_member_hangs() {
     let contenders = members.contenders(4).await;
     let guard = contenders[0].lock.lock().await.unwrap();
     wait_until_idle().await;
+
     let checker = ExclusionChecker::default();
     let waiting: Vec<_> =
         contenders[1..].iter().map(|contender| checker.spawn_rounds(contender.lock.clone(), 1)).collect();
     members.until_entries(&[4, 1, 1]).await;
+
     members.0[0].pause();
     // Wait until a renewal has timed out.
     sleep(TTL).await;
     assert!(guard.is_held());
+
     let start = Instant::now();
     guard.release().await.unwrap();
     soon(try_join_all(waiting)).await.unwrap();
     assert_eq!(checker.hold_count(), 3);
     assert!(start.elapsed() <= MEMBER_TIMEOUT * 5, "{:?}", start.elapsed());
+
     members.0[0].resume();
     members.assert_no_leftovers().await;
 }
@@ -154,6 +168,7 @@ async fn waiter_starts_again_when_too_few_members_remain() {
     let members = Members::paused(5);
     let one = members.contender().await;
     let other = members.contender().await;
+
     // Make the waiter block on the last member it needs.
     let mut guards = Vec::new();
     for at in [2, 3, 4] {
@@ -161,19 +176,23 @@ async fn waiter_starts_again_when_too_few_members_remain() {
     }
     let waiting = one.spawn_lock();
     members.until_entries(&[1, 1, 2, 1, 1]).await;
+
     for at in [1, 2, 3] {
         members.0[at].pause();
     }
     sleep(TTL * 3).await;
     assert!(!waiting.is_finished());
+
     // The waiter has released its members and retries periodically.
     soon(other.nodes[0].mutex("x").lock()).await.unwrap().release().await.unwrap();
+
     for at in [1, 2, 3] {
         members.0[at].resume();
     }
     drop(guards);
     let guard = soon(waiting).await.unwrap();
     assert!(guard.is_held());
+
     guard.release().await.unwrap();
     members.assert_no_leftovers().await;
 }
@@ -182,11 +201,13 @@ async fn waiter_starts_again_when_too_few_members_remain() {
 async fn dead_holder_and_waiter_block_at_most_one_ttl() {
     let members = Members::paused(3);
     let contenders = members.contenders(3).await;
+
     let guard = contenders[0].lock.lock().await.unwrap();
     let waiting = contenders[1].spawn_lock();
     members.until_entries(&[2, 1, 1]).await;
     let next = contenders[2].spawn_lock();
     members.until_entries(&[3, 1, 1]).await;
+
     // Drop all requests of the holder and of the first waiter.
     let dead: Vec<String> = (0..3).flat_map(|at| [0, 1].map(|of| contenders[of].session(at))).collect();
     for service in &members.0 {
@@ -196,12 +217,14 @@ async fn dead_holder_and_waiter_block_at_most_one_ttl() {
             _ => Fault::None,
         });
     }
+
     let lost = guard.lost();
     let start = Instant::now();
     let next = soon(next).await.unwrap();
     assert!(start.elapsed() <= TTL + SLACK, "{:?}", start.elapsed());
     assert_eq!(soon(lost).await, LossReason::DeadlinePassed);
     assert!(next.is_held() && !guard.is_held());
+
     waiting.abort();
 }
 
@@ -214,6 +237,7 @@ async fn exclusion_and_progress_under_random_member_faults() {
         let members = Members::real(count);
         let contenders = members.contenders(CONTENDERS).await;
         let checker = ExclusionChecker::default();
+
         let stop = Arc::new(AtomicBool::new(false));
         let sessions: Vec<Vec<_>> =
             contenders.iter().map(|one| one.nodes.iter().map(|node| node.status()).collect()).collect();
@@ -244,6 +268,7 @@ async fn exclusion_and_progress_under_random_member_faults() {
                 }
             }
         });
+
         let tasks = contenders.iter().map(|contender| {
             let checker = checker.clone();
             let lock = contender.lock.clone();
@@ -255,8 +280,10 @@ async fn exclusion_and_progress_under_random_member_faults() {
             })
         });
         soon(try_join_all(tasks)).await.unwrap();
+
         stop.store(true, Ordering::SeqCst);
         trouble.await.unwrap();
+
         assert_eq!(checker.hold_count(), CONTENDERS * ROUNDS);
         members.assert_no_leftovers().await;
     }

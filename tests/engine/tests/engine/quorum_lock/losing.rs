@@ -45,17 +45,20 @@ async fn the_deadline_is_that_of_the_majority() {
         let members = Members::paused(ttls.len());
         let one = with_ttls(&members, ttls).await;
         let guard = one.lock_all().await;
+
         let clock = leasehold_core::backend::Clock::tokio();
         let until = local_deadline(clock.now(), secs(decides)).saturating_since(clock.now());
         // No renewal has been sent since the sessions were opened, a moment ago.
         let remaining = guard.remaining();
         assert!(remaining <= until && remaining + SLACK >= until, "{ttls:?}: {remaining:?}, not {until:?}");
+
         members.0.iter().for_each(MemoryService::pause);
         let start = Instant::now();
         let lost = tokio::time::timeout(secs(100), guard.lost()).await.unwrap();
         let took = start.elapsed();
         assert!(took + SLACK >= until && took <= until + SLACK, "{ttls:?}: {took:?}, not {until:?}");
         assert_eq!(lost, LossReason::DeadlinePassed);
+
         let left = guard.members().iter().filter(|member| member.is_held()).count();
         assert!(left < one.lock.majority(), "{lost}");
         assert!(!guard.is_held() && guard.remaining().is_zero());
@@ -68,14 +71,17 @@ fn blocked_runtime_does_not_extend_the_hold() {
     let ttl = secs(1);
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let members = Members::real(3);
+
     let (guard, contender) = runtime.block_on(async {
         let contender = Contender::over(members.nodes(ttl).await);
         (contender.lock.lock().await.unwrap(), contender)
     });
     assert!(guard.is_held());
+
     // Nothing runs but this thread.
     std::thread::sleep(guard.remaining());
     assert!(!guard.is_held() && guard.remaining().is_zero());
+
     // The lock stays lost when the runtime resumes.
     runtime.block_on(async {
         let lost = guard.lost().await;
@@ -97,11 +103,13 @@ fn unobserved_loss_is_permanent() {
     // The maintenance task runs on the runtime of the first member to reply.
     members.0[1].on_call(slow);
     members.0[2].on_call(slow);
+
     let guard = runtimes[0].block_on(async {
         let guard = contender.lock.lock().await.unwrap();
         until(async || held(&guard) == [true; 3]).await;
         guard
     });
+
     let (asked, asking) = mpsc::channel();
     members.0[1].on_call(move |call| {
         if call.operation == Operation::Enqueue {
@@ -109,8 +117,10 @@ fn unobserved_loss_is_permanent() {
         }
         slow(call)
     });
+
     members.0[1].expire_session(contender.session(1));
     asking.recv_timeout(secs(60)).expect("the lost member is asked again");
+
     // Block the maintenance task until all the following events have happened.
     let (stopped, is_stopped) = mpsc::channel();
     let (go_on, going_on) = mpsc::channel::<()>();
@@ -119,21 +129,25 @@ fn unobserved_loss_is_permanent() {
         going_on.recv()
     });
     is_stopped.recv().unwrap();
+
     assert!(held(&guard) == [true, false, true]);
     runtimes[1].block_on(members.until_entries(&[1, 1, 1]));
     members.0[2].expire_session(contender.session(2));
+
     // The holder lacks two of three members for a while.
     runtimes[2].block_on(async {
         let other = node(&members.0[2]).await;
         soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
         sleep(millis(100)).await;
     });
+
     go_on.send(()).unwrap();
     runtimes[1].block_on(async {
         let lost = soon(guard.lost()).await;
         assert_eq!(guard.members().iter().filter(|member| member.is_held()).count(), 1, "{lost}");
         assert!(!guard.is_held());
     });
+
     drop(guard);
     for runtime in runtimes {
         runtime.shutdown_background();
@@ -149,24 +163,29 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
     let guard = one.lock_all().await;
     let lost = guard.lost();
     let stop = guard.cancellation_token();
+
     members.0[0].expire_session(one.session(0));
     members.0[1].expire_session(one.session(1));
     let lost = soon(lost).await;
     assert!(lost != LossReason::Released && !guard.is_held());
     assert!(stop.is_cancelled());
     assert_eq!(held(&guard), [false, false, true]);
+
     let error = guard.run_ignoring_stop(async { panic!("no work is begun after a loss") }).await.unwrap_err();
     assert_eq!((error.kind(), error.loss_reason()), (ErrorKind::Lost, Some(lost.reason())), "{error}");
     assert!(error.detail().starts_with("1 of 3 members are left; member \"1\": "), "{error}");
+
     // `other` acquires the majority, while `one` still holds the third member.
     let next = soon(other.lock.lock()).await.unwrap();
     wait_until_idle().await;
     assert_eq!(held(&next), [true, true, false]);
     assert_eq!(members.entries()[2], 2);
+
     let error = guard.release().await.unwrap_err();
     assert!(error.loss_reason().is_some(), "{error}");
     wait_until_idle().await;
     assert_eq!(held(&next), [true; 3]);
+
     next.release().await.unwrap();
     members.assert_no_leftovers().await;
 }
@@ -175,6 +194,7 @@ async fn loss_is_signalled_and_remaining_entries_stay() {
 async fn work_is_dropped_with_the_majority() {
     let members = Members::paused(5);
     let one = members.contender().await;
+
     let lock = one.lock.clone();
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = tokio::spawn(async move {
@@ -186,15 +206,18 @@ async fn work_is_dropped_with_the_majority() {
     });
     let work = beginning.await.unwrap();
     wait_until_idle().await;
+
     for at in 0..2 {
         members.0[at].pause();
     }
     sleep(TTL).await;
     assert!(work.is_held() && !working.is_finished(), "a minority is lost");
     assert_eq!(losses(&work)[2..], [None; 3]);
+
     members.0[4].expire_session(one.session(4));
     let error = soon(working).await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.name()), (ErrorKind::Lost, Some("x")), "{error}");
+
     members.0.iter().for_each(MemoryService::resume);
     members.assert_no_leftovers().await;
 }

@@ -17,15 +17,18 @@ async fn a_holder_outlives_a_rolling_restart() {
         let one = members.contender().await;
         let other = members.contender().await;
         let guard = one.lock_all().await;
+
         for at in 0..count {
             members.0[at].expire_session(one.session(at));
             assert!(guard.is_held());
             assert!(is_busy(other.lock.try_lock().await));
             until(async || held(&guard) == vec![true; count]).await;
         }
+
         // Long enough for any session to expire unless renewed.
         tokio::time::sleep(TTL * 3).await;
         assert!(guard.is_held());
+
         guard.release().await.unwrap();
         members.assert_no_leftovers().await;
         other.lock.lock().await.unwrap().release().await.unwrap();
@@ -81,19 +84,23 @@ async fn force_released_member_is_not_reacquired() {
     let guard = one.lock.lock().await.unwrap();
     // Let the holder start watching its entries.
     tokio::time::sleep(Duration::from_millis(200)).await;
+
     let taken = async |at: usize| {
         let admin = admin.nodes[at].admin().grace(Duration::ZERO);
         assert_eq!(admin.force_release(Recipe::Mutex, "x", "ops").await.unwrap(), Released::ByForce);
     };
+
     taken(0).await;
     tokio::time::sleep(TTL).await;
     assert_eq!(losses(&guard), [Some(LossReason::ForceReleased), None, None]);
     assert_eq!(members.entries(), [0, 1, 1], "the member is not re-acquired");
     assert!(guard.is_held());
+
     taken(2).await;
     let lost = soon(guard.lost()).await;
     assert_eq!(lost, LossReason::ForceReleased);
     assert_eq!(members.entries(), [0, 1, 0]);
+
     drop(guard);
     members.assert_no_leftovers().await;
 }

@@ -17,6 +17,7 @@ async fn waits_read_again_after_any_wakeup() {
     for fault in [Fault::Refuse, Fault::Delay(Duration::from_secs(1))] {
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         theirs.barrier("one").set().await.unwrap();
+
         let session = session_of(&mine);
         let woken = Arc::new(AtomicU64::new(0));
         let count = woken.clone();
@@ -30,6 +31,7 @@ async fn waits_read_again_after_any_wakeup() {
             Operation::Read if call.session == session && call.nth % 3 == 0 => Fault::LoseReply,
             _ => Fault::None,
         });
+
         let barrier = mine.barrier("one");
         let latch = mine.latch("one", 1);
         let waits = [
@@ -38,6 +40,7 @@ async fn waits_read_again_after_any_wakeup() {
         ];
         sleep(Duration::from_secs(5)).await;
         assert!(waits.iter().all(|wait| !wait.is_finished()));
+
         theirs.barrier("one").lift().await.unwrap();
         theirs.latch("one", 1).count_down().await.unwrap();
         for wait in waits {
@@ -52,6 +55,7 @@ async fn waits_read_again_after_any_wakeup() {
 async fn update_respects_its_timeout() {
     let (service, [mine, theirs]) = service_with_ttl(TTL).await;
     let max_wait = Duration::from_millis(500);
+
     // The rival writes after each read by `mine`.
     let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
     let session = session_of(&mine);
@@ -67,6 +71,7 @@ async fn update_respects_its_timeout() {
             theirs.register("one").write("theirs").await.unwrap();
         }
     });
+
     let start = Instant::now();
     let mut runs = 0;
     let register = mine.register("one");
@@ -74,9 +79,11 @@ async fn update_respects_its_timeout() {
         runs += 1;
         Some("mine".into())
     });
+
     assert_eq!(updated.await.unwrap_err().kind(), ErrorKind::Conflict);
     assert!(start.elapsed() <= max_wait + Duration::from_millis(5), "{:?}", start.elapsed());
     assert!(runs > 3, "{runs}");
+
     service.clear_on_call();
     rival.await.unwrap();
     let written = mine.register("one").update(|_| Some("mine".into())).await.unwrap().written().unwrap();

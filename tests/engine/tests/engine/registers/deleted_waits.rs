@@ -20,6 +20,7 @@ async fn a_wait_ends_with_its_deleted_latch_whatever_is_lost() {
                 while !service.registers().iter().any(|(_, stored)| stored.value.ends_with(b"left=1")) {
                     sleep(millis(4)).await;
                 }
+
                 theirs.latch("one", 1).count_down().await.unwrap();
                 assert!(theirs.latch("one", 1).delete().await.unwrap());
                 match afterwards {
@@ -28,8 +29,10 @@ async fn a_wait_ends_with_its_deleted_latch_whatever_is_lost() {
                     _ => {}
                 }
             };
+
             let latch = mine.latch("one", 1);
             let (passed, ()) = race.run(&service, &mine, latch.wait_for(secs(60)), rival).await;
+
             let context = format!("{race:?}, then {afterwards}: {passed:?}");
             if let Err(error) = passed {
                 assert_eq!(error.kind(), ErrorKind::Indeterminate, "{context}");
@@ -67,15 +70,18 @@ async fn a_restore_to_before_the_closing_lets_no_waiter_pass() {
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         let barrier = theirs.barrier("one");
         let latch = theirs.latch("one", 2);
+
         let mut backups = vec![service.backup()];
         tokio::try_join!(barrier.set(), latch.count_down()).unwrap();
         backups.push(service.backup());
         tokio::try_join!(barrier.lift(), latch.count_down()).unwrap();
         backups.push(service.backup());
+
         if deletes {
             tokio::try_join!(barrier.delete(), latch.delete()).unwrap();
         }
         tokio::try_join!(barrier.set(), latch.reset()).unwrap();
+
         let barrier = mine.barrier("one");
         let latch = mine.latch("one", 2);
         let restore = async {
@@ -84,6 +90,7 @@ async fn a_restore_to_before_the_closing_lets_no_waiter_pass() {
         };
         let (at_barrier, at_latch, ()) =
             tokio::join!(barrier.wait_for(TTL * 2), latch.wait_for(TTL * 2), restore);
+
         for passed in [at_barrier, at_latch] {
             assert_eq!(
                 passed.map_err(|error| error.kind()),
@@ -174,6 +181,7 @@ async fn a_repeated_round_number_breaks_no_round() {
         barrier.enter().await?.leave().await
     };
     tokio::try_join!(party(0), party(0)).unwrap();
+
     let session = session_of(&slow);
     service.on_call(move |call| match call.operation {
         Operation::Delete => Fault::Delay(millis(100)),
@@ -182,6 +190,7 @@ async fn a_repeated_round_number_breaks_no_round() {
         Operation::Write => Fault::Delay(millis(200)),
         _ => Fault::None,
     });
+
     let third = async {
         sleep(millis(30)).await;
         slow.double_barrier("one", 2).enter().await?.leave().await

@@ -47,6 +47,7 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
                 if writer == "add to a number" {
                     theirs.counter("one").add(1000).await.unwrap();
                 }
+
                 let write = async {
                     match writer {
                         "compare_and_set" => {
@@ -55,6 +56,7 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
                         _ => mine.counter("one").add(1).await.map(|_| true),
                     }
                 };
+
                 let rival = async {
                     let mut taken = 0;
                     for step in steps.chars() {
@@ -66,8 +68,10 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
                     }
                     taken
                 };
+
                 let (outcome, taken) = race.run(&service, &mine, write, rival).await;
                 let context = format!("{race:?}, {writer}, rival {steps:?}");
+
                 assert_explains(&outcome, (taken + take(&theirs).await) % 1000, &context);
                 assert!(steps.contains('a') || !matches!(outcome, Ok(false)), "no value existed: {context}");
                 assert!(!steps.is_empty() || !is_indeterminate(&outcome), "recoverable: {context}");
@@ -95,6 +99,7 @@ async fn a_deletion_is_applied_at_most_once() {
                 let (service, [mine, theirs]) = service_with_ttl(TTL).await;
                 let register = theirs.register("one");
                 let version = register.write("1").await.unwrap();
+
                 let delete = async {
                     let register = mine.register("one");
                     if is_conditional {
@@ -103,6 +108,7 @@ async fn a_deletion_is_applied_at_most_once() {
                         register.delete().await
                     }
                 };
+
                 let finds_deletion = async {
                     match rival {
                         "update" => theirs.counter("one").add(1).await.unwrap() == 1,
@@ -116,10 +122,12 @@ async fn a_deletion_is_applied_at_most_once() {
                         _ => false,
                     }
                 };
+
                 let (outcome, found) = race.run(&service, &mine, delete, finds_deletion).await;
                 let context = format!("{race:?}, conditional: {is_conditional}, rival {rival}");
                 let is_absent = register.read().await.unwrap().is_none();
                 let times = i64::from(found) + i64::from(is_absent && rival != "take");
+
                 // After a lost reply, `delete` also reports the deletion of a rival as its own.
                 if is_conditional || rival != "take" || !matches!(outcome, Ok(true)) {
                     assert_explains(&outcome, times, &context);

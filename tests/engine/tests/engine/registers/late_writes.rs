@@ -18,6 +18,7 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
     let (service, first) = MemoryService::for_test().await;
     let second = service.backend().connect().await.unwrap();
     let version = second.register("data").write("before").await.unwrap();
+
     let session = session_of(&first);
     let enqueued = AtomicBool::new(false);
     let written = AtomicBool::new(false);
@@ -30,13 +31,16 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
         Operation::Changed => Fault::Delay(2 * SECOND),
         _ => Fault::None,
     });
+
     let path = KeyPath::new(first.namespace(), KeyKind::Mutex, "job").unwrap();
     let lost = first.mutex("job").lock().await.unwrap();
     let attempt = service.entries(&path)[0].attempt;
     let queue = path.clone();
     service.after(SECOND / 10, move |service| assert!(service.remove_entry(&queue, attempt)));
+
     let error = first.register("data").compare_and_set_held(&lost, version, "stale").await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
+
     let next = second.mutex("job").lock().await.unwrap();
     sleep(SECOND).await;
     assert!(next.is_held() && service.entries(&path).iter().any(|entry| entry.attempt == attempt));
@@ -53,6 +57,7 @@ async fn a_pending_write_is_not_applied_after_a_downgrade() {
             Operation::UpdateEntry => Fault::DelayReply(reply_delay),
             _ => Fault::None,
         });
+
         let writer = node.rw_lock("job").write().await.unwrap();
         let register = node.register("data");
         let held = writer.held();
@@ -60,6 +65,7 @@ async fn a_pending_write_is_not_applied_after_a_downgrade() {
             sleep(SECOND).await;
             writer.downgrade().await.unwrap()
         });
+
         assert_eq!(late.unwrap_err().loss_reason(), Some(LossReason::Released));
         assert!(reader.is_held());
         assert_eq!(register.read().await.unwrap(), None);

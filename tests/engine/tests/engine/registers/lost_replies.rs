@@ -20,6 +20,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
             for nth in 1.. {
                 let (service, [mine, theirs]) = service_with_ttl(TTL).await;
                 mine.counter("one").add(100).await.unwrap();
+
                 let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
                 let calls = disturb(&service, &mine, only_at(nth, fault, move || reached.send(()).unwrap()));
                 let rival: JoinHandle<()> = tokio::spawn({
@@ -33,18 +34,22 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                         }
                     }
                 });
+
                 let start = Instant::now();
                 let outcome = mine.counter("one").add(1).await;
                 assert!(start.elapsed() <= 5 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
+
                 let disturbed = calls.load(Ordering::SeqCst) >= nth;
                 service.clear_on_call();
                 rival.await.unwrap();
+
                 let context = format!("{fault:?} of call {nth}, {others} others: {outcome:?}");
                 let at_once = theirs.counter("one").read().await.unwrap();
                 sleep(Duration::from_secs(10)).await;
                 let sum = theirs.counter("one").read().await.unwrap();
                 let rivals = if disturbed { others * 1000 } else { 0 };
                 let added = sum - 100 - rivals;
+
                 match &outcome {
                     Ok(told) => {
                         assert_eq!(added, 1, "{context}");
@@ -61,6 +66,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                         assert!(is_too_slow(fault), "{context}");
                     }
                 }
+
                 if !disturbed {
                     assert!(nth > 2, "expected at least a read and a write");
                     break;
@@ -77,6 +83,7 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
         let (service, [mine, theirs]) = service_with_ttl(TTL).await;
         theirs.register("one").write("before").await.unwrap();
         let version = mine.register("one").read().await.unwrap().unwrap().version;
+
         // Every call fails.
         disturb(&service, &mine, move |_| fault);
         let start = Instant::now();
@@ -86,20 +93,25 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
             (ErrorKind::Indeterminate, Some("one"), false)
         );
         assert!(start.elapsed() <= 3 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
+
         let error = mine.register("two").write("blind").await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Indeterminate, "{error}");
+
         service.clear_on_call();
         let seen = theirs.register("one").read().await.unwrap().unwrap();
         assert_eq!(seen.value, if applied { "after" } else { "before" });
         assert_eq!(theirs.register("two").read().await.unwrap().is_some(), applied);
+
         // A refused request was not applied, so its outcome is known.
         disturb(&service, &mine, |_| Fault::Refuse);
         let start = Instant::now();
         let error = mine.register("one").write("refused").await.unwrap_err();
         assert_eq!((error.kind(), error.is_retryable()), (ErrorKind::Unavailable, true), "{error}");
         assert!(start.elapsed() <= REQUEST_TIMEOUT, "{:?}", start.elapsed());
+
         let error = mine.register("one").read().await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+
         service.clear_on_call();
         assert_eq!(theirs.register("one").read().await.unwrap(), Some(seen));
     }
@@ -113,6 +125,7 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
         for others in ["nobody", "updates", "writes"] {
             let (service, [mine, theirs]) = service_with_ttl(TTL).await;
             mine.register("one").write("before").await.unwrap();
+
             let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
             disturb(&service, &mine, only_at(1, fault, move || reached.send(()).unwrap()));
             let rival = tokio::spawn({
@@ -128,16 +141,19 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
                     }
                 }
             });
+
             let outcome = mine.register("one").write("mine").await;
             rival.await.unwrap();
             service.clear_on_call();
             sleep(Duration::from_secs(10)).await;
+
             let seen = theirs.register("one").read().await.unwrap().unwrap();
             let context = format!("{fault:?}, {others}: {outcome:?}, then {seen:?}");
             let arrives_late = matches!(fault, Fault::Refuse | Fault::Delay(_) | Fault::DeliverLate(_));
             if others == "writes" && !arrives_late {
                 assert_eq!(seen.value, "overwritten", "{context}");
             }
+
             match outcome {
                 Ok(version) if seen.value == "mine" => assert_eq!(version, seen.version, "{context}"),
                 Ok(version) => assert!(version < seen.version, "{context}"),
@@ -159,12 +175,14 @@ async fn blind_write_hides_earlier_writers() {
         let version = theirs.register("one").write("before").await.unwrap();
         let delay = Fault::Delay(Duration::from_millis(500));
         disturb(&service, &mine, move |nth| if nth == 1 { Fault::LoseReply } else { delay });
+
         let register = mine.register("one");
         let (outcome, after) = tokio::join!(register.compare_and_set(version, "mine"), async {
             sleep(Duration::from_millis(100)).await;
             let register = theirs.register("one");
             let seen = register.read().await.unwrap().unwrap();
             assert_eq!(seen.value, "mine");
+
             match other {
                 "update" => drop(register.update(|_| Some("theirs".into())).await.unwrap()),
                 "write" => drop(register.write("theirs").await.unwrap()),
@@ -172,6 +190,7 @@ async fn blind_write_hides_earlier_writers() {
             }
             seen.version
         });
+
         match outcome {
             Ok(written) => assert_eq!((written, found), (after, true), "{other}"),
             Err(error) => assert_eq!((error.kind(), found), (ErrorKind::Indeterminate, false), "{other}"),
@@ -187,6 +206,7 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
             let (service, [mine, theirs]) = service_with_ttl(TTL).await;
             let version = mine.register("one").write("before").await.unwrap();
             let guard = mine.mutex("one").lock().await.unwrap();
+
             let admin = service.clone();
             let entry = service.entries(&path("one"))[0].attempt;
             let remove = move || {
@@ -197,9 +217,11 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
                 }
             };
             disturb(&service, &mine, only_at(1, fault, remove));
+
             let outcome = mine.register("one").compare_and_set_held(&guard, version, "mine").await;
             service.clear_on_call();
             sleep(Duration::from_secs(10)).await;
+
             let seen = theirs.register("one").read().await.unwrap().unwrap();
             let context = format!("{fault:?}, removed: {removed}: {outcome:?}, then {seen:?}");
             match outcome {
@@ -228,10 +250,12 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
                         ErrorKind::TimedOut
                     );
                 }
+
                 let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
                 let left = mine.latch("one", 5).count_down().await;
                 service.clear_on_call();
                 sleep(Duration::from_secs(10)).await;
+
                 let context = format!("{fault:?} of call {nth}: {left:?}");
                 let expected = match left {
                     Ok(left) => left,
@@ -242,6 +266,7 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
                 };
                 assert!(expected == 4 || is_too_slow(fault), "{context}");
                 assert_eq!(theirs.latch("one", 5).count().await.unwrap(), expected, "{context}");
+
                 if calls.load(Ordering::SeqCst) < nth {
                     break;
                 }

@@ -76,6 +76,7 @@ impl Race {
             }
             if call == self.nth { self.fault } else { Fault::Delay(millis(10)) }
         });
+
         let work = async {
             let output = work.await;
             start.notify_one();
@@ -85,6 +86,7 @@ impl Race {
             start.notified().await;
             rival.await
         });
+
         service.clear_on_call();
         sleep(Duration::from_secs(10)).await;
         outputs

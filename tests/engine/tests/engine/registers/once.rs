@@ -18,6 +18,7 @@ async fn a_run_is_completed_once_whatever_is_lost() {
         for nth in 1.. {
             let (service, [mine, theirs]) = service_with_ttl(TTL).await;
             let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
+
             let runs = AtomicU64::new(0);
             let run = async |node: &Coordinator| {
                 let once = node.once("billing").occurrence("2026-11-23");
@@ -27,9 +28,11 @@ async fn a_run_is_completed_once_whatever_is_lost() {
                 });
                 ran.await.map(|ran| ran.unwrap())
             };
+
             let done = run(&mine).await;
             service.clear_on_call();
             sleep(Duration::from_secs(10)).await;
+
             let context = format!("{fault:?} of call {nth}: {done:?}");
             let theirs = run(&theirs).await.unwrap();
             assert_eq!(runs.load(Ordering::SeqCst), 1, "{context}");
@@ -44,6 +47,7 @@ async fn a_run_is_completed_once_whatever_is_lost() {
                     assert!(is_too_slow(fault), "{context}");
                 }
             }
+
             if calls.load(Ordering::SeqCst) < nth {
                 assert!(nth > 5, "expected reads, an enqueue and a write");
                 break;
@@ -64,6 +68,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
             Operation::Changed if call.session == session => Fault::Delay(Duration::from_secs(60)),
             _ => Fault::None,
         });
+
         let runs = leasehold_core::backend::KeyPath::new(
             mine.namespace(),
             leasehold_core::backend::KeyKind::OnceRun,
@@ -74,6 +79,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
             let ran = once.run(|_held| async { Ok::<_, Infallible>("done") });
             ran.await.unwrap().unwrap().ran_here()
         };
+
         let next = async {
             sleep(Duration::from_millis(1)).await;
             let runs = runs.unwrap();
@@ -81,6 +87,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
             // Both runs end at almost the same wall-clock time, which is not paused.
             run(&theirs).await
         };
+
         assert_eq!(tokio::join!(run(&mine), next), (false, true));
     }
 }
@@ -113,6 +120,7 @@ async fn run_does_not_start_on_a_stale_read() {
             if call.session != session || call.operation != late {
                 return Fault::None;
             }
+
             match (late, count.fetch_add(1, Ordering::SeqCst)) {
                 // The reply shows the state at the time of the request.
                 (Operation::Read, 0) => Fault::DelayReply(Duration::from_secs(1)),
@@ -120,6 +128,7 @@ async fn run_does_not_start_on_a_stale_read() {
                 _ => Fault::None,
             }
         });
+
         // `mine` reads or waits while `theirs` runs.
         let (first, second) = tokio::join!(
             async {
@@ -135,6 +144,7 @@ async fn run_does_not_start_on_a_stale_read() {
                 mine.once("billing").run(|_held| async { Err::<&str, _>("it is done already") }).await
             },
         );
+
         let first = first.unwrap().unwrap();
         let second = second.unwrap().unwrap();
         assert!(first.ran_here() && !second.ran_here(), "{late:?}");

@@ -13,6 +13,7 @@ impl Actor {
         let [verb, recipe, name, rest @ ..] = words else { self.exit_on_bad_command() };
         let admin = self.coordinator.admin().grace(Duration::ZERO);
         let recipe = recipe_of(recipe);
+
         match (*verb, rest) {
             ("contenders", []) => {
                 let contenders = admin.contenders(recipe, name).await?;
@@ -34,6 +35,7 @@ impl Actor {
             }
             _ => self.exit_on_bad_command(),
         }
+
         Ok(())
     }
 }

@@ -57,6 +57,7 @@ impl Actor {
     pub(crate) async fn hold(&mut self, mut place: AnyGuard) -> Result<(), Error> {
         let held = place.held();
         self.report(format_args!("granted {}", held.fencing_token()));
+
         let mut lost = pin!(held.lost());
         let mut asked = pin!(held.asked_to_release());
         let mut is_lost = false;
@@ -76,6 +77,7 @@ impl Actor {
                 command = self.next() => command,
             };
             let Some(command) = command else { return Ok(()) };
+
             let words: Vec<&str> = command.split_whitespace().collect();
             place = match (words.as_slice(), place) {
                 (["release"], place) => {

@@ -64,6 +64,7 @@ impl Actor {
                             .await?;
                     }
                 }
+
                 self.report("done");
                 Ok(())
             }
@@ -76,6 +77,7 @@ impl Actor {
         let limit = self.parse(limit);
         let count = self.parse(count);
         let semaphore = self.coordinator.semaphore(name, limit);
+
         match (*verb, rest) {
             ("acquire", []) => {
                 let permit = semaphore.acquire_many(count).await?;
@@ -95,6 +97,7 @@ impl Actor {
                     exit_on_violation(gauge.leave(count));
                     permit.release().await?;
                 }
+
                 self.report(format_args!("done {most}"));
                 Ok(())
             }
@@ -113,6 +116,7 @@ impl Actor {
                     .map(|token| token.to_string())
                     .collect();
                 self.report(format_args!("granted {}", tokens.join(" ")));
+
                 let held = guard.held();
                 let mut lost = pin!(held.lost());
                 let mut is_lost = false;
@@ -126,6 +130,7 @@ impl Actor {
                         }
                         command = self.next() => command,
                     };
+
                     return match command.as_deref() {
                         None => Ok(()),
                         Some("release") => {
@@ -151,6 +156,7 @@ impl Actor {
                     })
                     .await?;
                 }
+
                 self.report("done");
                 Ok(())
             }

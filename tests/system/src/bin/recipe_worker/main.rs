@@ -78,12 +78,14 @@ async fn main() {
         Err(error) => exit_with_error(&format!("{error:?}")),
     };
     println!("ready");
+
     let mut lines = leasehold_fixtures::process::commands();
     let mut actors: HashMap<String, mpsc::UnboundedSender<String>> = HashMap::new();
     while let Some(line) = lines.recv().await {
         let Some((id, command)) = line.trim().split_once(' ') else {
             exit_with_error(&format!("not `ID COMMAND`: {line:?}"));
         };
+
         let commands = actors.entry(id.to_owned()).or_insert_with(|| {
             let (commands, receiver) = mpsc::unbounded_channel();
             tokio::spawn(Actor::new(id, coordinator.clone(), receiver).run());

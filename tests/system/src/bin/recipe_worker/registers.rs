@@ -9,6 +9,7 @@ impl Actor {
     pub(crate) async fn register(&mut self, words: &[&str]) -> Result<(), Error> {
         let [verb, name, rest @ ..] = words else { self.exit_on_bad_command() };
         let register = self.coordinator.register(name);
+
         match (*verb, rest) {
             ("read", []) => self.report_value(register.read().await?),
             ("changed", [version]) => self.report_value(register.changed(self.parse(version)).await?),
@@ -36,6 +37,7 @@ impl Actor {
             }
             _ => self.exit_on_bad_command(),
         }
+
         Ok(())
     }
 
@@ -70,6 +72,7 @@ impl Actor {
     pub(crate) async fn barrier(&mut self, words: &[&str]) -> Result<(), Error> {
         let [verb, name] = words else { self.exit_on_bad_command() };
         let barrier = self.coordinator.barrier(name);
+
         match *verb {
             "set" => {
                 barrier.set().await?;
@@ -86,6 +89,7 @@ impl Actor {
             }
             _ => self.exit_on_bad_command(),
         }
+
         Ok(())
     }
 

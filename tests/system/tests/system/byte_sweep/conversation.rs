@@ -60,6 +60,7 @@ pub(crate) async fn run_with_cut(
         Direction::Requests => proxy.cut_after_request_bytes(bytes),
         Direction::Replies => proxy.cut_after_reply_bytes(bytes),
     }
+
     // The limit applies only to connections opened before the first cut.
     let healed = Notify::new();
     let healing = async {
@@ -68,11 +69,13 @@ pub(crate) async fn run_with_cut(
         healed.notify_one();
         std::future::pending().await
     };
+
     let (connected_again, release_unknown, handed_over_after) = tokio::select! {
         biased;
         outcome = converse(&name, &proxy, &healed, builder, direct) => outcome,
         () = healing => unreachable!("the healing future never completes"),
     };
+
     let left = direct.admin().contenders(Recipe::Mutex, &name).await.unwrap();
     assert!(left.is_empty(), "{name}: {left:?}");
     let counts = within(&name, "a connection", proxy.wait_until(|counts| counts.connections == 0)).await;
@@ -89,6 +92,7 @@ async fn converse(
     let connect = || {
         builder(&proxy.endpoint()).ttl(TTL).connect_timeout(SLACK).request_timeout(REQUEST_TIMEOUT).connect()
     };
+
     let mut connected_again = false;
     let coordinator = match within(name, "connect", connect()).await {
         Ok(coordinator) => coordinator,
@@ -99,11 +103,13 @@ async fn converse(
             within(name, "connect again", connect()).await.unwrap_or_else(|error| panic!("{name}: {error:?}"))
         }
     };
+
     let locked = within(name, "lock", coordinator.mutex(name).lock()).await;
     let guard = locked.unwrap_or_else(|error| panic!("{name}: {error:?}"));
     let entries = direct.admin().contenders(Recipe::Mutex, name).await.unwrap();
     // The session survives the cut, so the hold must survive too.
     assert!(guard.held().is_held(), "{name}: lock lost after a brief cut");
+
     let first = entries.first().unwrap_or_else(|| panic!("{name}: granted without an entry"));
     assert_eq!(
         first.fencing_token,
@@ -111,13 +117,16 @@ async fn converse(
         "{name}: granted behind another entry: {entries:?}"
     );
     assert_eq!(entries.len(), 1, "{name}: {entries:?}");
+
     let tried = direct.mutex(name).try_lock().await;
     assert!(is_busy(tried), "{name}: held twice");
+
     let token = guard.fencing_token();
     let held = guard.held();
     // A release request makes even a short conversation include the holder's watch.
     let asked = direct.admin().ask_to_release(Recipe::Mutex, name, "the next one").await;
     assert_eq!(asked.unwrap(), 1, "{name}: {:?}", held.lost().now_or_never());
+
     let heard = async {
         tokio::select! {
             _ = held.asked_to_release() => {}
@@ -125,6 +134,7 @@ async fn converse(
         }
     };
     within(name, "the request to release", heard).await;
+
     let released = within(name, "release", guard.release()).await;
     assert!(!held.is_held(), "{name}: still held after the release");
     let release_unknown = match released {
@@ -132,11 +142,13 @@ async fn converse(
         Err(error) if error.kind() == ErrorKind::Indeterminate => true,
         Err(error) => panic!("{name}: {error:?}"),
     };
+
     let began = Instant::now();
     let next = within(name, "the next lock", direct.mutex(name).lock()).await.unwrap();
     let handed_over_after = began.elapsed();
     assert!(next.fencing_token() > token, "{name}");
     next.release().await.unwrap();
+
     within(name, "shutdown", coordinator.shutdown(REQUEST_TIMEOUT))
         .await
         .unwrap_or_else(|error| panic!("{name}: {error:?}"));

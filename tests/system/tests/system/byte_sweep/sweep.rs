@@ -33,12 +33,14 @@ impl Sweep {
         let service = self.service;
         let began = Instant::now();
         let this = Arc::new(self);
+
         for direction in [Direction::Requests, Direction::Replies] {
             // Warm-up: the first conversation may send data that the server caches, such as Redis
             // scripts.
             this.run_conversation(&direct, direction, usize::MAX).await;
             let whole = this.run_conversation(&direct, direction, usize::MAX - 1).await;
             assert_eq!(whole.counts.cut_after_bytes, 0, "{whole:?}");
+
             let outcomes = this.until_none_is_cut(&direct, direction, stride).await;
             let how_many =
                 |such: fn(&Outcome) -> bool| outcomes.iter().filter(|outcome| such(outcome)).count();
@@ -46,6 +48,7 @@ impl Sweep {
             let slowest = outcomes.iter().map(|outcome| outcome.handed_over_after).max().unwrap_or_default();
             let last = outcomes.iter().filter(|outcome| was_cut(outcome)).map(|outcome| outcome.bytes).max();
             let last = last.unwrap_or_default();
+
             println!(
                 "{service}: {direction:?}: cut after 0, {stride}, {} … {last} bytes: {} cuts, {} failed first connects, {} releases not confirmed, handed over within {slowest:?}",
                 2 * stride,
@@ -54,6 +57,7 @@ impl Sweep {
                 how_many(|outcome| outcome.release_unknown),
             );
             assert!(slowest < TTL - REQUEST_TIMEOUT, "waited for the end of a session: {slowest:?}");
+
             // Verify that the sweep covered the longest connection. Its length varies between runs
             // by less than half.
             let bytes = match direction {
@@ -61,10 +65,12 @@ impl Sweep {
                 Direction::Replies => whole.counts.reply_bytes,
             };
             assert!(last + stride >= bytes / whole.counts.accepted / 4 * 3, "{last} of {whole:?}");
+
             let too_long = |outcome: &&Outcome| !was_cut(outcome) && outcome.bytes * 2 < last;
             let uncut = outcomes.iter().find(too_long);
             assert!(uncut.is_none(), "{uncut:?}");
         }
+
         assert_eq!(direct.admin().names(Recipe::Mutex, "").await.unwrap(), Vec::<String>::new());
         direct.shutdown(REQUEST_TIMEOUT).await.unwrap();
         println!("{service}: swept in {:?}", began.elapsed());

@@ -38,10 +38,12 @@ async fn a_member_is_cut_off(role: MemberRole) {
     };
     let near = cluster.node(cut).endpoint();
     let far = cluster.node((leader + 2) % 3).endpoint();
+
     let recorder = recorder();
     let holding = coordinator(&near).await;
     let near_waiting = coordinator(&near).await;
     let far_waiting = coordinator(&far).await;
+
     let held = lock(&recorder, "holder", holding.mutex("a")).await;
     // Wait past the sessions' initial deadlines.
     tokio::time::sleep(TTL).await;
@@ -54,6 +56,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
         next.release().await;
         granted
     };
+
     let far_next = async {
         let next = lock(&recorder, "far waiter", far_waiting.mutex("a")).await;
         let granted = began.elapsed();
@@ -64,6 +67,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
         next.release().await;
         granted
     };
+
     let loss = async {
         // Let both waiters enqueue, the near waiter first.
         tokio::time::sleep(TTL / 6).await;
@@ -72,10 +76,12 @@ async fn a_member_is_cut_off(role: MemberRole) {
         assert_eq!(held.lost().await, LossReason::DeadlinePassed);
         (began.elapsed(), cut_at.elapsed())
     };
+
     let (near_granted, far_granted, (lost, lost_after)) = tokio::join!(near_next, far_next, loss);
     println!(
         "lost {lost_after:?} after the cut, at {lost:?}; far waiter at {far_granted:?}, near waiter at {near_granted:?}"
     );
+
     let stale = match role {
         MemberRole::Follower => Duration::ZERO,
         // The old leader confirms renewals until it steps down. The new leader compensates by
@@ -91,6 +97,7 @@ async fn a_member_is_cut_off(role: MemberRole) {
     cluster.ready().await;
     lock(&recorder, "holder", holding.mutex("a")).await.release().await;
     assert_exactly(&recorder, &[]);
+
     for coordinator in [holding, near_waiting, far_waiting] {
         soon(coordinator.shutdown(TTL)).await.unwrap();
     }

@@ -36,6 +36,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     let leader = cluster.leader().await;
     let [cut, other] = [1, 2].map(|step| (leader + step) % 3);
     let near = cluster.node(cut).endpoint();
+
     let by_sync = recorder();
     let by_pings = recorder();
     let holding = coordinator(&near).await;
@@ -50,6 +51,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     let op = invoke_acquire(&holder);
     let token = ping_holder.token;
     holder.ok(op, Outcome::Granted { token, session: None });
+
     // Wait past the sessions' initial deadlines.
     tokio::time::sleep(TTL).await;
     assert!(held.is_held() && ping_holder.considers_held());
@@ -65,6 +67,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
         holder.record(EventKind::Lost { hold: op, reason: "Disconnected".into() });
         cut_at.elapsed()
     };
+
     let sync_next = async {
         let next = lock(&by_sync, "next", next[0].mutex("a")).await;
         let granted = cut_at.elapsed();
@@ -78,16 +81,19 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
         next.release().await;
         granted
     };
+
     let cutting = async {
         // Let the waiters enqueue.
         tokio::time::sleep(TICK).await;
         network.isolate(cut);
     };
+
     let (lost, disbelieved, sync_granted, pings_granted, ()) =
         tokio::join!(lost, disbelieved, sync_next, pings_next, cutting);
     println!(
         "cut at {TICK:?}; with sync: lost at {lost:?}, next grant at {sync_granted:?}; with pings: next grant at {pings_granted:?}, considered held until {disbelieved:?}"
     );
+
     assert!(lost < sync_granted);
     assert!(sync_granted < TICK + TTL + 4 * TICK, "the leader expired the session late: {sync_granted:?}");
     // The follower kept replying to pings.
@@ -101,6 +107,7 @@ async fn renewal_by_sync_holds_its_deadline_where_renewal_by_pings_does_not() {
     let again = lock(&by_sync, "holder", holding.mutex("a")).await;
     again.release().await;
     assert_exactly(&by_sync, &[]);
+
     soon(holding.shutdown(TTL)).await.unwrap();
     for coordinator in next {
         soon(coordinator.shutdown(TTL)).await.unwrap();

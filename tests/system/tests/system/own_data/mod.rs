@@ -123,6 +123,7 @@ async fn only_the_holder_writes<C: OwnClient>() {
     let server = Server::<C::Service>::start(ServerOptions::default()).await;
     let (mut client, node) = connect::<C>(&server.endpoint()).await;
     let foreign = node.at(C::FOREIGN, "/locks/a").mutex().unwrap();
+
     for (mutex, admin) in [(node.mutex("a"), node.admin()), (foreign, node.admin().layout(C::FOREIGN))] {
         let mut guard = mutex.lock().await.unwrap();
         let mut former = Vec::new();
@@ -131,10 +132,12 @@ async fn only_the_holder_writes<C: OwnClient>() {
             let condition = C::condition(&guard).unwrap();
             let waiting = spawn_lock(mutex.clone());
             until_listed(admin.clone(), mutex.name(), 2).await;
+
             assert!(client.passes(&condition).await);
             for stale in &former {
                 assert!(!client.passes(stale).await);
             }
+
             former.push(condition);
             guard.release().await.unwrap();
             guard = waiting.await.unwrap().unwrap();
@@ -152,6 +155,7 @@ async fn only_the_holder_writes<C: OwnClient>() {
     let leading = C::condition(&leader).unwrap();
     leader.set_value("second").await.unwrap();
     assert!(client.passes(&leading).await);
+
     node.admin().grace(Duration::ZERO).force_release(Recipe::Election, "c", "test").await.unwrap();
     assert!(!client.passes(&leading).await);
     leader.lost().await;

@@ -54,6 +54,7 @@ async fn lost_updates<C: OwnClient>(has_condition: bool) -> u64 {
     let mut client = C::open(&server.endpoint()).await;
     let arguments = [C::SCHEME, &server.endpoint(), &has_condition.to_string()];
     let mut workers = [(); 3].map(|()| Worker::start_test("own_data::stopped_holders::holder", &arguments));
+
     let mut holder = next_holder(&mut workers).await;
     let mut stops = 0;
     loop {
@@ -64,6 +65,7 @@ async fn lost_updates<C: OwnClient>(has_condition: bool) -> u64 {
             eprintln!("{}: {stops} stops, {writes} transactions, {} lost", C::SCHEME, writes - number);
             return writes - number;
         }
+
         sleep(Duration::from_micros(fastrand::u64(..50_000))).await;
         workers[holder].pause();
         let next = next_holder(&mut workers).await;

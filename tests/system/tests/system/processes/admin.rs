@@ -13,14 +13,18 @@ async fn holder_receives_the_release_request(service: Service) {
     let first = a.acquire("m mutex lock users").await;
     b.send("m mutex lock users").await;
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
+
     c.request_expecting("x admin ask mutex users deployment", "asked 1").await;
     assert_eq!(a.receive("m").await, "asked deployment");
+
     // A release request does not end the hold.
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
     c.request_expecting("m mutex try users", "busy").await;
+
     a.request_expecting("m release", "released").await;
     assert!(b.expect_grant("m").await > first);
     c.request_expecting("x admin ask mutex nobodys deployment", "asked 0").await;
+
     // Readers are all asked.
     a.acquire("r rw_lock read routes").await;
     b.acquire("r rw_lock read routes").await;
@@ -39,15 +43,19 @@ async fn a_lock_is_taken_from_another_process(service: Service) {
     let first = a.acquire("m mutex lock users").await;
     b.send("m mutex lock users").await;
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
+
     c.request_expecting("x admin force_release mutex users ops", "released ByForce").await;
     assert!(is_forced_loss(&a.receive("m").await));
     let second = b.expect_grant("m").await;
     assert!(second > first);
+
     a.request_expecting_error("m write position late", "Lost").await;
     a.request_expecting_error("m release", "Lost").await;
     c.wait_for_queue("mutex", "users", &[b.holder_label()]).await;
+
     b.request_expecting("m release", "released").await;
     c.request_expecting("x admin force_release mutex users ops", "released WasFree").await;
+
     // A leadership can also be released by force while its session stays alive.
     a.acquire("l election campaign one alice").await;
     c.request_expecting("x admin force_release election one ops", "released ByForce").await;

@@ -28,6 +28,7 @@ async fn a_latch_opens_when_all_have_counted(service: Service) {
     let mut processes: [_; 3] = service.processes(SHORT_TTL).await;
     let [mut waiting, mut stranger] = service.processes(SHORT_TTL).await;
     waiting.send("w latch wait loaded 4").await;
+
     let mut left = BTreeSet::new();
     for process in &mut processes {
         process.send("c latch count_down loaded 4").await;
@@ -36,12 +37,15 @@ async fn a_latch_opens_when_all_have_counted(service: Service) {
         left.insert(process.receive("c").await);
     }
     assert_eq!(left, BTreeSet::from(["left 1", "left 2", "left 3"].map(String::from)), "each once");
+
     stranger.request_expecting_error("c latch count_down loaded 5", "Mismatch").await;
+
     // Count-downs outlive their processes.
     for process in processes {
         process.kill().await;
     }
     waiting.expect_silence("w", QUIET).await;
+
     stranger.request_expecting("c latch count_down loaded 4", "left 0").await;
     assert_eq!(waiting.receive("w").await, "open");
     stranger.request_expecting("w latch wait loaded 4", "open").await;

@@ -44,17 +44,22 @@ async fn parties_enter_and_leave_together(service: Service) {
     c.wait_for_queue("double_barrier", "step", &[a.holder_label()]).await;
     b.send(ENTER).await;
     c.wait_for_queue("double_barrier", "step", &[a.holder_label(), b.holder_label()]).await;
+
     c.request_expecting_error("other double_barrier enter step 4", "Mismatch").await;
     a.expect_silence("d", QUIET).await;
     b.expect_silence("d", QUIET).await;
+
     let round = entered(&c.request(ENTER).await);
     assert_eq!([entered(&a.receive("d").await), entered(&b.receive("d").await)], [round, round]);
+
     a.send("d leave").await;
     b.send("d leave").await;
     a.expect_silence("d", QUIET).await;
     b.expect_silence("d", QUIET).await;
+
     c.request_expecting("d leave", "left").await;
     assert_eq!([a.receive("d").await, b.receive("d").await], ["left", "left"]);
+
     let mut three = [a, b, c];
     let mut last = round;
     for _ in 0..3 {

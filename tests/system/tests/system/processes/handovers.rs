@@ -16,20 +16,24 @@ async fn only_a_killed_leader_delays_a_rolling_restart(service: Service) {
     const CAMPAIGN: &str = "l election campaign job worker";
     let mut leader = service.process(SHORT_TTL).await;
     let mut token = leader.acquire(CAMPAIGN).await;
+
     for releases in [true, true, false, true] {
         let mut next = service.process(SHORT_TTL).await;
         next.send(CAMPAIGN).await;
         next.wait_for_queue("election", "job", &[leader.holder_label(), next.waiter_label()]).await;
+
         if releases {
             leader.request_expecting("l release", "released").await;
         }
         leader.kill().await;
+
         let start = Instant::now();
         let next_token = next.expect_grant("l").await;
         // etcd and ZooKeeper look for expired sessions only periodically.
         let limit = Duration::from_secs(if releases { 1 } else { SHORT_TTL + 3 });
         assert!(start.elapsed() < limit, "{:?} without a leader", start.elapsed());
         assert!(next_token > token);
+
         leader = next;
         token = next_token;
     }

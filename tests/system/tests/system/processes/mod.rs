@@ -43,6 +43,7 @@ async fn worker_reports_invalid_input(service: Service) {
     {
         assert_usage_error(worker(&arguments).wait_with_output().expect("it ends"), what);
     }
+
     for (line, what) in [
         ("one", "\"one\""),
         ("one two", "\"two\""),
@@ -57,6 +58,7 @@ async fn worker_reports_invalid_input(service: Service) {
         writeln!(input, "{line}").expect("it reads");
         assert_usage_error(worker.wait_with_output().expect("it ends"), what);
     }
+
     let output = worker(&[&url]).wait_with_output().expect("the worker exits when stdin closes");
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
 }

@@ -18,17 +18,21 @@ async fn completion_is_visible_to_all_processes(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
     running(&a.request("o once run billing monday by-a").await);
     b.send("o once run billing monday by-b").await;
+
     // Occurrences are independent.
     running(&c.request("o once run billing tuesday by-c").await);
     c.request_expecting("x once completion billing monday", "open").await;
+
     a.request_expecting("o finish", "done by-a here").await;
     assert_eq!(b.receive("o").await, "done by-a elsewhere");
     c.request_expecting("o finish", "done by-c here").await;
+
     for process in [&mut a, &mut b, &mut c] {
         process.request_expecting("o once run billing monday again", "done by-a elsewhere").await;
         process.request_expecting("o once run billing tuesday again", "done by-c elsewhere").await;
         process.request_expecting("x once completion billing tuesday", "done by-c elsewhere").await;
     }
+
     // If the work fails, the next waiter runs.
     running(&a.request("o once run billing friday by-a").await);
     b.send("o once run billing friday by-b").await;

@@ -80,6 +80,7 @@ async fn increments_end_exact_with_one_killed_in_mid_hold(url: &str) {
     let file = &dir.path().join("register");
     let (register, mut workers) = start_all(url, file, Some(VICTIM)).await;
     let mut victim = workers.remove(VICTIM);
+
     // The victim holds the lock and is between its read and its write.
     victim.expect("stalled").await;
     let at_the_kill = register.inspect().unwrap();
@@ -87,11 +88,13 @@ async fn increments_end_exact_with_one_killed_in_mid_hold(url: &str) {
     for worker in workers {
         finish(worker).await;
     }
+
     let record = register.inspect().unwrap();
     assert_eq!(record.writes[VICTIM], times() / 2, "the victim wrote nothing after stalling");
     assert_eq!(record.value, record.writes.iter().sum::<u64>(), "no update was lost");
     assert!(record.fence.exclusive() > at_the_kill.fence.exclusive(), "the others went on");
     assert!(record.value > at_the_kill.value, "the others went on");
+
     // A successor runs the victim's remaining rounds.
     let mut successor = worker(url, file, VICTIM, times() - record.writes[VICTIM], None).await;
     successor.send("go").await;

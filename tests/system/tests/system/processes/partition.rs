@@ -59,6 +59,7 @@ async fn every_item_has_one_owner(service: Service) {
     let dir = tempfile::tempdir().expect("a directory");
     let items: Vec<_> = (0..ITEMS).map(|item| format!("item-{item}")).collect();
     let run = format!("p partition run shards {} {}", dir.path().display(), items.join(" "));
+
     let mut sharing = Vec::new();
     for _ in 0..3 {
         let mut process = service.process(SHORT_TTL).await;
@@ -66,11 +67,13 @@ async fn every_item_has_one_owner(service: Service) {
         sharing.push(Participant { process, owns: BTreeSet::new() });
         wait_until_assigned(&mut sharing, ITEMS).await;
     }
+
     // The items of a killed process are reassigned.
     let killed = sharing.remove(0);
     assert!(!killed.owns.is_empty());
     killed.process.kill().await;
     wait_until_assigned(&mut sharing, ITEMS).await;
+
     // So are the items of a process that stops cleanly.
     sharing.remove(0).stops().await;
     wait_until_assigned(&mut sharing, ITEMS).await;

@@ -54,6 +54,7 @@ async fn one_of_two_writes_on_a_version_wins(service: Service) {
         c.send(&format!("seen register changed owner {version}")).await;
         a.send(&format!("r register compare_and_set owner {version} alice")).await;
         b.send(&format!("r register compare_and_set owner {version} bob")).await;
+
         let alice = a.receive("r").await;
         let bob = b.receive("r").await;
         let (winner, won) = match (alice.as_str(), bob.as_str()) {
@@ -61,6 +62,7 @@ async fn one_of_two_writes_on_a_version_wins(service: Service) {
             ("other version", won) => ("bob", won),
             both => panic!("{both:?}"),
         };
+
         let next = self::version(won);
         assert!(next > version);
         assert_eq!(c.receive("seen").await, format!("value {winner} {next}"));

@@ -47,6 +47,7 @@ fn new_directory() -> (TempDir, PathBuf) {
 async fn holder() {
     let Some([url, what]) = test_arguments() else { return };
     let node = leasehold::connect(&url).await.unwrap();
+
     let mut kept = Vec::<Box<dyn Send>>::new();
     for word in what.split(' ') {
         kept.push(match word {
@@ -72,6 +73,7 @@ async fn holder() {
             _ => Box::new(node.mutex(word).lock().await.unwrap()),
         });
     }
+
     let guard = node.mutex("last").lock().await.unwrap();
     println!("holds {}", guard.fencing_token());
     commands().recv().await;
@@ -90,6 +92,7 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     let url = url(&service, &directory);
     let other = leasehold::connect(&service.url(TTL)).await.unwrap();
     let blocking = other.mutex("waiter").lock().await.unwrap();
+
     let mut old = start(&url, "writer reader permit leader member waiter minimum next unused");
     let token: FencingToken = old.expect("holds ").await.parse().unwrap();
     let next = spawn_lock(other.mutex("next"));
@@ -103,6 +106,7 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     drop(soon(node.rw_lock("writer").read()).await.unwrap());
     drop(soon(node.semaphore("permit", 1).acquire()).await.unwrap());
     drop(soon(node.election("leader").value("new").campaign()).await.unwrap());
+
     let _shared =
         (node.rw_lock("reader").read().await.unwrap(), node.group("member").join("new").await.unwrap());
     wait_for_len(&other, Recipe::RwLock, "reader", 1).await;
@@ -113,11 +117,13 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     let next = soon(next).await.unwrap().unwrap();
     assert!(is_busy(node.mutex("minimum").try_lock_for(QUIET).await));
     assert!(blocking.is_held() && next.is_held() && !behind.iter().any(|wait| wait.is_finished()));
+
     drop((next, blocking));
     for wait in behind {
         drop(soon(wait).await.unwrap().unwrap());
     }
     wait_for_len(&other, Recipe::Mutex, "unused", 1).await;
+
     drop(_shared);
     node.shutdown(Duration::from_secs(TTL)).await.unwrap();
     soon(async {
@@ -154,6 +160,7 @@ async fn a_living_process_loses_nothing(service: Service) {
     let mut holder = start(&direct.replace(endpoint, &link.endpoint()), "plain");
     holder.expect("holds ").await;
     let file = fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
+
     let assert_kept = async |case: &str, directory: &Path| {
         let node = leasehold::connect(&url(&service, directory)).await.unwrap();
         assert!(is_busy(node.mutex("last").try_lock().await), "{case}");
@@ -162,19 +169,24 @@ async fn a_living_process_loses_nothing(service: Service) {
         assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
     };
     assert_kept("a second start", &directory).await;
+
     holder.pause();
     assert_kept("SIGSTOP", &directory).await;
     holder.resume();
+
     link.cut();
     assert_kept("a cut connection", &directory).await;
+
     // Only the holder's file is copied: the dropped nodes are still deleting their files.
     let copy = parent.path().join("copy");
     DirBuilder::new().mode(0o700).create(&copy).unwrap();
     assert!(Command::new("cp").arg("-a").args([&file, &copy]).status().unwrap().success());
     assert_kept("a copied directory", &copy).await;
+
     fs::copy(&file, copy.join("file")).unwrap();
     fs::remove_file(&file).unwrap();
     assert_kept("a deleted file", &directory).await;
+
     fs::rename(copy.join("file"), &file).unwrap();
     assert_kept("a restored file", &directory).await;
 }
@@ -184,6 +196,7 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
     let service = Service::etcd().await;
     let (_parent, directory) = new_directory();
     let url = url(&service, &directory);
+
     for include in [true, false] {
         let what = if include { "plain /foreign child" } else { "child" };
         let mut old = start(&format!("{url}&include_children={include}"), what);
@@ -191,6 +204,7 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
         old.expect("holds ").await;
         old.kill().await;
         let kill_child = || assert!(Command::new("kill").arg(&child).status().unwrap().success());
+
         let node = leasehold::connect(&url).await.unwrap();
         let waiting = spawn_lock(node.mutex("last"));
         if include {
@@ -198,10 +212,12 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
             assert!(!waiting.is_finished());
             kill_child();
         }
+
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();
         if !include {
             kill_child();
         }
+
         let foreign = node.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
         assert!(is_busy(foreign.try_campaign().await));
     }
@@ -213,6 +229,7 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
     let mut old = start(&format!("memory://?ttl={TTL}s&recovery_dir={}", directory.display()), "plain");
     old.expect("holds ").await;
     old.kill().await;
+
     let service = MemoryService::new();
     let reads = Arc::new(AtomicU64::new(0));
     let counted = reads.clone();
@@ -220,6 +237,7 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
         counted.fetch_add(u64::from(call.operation == Operation::Entries), Ordering::Relaxed);
         Fault::None
     });
+
     let builder = Coordinator::builder(service.backend()).ttl(Duration::from_secs(TTL));
     let node = builder.recovery_dir(&directory).connect().await.unwrap();
     let files = || {
@@ -227,6 +245,7 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
         fs::read_dir(&directory).unwrap().flatten().map(describe).collect::<Vec<_>>()
     };
     let before = files();
+
     let _free = (
         node.mutex("a").lock().await.unwrap(),
         node.rw_lock("a").read().await.unwrap(),
@@ -236,5 +255,6 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
     for _ in 0..3 {
         assert!(is_busy(node.mutex("a").try_lock().await));
     }
+
     assert_eq!((reads.load(Ordering::Relaxed), files()), (1, before));
 }

@@ -98,6 +98,7 @@ async fn stale_requests_change_nothing(
     cut_and_lose_data().await;
     let (_next_node, next_guard, next) = populate(&next).await;
     heal();
+
     tokio::join!(
         async { assert!(stale_guard.release().await.is_err(), "the stale release is reported as done") },
         // The engine takes `NotFound` after an unanswered try for a success.
@@ -110,6 +111,7 @@ async fn stale_requests_change_nothing(
     for Holder { session, .. } in &stale {
         session.close().await;
     }
+
     for Holder { session, queue, held } in &next {
         let entries = queue.entries().await.unwrap();
         let found: Vec<_> = entries.iter().map(|entry| (entry.attempt, entry.version)).collect();
@@ -179,13 +181,16 @@ async fn an_attempt_does_not_adopt_the_restored_entry_under_its_key_on_etcd() {
     let session = open(&leasehold_etcd::EtcdScheme.backend(&mut url).unwrap()).await;
     let enter =
         async || [Holder::enter(session.clone(), "a").await, Holder::enter(session.clone(), "b").await];
+
     let released = enter().await;
     back_up(&server).await;
     for holder in &released {
         holder.withdraw(EnqueueStatus::Confirmed).await.unwrap();
     }
+
     let lost = enter().await;
     restore(&server).await;
+
     for (holder, status) in lost.iter().zip([EnqueueStatus::Confirmed, EnqueueStatus::Unknown]) {
         holder.assert_cannot_read().await;
         holder.assert_cannot_update().await;

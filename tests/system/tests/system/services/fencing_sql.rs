@@ -136,10 +136,12 @@ fn run(encoding: Encoding, shared: bool) {
     } else {
         encoding.column("token")
     };
+
     let mut transcript = Transcript { script: encoding.schema(schema), ..Transcript::default() };
     for (id, history) in histories(accesses, 4).into_iter().enumerate() {
         transcript.set("id", &format!("'{id}'"));
         writeln!(transcript.script, "INSERT INTO {table} (id, {value}) VALUES (:id, 0);").unwrap();
+
         let mut fence = Fence::new();
         let mut stored = 0;
         for (number, (access, token)) in (1..).zip(history) {
@@ -148,6 +150,7 @@ fn run(encoding: Encoding, shared: bool) {
                 Access::Write | Access::Read => fence.check_exclusive(token).is_ok(),
                 Access::ReadShared => fence.check_shared(token).is_ok(),
             };
+
             let statement = match (access, shared) {
                 (Access::Write, false) => write_account,
                 (Access::Write, true) => write_document,
@@ -163,10 +166,12 @@ fn run(encoding: Encoding, shared: bool) {
                 transcript.access(statement, passes, Some(stored));
             }
         }
+
         writeln!(transcript.script, "SELECT {marks} || ' ' || {value} FROM {table} WHERE id = :id;").unwrap();
         let marks = if shared { fence.to_string() } else { fence.exclusive().to_string() };
         transcript.expected.push(format!("{marks} {stored}"));
     }
+
     transcript.compare();
 }
 

@@ -19,12 +19,14 @@ async fn only_the_granted_entry_guards_a_write(scheme: impl Scheme, url: String)
     let owner = open().await;
     let next = open().await;
     let ids = AttemptIds::new().unwrap();
+
     let assert_held = async |held: &HeldEntry, expected: bool| {
         for session in [&owner, &next] {
             let outcome = session.write(&register("r"), guarded_write(held)).await.unwrap();
             assert_eq!(outcome != RegisterWriteOutcome::NotHeld, expected, "{held:?}: {outcome:?}");
         }
     };
+
     for (number, &(client, kind)) in backend.capabilities().client_layouts.iter().enumerate() {
         let layout = ForeignQueueLayout::new(client, kind);
         let queue = KeyPath::verbatim(&Namespace::default(), layout, &format!("/app/{number}")).unwrap();
@@ -32,14 +34,17 @@ async fn only_the_granted_entry_guards_a_write(scheme: impl Scheme, url: String)
             KeyKind::Semaphore => Mode::Permits { count: 1, limit: 1, granted: false },
             _ => Mode::Exclusive,
         };
+
         let attempt = ids.next();
         let place = async || {
             owner.queue(&queue).enqueue(NewEntry { mode, ..entry(attempt) }).await.unwrap();
             held_entry(&*owner, &queue, attempt).await
         };
+
         let removed = place().await;
         assert_held(&removed, true).await;
         assert_held(&HeldEntry { mode: Mode::Shared, ..removed.clone() }, false).await;
+
         withdraw(&*next.queue(&queue), attempt).await;
         let recreated = place().await;
         assert_held(&removed, false).await;

@@ -50,11 +50,13 @@ async fn only_one_format_is_accepted(scheme: impl Scheme, url: String, format: u
         assert_eq!(admin.read(&path).await.unwrap().unwrap().value, stored, "a session never overwrites it");
         connected
     };
+
     let refused = connect_with("99 leasehold 9.0.0").await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unsupported);
     for part in ["has format 99, written by leasehold 9.0.0", &format!("supports only format {format}")] {
         assert!(refused.to_string().contains(part), "{refused}");
     }
+
     assert_eq!(connect_with("garbage").await.unwrap_err().kind(), ErrorKind::Corrupt);
     connect_with(&format!("{format} leasehold 9.0.0"))
         .await

@@ -18,6 +18,7 @@ async fn exclude_each_other(urls: [String; 2]) {
     const ROUNDS: u64 = 25;
     let number = Arc::new(AtomicU64::new(0));
     let stores = Arc::new([FencedRegister::new(0), FencedRegister::new(0)]);
+
     let mut tasks = Vec::new();
     for task in 0..4 {
         let first = leasehold::connect(&urls[0]).await;
@@ -27,6 +28,7 @@ async fn exclude_each_other(urls: [String; 2]) {
         let asked = if task % 2 == 0 { [first, second] } else { [second, first] };
         let multi =
             asked.into_iter().fold(MultiLock::new(), |multi, (label, mutex)| multi.member(label, mutex));
+
         let number = number.clone();
         let stores = stores.clone();
         tasks.push(tokio::spawn(async move {
@@ -35,6 +37,7 @@ async fn exclude_each_other(urls: [String; 2]) {
                 let read = number.load(Ordering::SeqCst);
                 tokio::task::yield_now().await;
                 number.store(read + 1, Ordering::SeqCst);
+
                 for (store, member) in stores.iter().zip(guard.members()) {
                     let token = member.fencing_token().unwrap();
                     store.update(token, |value| *value += 1).expect("each service's tokens rise");
@@ -43,6 +46,7 @@ async fn exclude_each_other(urls: [String; 2]) {
             }
         }));
     }
+
     for task in tasks {
         soon(task).await.unwrap();
     }
@@ -76,18 +80,22 @@ async fn the_second_service_is_down() {
         EtcdServer::start(ServerOptions::default()),
         ZooKeeperServer::start(ServerOptions::default())
     );
+
     let zookeeper_url = format!("zookeeper://{}?ttl=10s&request_timeout=5s", zookeeper.endpoint());
     let etcd_url = format!("etcd://{}?ttl=6s&request_timeout=3s", etcd.endpoint());
     let (old, new) = tokio::join!(leasehold::connect(&zookeeper_url), leasehold::connect(&etcd_url));
     let old = old.unwrap();
     let new = new.unwrap();
     let other = leasehold::connect(&zookeeper_url).await.unwrap();
+
     let both = MultiLock::new().member("1 old", old.mutex("x")).member("2 new", new.mutex("x"));
     let guard = both.lock().await.unwrap();
+
     etcd.kill().await;
     soon(guard.lost()).await;
     assert!(!guard.member("2 new", "x").unwrap().is_held());
     assert!(is_busy(other.mutex("x").try_lock().await), "the other member stays");
+
     let error = guard.release().await.unwrap_err();
     assert_eq!((error.kind(), error.backend()), (ErrorKind::Lost, Some("etcd")), "{error}");
     assert!(error.to_string().contains("member \"2 new\""), "{error}");
@@ -116,6 +124,7 @@ async fn the_second_service_is_down() {
     // A cancelled wait leaves no entry on ZooKeeper. A waiter is granted when etcd returns.
     assert!(timeout(Duration::from_millis(300), both.lock()).await.is_err());
     soon(other.mutex("x").lock()).await.unwrap().release().await.unwrap();
+
     let waiting = tokio::spawn(async move { both.lock().await });
     etcd.restart().await;
     let guard = soon(waiting).await.unwrap().unwrap();
@@ -183,10 +192,12 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
         // A higher epoch makes all of the new service's tokens greater than the old service's.
         Coordinator::builder(services[service].backend()).epoch(service as u32).connect()
     };
+
     // The highest allowed step, and each worker's current step.
     let most = tokio::sync::watch::channel(0);
     let at: Arc<[AtomicU64; WORKERS]> = Arc::default();
     let stop = Arc::new(AtomicBool::new(false));
+
     let mut workers = Vec::new();
     for worker in 0..WORKERS {
         let old = open(0).await.unwrap();
@@ -198,6 +209,7 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
         let accepted = accepted.clone();
         let rejected = rejected.clone();
         let most = most.1.clone();
+
         workers.push(tokio::spawn(async move {
             let mut late = tokio::task::JoinSet::new();
             for round in 0.. {
@@ -205,12 +217,14 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                     late.join_all().await;
                     return;
                 }
+
                 // Workers advance at different times.
                 let step = at[worker].load(Ordering::SeqCst);
                 if step < *most.borrow() && round % (worker + 2) == 0 {
                     at[worker].fetch_add(1, Ordering::SeqCst);
                     continue;
                 }
+
                 let step = STEPS[step as usize];
                 let mut locks = MultiLock::new();
                 if step != Step::New {
@@ -219,14 +233,17 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                 if step != Step::Old {
                     locks = locks.member("new", new.mutex("the number"));
                 }
+
                 let guard = locks.lock().await.unwrap();
                 let [token_of_old, token_of_new] =
                     ["old", "new"].map(|label| guard.member_fencing_token(label, "the number"));
                 let tenure = HoldTokens { step, old: token_of_old, new: token_of_new };
+
                 let Some(read) = tenure.accepted(&store, |token| store.read(token)) else {
                     panic!("{step:?}: a holder is not rejected, {tenure:?} {:?}", store.fence());
                 };
                 tokio::task::yield_now().await;
+
                 if round % 5 != worker {
                     let written = tenure.accepted(&store, |token| store.write(token, read + 1));
                     assert!(written.is_some(), "{step:?}: a holder is not rejected");
@@ -234,12 +251,14 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                     guard.release().await.unwrap();
                     continue;
                 }
+
                 // The worker loses its locks and writes late, possibly several migration steps
                 // later.
                 for (service, node) in services.iter().zip([&old, &new]) {
                     let session = node.status().borrow().session.clone();
                     session.map(|session| service.expire_session(&session));
                 }
+
                 let store = store.clone();
                 let accepted = accepted.clone();
                 let rejected = rejected.clone();
@@ -253,12 +272,14 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
             }
         }));
     }
+
     let old = open(0).await.unwrap();
     let new = open(1).await.unwrap();
     let progress = async |rounds: u64| {
         let goal = accepted.load(Ordering::SeqCst) + rounds;
         until(async || accepted.load(Ordering::SeqCst) >= goal).await;
     };
+
     for step in 1..STEPS.len() as u64 {
         progress(60).await;
         if STEPS[step as usize] == Step::New {
@@ -273,14 +294,17 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
             guard.release().await.unwrap();
             progress(60).await;
         }
+
         most.0.send(step).unwrap();
         until(async || at.iter().all(|at| at.load(Ordering::SeqCst) >= step)).await;
     }
+
     progress(60).await;
     stop.store(true, Ordering::SeqCst);
     for worker in workers {
         soon(worker).await.unwrap();
     }
+
     assert_eq!(store.fence().exclusive().epoch(), 1, "fenced by the new service");
     let last = store.fence().exclusive();
     assert_eq!(store.read(last).unwrap(), accepted.load(Ordering::SeqCst), "every accepted update is there");

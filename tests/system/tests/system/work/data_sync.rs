@@ -59,6 +59,7 @@ impl Databases {
 async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server<S>, String)) {
     let directory = tempfile::tempdir().unwrap();
     let observer = leasehold::connect(&url).await.unwrap();
+
     let wait_for_members = async |count| {
         let admin = observer.admin();
         until(async || {
@@ -66,6 +67,7 @@ async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server
         })
         .await;
     };
+
     let wait_for_claims = async |condition: fn(&[ClaimsInfo]) -> bool| {
         until(async || {
             let members = observer.admin().contenders(Recipe::Group, "order-sync").await.unwrap();
@@ -74,6 +76,7 @@ async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server
         })
         .await;
     };
+
     let start_in = |directory: &Path| {
         let program = env!("CARGO_BIN_EXE_leasehold-test-data-sync");
         Worker::start(program, [url.as_str(), directory.to_str().unwrap()])

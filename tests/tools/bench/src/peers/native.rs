@@ -123,12 +123,14 @@ impl Peer for Native {
             // Semaphores with different permits must not share a name.
             let name = format!("{}-{}", options::name(contest.recipe), contest.permits);
             let mut timer = Timer::new()?;
+
             let mut grants = Vec::new();
             while began.elapsed() < time || grants.is_empty() {
                 let work = match contest.work_of(task, grants.len()) {
                     0 => Duration::ZERO,
                     millis => Duration::from_millis(millis) + TIMER_SLACK,
                 };
+
                 let asked = began.elapsed();
                 let release = client.acquire(&name, contest, task).await?;
                 let granted = began.elapsed();
@@ -138,6 +140,7 @@ impl Peer for Native {
             }
             Ok(grants)
         });
+
         let grants = tasks.collect::<JoinSet<_>>().join_all().await;
         Ok(grants.into_iter().collect::<Result<Vec<_>, Failure>>()?.concat())
     }

@@ -54,6 +54,7 @@ impl Foreign {
             // `-B` keeps bytecode out of the source directory.
             vec![interpreter.await, "-B".into(), format!("{}/programs/{program}", env!("CARGO_MANIFEST_DIR"))]
         };
+
         match self {
             Self::Go => vec![build_peer("go-peer.sh", &["benchmark"]).await],
             Self::ClientGo => vec![build_peer("go-peer.sh", &["election"]).await],

@@ -21,10 +21,12 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let api = KubernetesServer::over(&etcd).await;
     api.create_namespace(NAMESPACE).await;
     api.grant(NAMESPACE, "guest", &["get", "create", "update"]).await;
+
     let version = api.send("GET", "/version", Value::Null).await["gitVersion"].take();
     let version = version.as_str().ok_or("Kubernetes reports no version")?.trim_start_matches('v');
     let facts =
         vec![(SERVER, format!("Kubernetes {version}")), ("its store", super::etcd::version(&etcd).await?)];
+
     let [ours, theirs] =
         ["app", "guest"].map(|user| api.kubeconfig_with("https://RELAY", json!({"token": user})));
     let direct = api.endpoint();
@@ -33,6 +35,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     for file in [&ours, &theirs] {
         std::fs::write(file, std::fs::read_to_string(file)?.replace("RELAY", &setup.endpoint))?;
     }
+
     let peers = vec![
         Native::boxed(Library::Leasehold, &KubernetesServer::url(NAMESPACE, &ours), options.ttl()),
         Program::start(Foreign::ClientGo, &theirs.display().to_string(), options.ttl()).await,

@@ -34,15 +34,18 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let direct = server.endpoint();
     let url = server.url("bench");
     let pid = server.pid();
+
     let client = connect(&direct).await?;
     client
         .batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {}", floors::postgres::TABLE))
         .await?;
+
     let version: String = client.query_one("SHOW server_version", &[]).await?.try_get(0)?;
     let version = version.split(' ').next().unwrap_or_default();
     let facts = vec![(SERVER, format!("PostgreSQL {version}")), ("settings", SETTINGS.join(", "))];
     let statistics = Statistics { client, _server: server };
     let setup = Setup::new(options, direct.clone(), [pid], facts, statistics).await?;
+
     let endpoint = &setup.endpoint;
     let ttl = options.ttl();
     let peers = vec![

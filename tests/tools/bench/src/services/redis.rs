@@ -10,6 +10,7 @@ use crate::peers::{Foreign, Library, Native, Program};
 
 pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let server = RedisServer::try_start(options.setting.server_options()).await?;
+
     let info = server.command(&["INFO", "server"]).await.text();
     let version = info.lines().find_map(|line| line.strip_prefix("redis_version:"));
     let facts = vec![
@@ -17,6 +18,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         ("persistence", "appended and synced at every write".into()),
     ];
     let setup = Setup::new(options, server.endpoint(), [server.pid()], facts, server).await?;
+
     let url = format!("redis://{}", setup.endpoint);
     let ttl = options.ttl();
     let peers = vec![

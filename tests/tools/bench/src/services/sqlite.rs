@@ -15,12 +15,14 @@ pub(super) fn start(options: &Options) -> Result<Started, Failure> {
     let directory =
         tempfile::tempdir_in(std::env::var_os("LEASEHOLD_DISK_DIR").unwrap_or("/var/tmp".into()))?;
     let path = directory.path().display().to_string();
+
     let ttl = options.ttl();
     let peers = vec![
         Native::boxed(Library::Leasehold, &format!("sqlite://{path}/locks.db"), ttl),
         Native::boxed(Library::FileLock, &path, ttl),
         Native::boxed(Library::SqliteFloor, &path, ttl),
     ];
+
     let setup = Setup {
         counters: Box::new(directory),
         setting: Setting::File,

@@ -19,18 +19,21 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     // The fixture's limit is below the longest `--ttl`.
     let server = server.config_line("maxSessionTimeout=3600000");
     let members = Members::<ZooKeeper>::start(options.setting, server).await?;
+
     let status = members.entry().four_letter("srvr").await;
     let version = field(&status, "Zookeeper version:")?.split(['-', ',']).next().unwrap_or_default();
     let direct = members.entry().endpoint();
     let facts = vec![(SERVER, format!("ZooKeeper {version}"))];
     let mut setup = Setup::new(options, direct.clone(), members.pids(), facts, members).await?;
     setup.locks_per_session = 900;
+
     let endpoint = &setup.endpoint;
     let ttl = options.ttl();
     // The two libraries send different requests, so both warm the server up.
     warm_up(&mut *Native::boxed(Library::Leasehold, &format!("zookeeper://{direct}"), ttl), options).await?;
     let mut curator = Program::start(Foreign::Curator, endpoint, ttl).await;
     warm_up(&mut *curator, options).await?;
+
     let peers = vec![
         Native::boxed(Library::Leasehold, &format!("zookeeper://{endpoint}"), ttl),
         curator,

@@ -103,6 +103,7 @@ impl Summary {
         for (name, _, figure) in COLUMNS.into_iter().chain([empty]) {
             parts.push((name, self.details(PAIRS.map(|pair| (None, pair, figure)))?));
         }
+
         let group = [
             ("A join, ms", (Work::Join(100), "ms")),
             ("A join, requests", (Work::Join(100), "requests")),
@@ -112,10 +113,12 @@ impl Summary {
         ];
         let group = group.map(|(title, figure)| (Some(title.to_owned()), curator(Loopback), figure));
         parts.push(("group", self.details(group)?));
+
         let client_go = Pair(Kubernetes, Network, Library::Leasehold, Foreign::ClientGo.name());
         let rows =
             [("A handover, ms", (Work::Handoff, "ms")), ("A takeover, seconds", (Work::Takeover, "seconds"))];
         parts.push(("kubernetes", self.details(rows.map(|row| (Some(row.0.to_owned()), client_go, row.1)))?));
+
         let run = self.run(Etcd, Network, Work::Free)?;
         parts.push(("machine", run.fact("processor").unwrap_or_default().to_owned()));
         Ok(parts)
@@ -177,6 +180,7 @@ impl Summary {
             if let Some(title) = title {
                 names[0] = title;
             }
+
             let mut row = [names, vec![with_range(ours), with_range(theirs), ratio]].concat();
             if let (work, RATE) = figure {
                 let limits = self.compare(pair, (work, LIMIT))?;
@@ -184,9 +188,11 @@ impl Summary {
                 row.push(number(limits.ours.median, 3));
                 row.push(format!("{} and {}", percent(shares.ours), percent(shares.theirs)));
             }
+
             cells[0].truncate(row.len());
             cells.push(row);
         }
+
         Ok(table(&cells))
     }
 
@@ -199,6 +205,7 @@ impl Summary {
             peers.dedup();
             let works: BTreeSet<Work> =
                 self.0[&service].runs.iter().flat_map(|r| &r.samples).map(|s| s.work).collect();
+
             let lines = peers.into_iter().map(|peer| {
                 let points = works.iter().filter_map(|&work| match work {
                     Work::Contended(contest)
@@ -215,6 +222,7 @@ impl Summary {
             });
             Ok(Panel { title: run.fact(SERVER).unwrap_or_default().to_owned(), lines: lines.collect() })
         };
+
         let panels =
             [Etcd, ZooKeeper, Postgres, Redis].map(panel).into_iter().collect::<Result<Vec<_>, Failure>>()?;
         Ok(chart::svg(&format!("Acquisitions of one mutex per second, with {case}"), CEILING, &panels)?)

@@ -88,6 +88,7 @@ async fn run_all(runs: &[Options]) -> ExitCode {
             }
         }
     }
+
     println!("\nchaos, {} runs:\n{}", runs.len(), lines.join("\n"));
     if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -109,6 +110,7 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
         (minutes, true) => (minutes.unwrap_or(2.0), 1.0),
         (minutes, false) => (minutes.unwrap_or(10.0), services.len() as f64),
     };
+
     let common = CommonOptions {
         time: Duration::from_secs_f64(minutes * 60.0 / shared),
         recipes: line.recipe.map_or(Recipe::ALL.to_vec(), |recipe| vec![recipe]),
@@ -118,6 +120,7 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
         previous: line.previous,
         programs: programs.parent().ok_or("the executable has no parent directory")?.to_owned(),
     };
+
     let seed = line.seed.unwrap_or_else(|| fastrand::u64(..100_000));
     let mut runs = Vec::new();
     for service in services {
@@ -130,6 +133,7 @@ fn runs(line: Arguments) -> Result<Vec<Options>, String> {
             runs.push(common.options(service, line.scenario, &fault, seed)?);
         }
     }
+
     Ok(runs)
 }
 

@@ -95,6 +95,7 @@ impl Reader {
                 self.event_log.session_ended(session, false);
             }
         }
+
         for event in change {
             let Some(kv) = event.kv() else { continue };
             let Ok(key) = kv.key_str() else { continue };
@@ -106,12 +107,14 @@ impl Reader {
                 }
                 continue;
             }
+
             let Some((entry, mode)) = header(kv.value()) else { continue };
             entries.insert(key.to_owned(), entry.to_owned());
             if kv.create_revision() != kv.mod_revision() {
                 self.event_log.changed(lock, entry, mode);
                 continue;
             }
+
             let order = kv.create_revision().unsigned_abs();
             self.event_log.created(ObservedEntry {
                 lock: lock.to_owned(),

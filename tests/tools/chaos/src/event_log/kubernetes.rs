@@ -48,10 +48,12 @@ impl Reader {
         if let Some(session) = name.strip_prefix(SESSION_PREFIX).filter(|_| change.value().is_empty()) {
             return self.log.session_ended(session, false);
         }
+
         // A deletion or a tombstone has no record of an entry.
         let Some(record) = entry_record(change.value()) else {
             return self.entries.remove(name).iter().for_each(|(lock, entry)| self.log.removed(lock, entry));
         };
+
         let text =
             |field| record["entry"][field].as_str().expect("only the backend writes records").to_owned();
         let lock = text("path");
@@ -60,6 +62,7 @@ impl Reader {
         if self.entries.insert(name.into(), (lock.clone(), entry.clone())).is_some() {
             return self.log.changed(&lock, &entry, mode);
         }
+
         let session = text("session").replace(SESSION_PREFIX, "");
         let order = change.create_revision().unsigned_abs();
         // An ended session can still create a Lease. The checker reports its grant.

@@ -129,6 +129,7 @@ impl EventLog {
             (false, true) => RemovalCause::Withdrawn,
             (false, false) => RemovalCause::Expired,
         };
+
         let of_it = seen.entries.iter().filter(|(_, entry)| entry.session == session);
         let gone: Vec<_> = of_it.map(|(name, _)| name.clone()).collect();
         for name in gone {
@@ -136,11 +137,13 @@ impl EventLog {
             let (lock, entry) = name;
             self.recorder.record(EventKind::EntryRemoved { lock, entry, why });
         }
+
         let now = self.recorder.nanos(leasehold_core::backend::Clock::system().now());
         if why == RemovalCause::Expired {
             seen.expired.insert(session.to_owned(), now);
         }
         seen.ended_sessions.insert(session.to_owned());
+
         drop(seen);
         self.shared.ended.send_modify(|ended| *ended += 1);
     }
@@ -213,11 +216,13 @@ mod tests {
             position: order,
             mode: Mode::Exclusive,
         };
+
         let entries = [entry("a", 1), entry("b", 2), entry("c", 3)];
         entries.iter().cloned().for_each(|entry| event_log.created(entry));
         event_log.force_entry(&entries[0]);
         event_log.force_entry(&entries[2]);
         entries.iter().for_each(|entry| event_log.removed(&entry.lock, &entry.entry));
+
         let removals = recorder.events().into_iter().filter_map(|event| match event.kind {
             EventKind::EntryRemoved { why, .. } => Some(why),
             _ => None,

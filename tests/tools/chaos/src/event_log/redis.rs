@@ -79,6 +79,7 @@ impl Reader {
         let words: Vec<&str> =
             command.iter().map(|word| std::str::from_utf8(word).unwrap_or_default()).collect();
         let start = format!("{{{}}}:", self.event_log.namespace());
+
         match words[..] {
             [name, key, attempt, header, ..]
                 if is_command(name, "HSET") && key.starts_with(&start) && key.ends_with(":entries") =>
@@ -115,10 +116,12 @@ impl Reader {
         else {
             return;
         };
+
         let lock = format!("{}/{queue}", self.event_log.namespace());
         if order != version {
             return self.event_log.changed(&lock, attempt, mode);
         }
+
         let entry = attempt.to_owned();
         let session = session.to_owned();
         self.queues.insert((key.to_owned(), entry.clone()), lock.clone());

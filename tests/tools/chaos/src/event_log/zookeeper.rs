@@ -71,6 +71,7 @@ impl Reader {
                     *votes &= !bit;
                 }
             }
+
             for transaction in look.transactions {
                 if transaction.zxid > self.newest {
                     let zxid = transaction.zxid;
@@ -78,6 +79,7 @@ impl Reader {
                 }
             }
         }
+
         let committed = self.pending.iter().rev().find(|(_, (votes, _))| votes.count_ones() >= QUORUM);
         let Some((&zxid, &(by, _))) = committed else { return };
         let later = self.pending.split_off(&(zxid + 1));
@@ -117,6 +119,7 @@ impl Reader {
         let Some(name) = NodeName::read(name).filter(|_| path.starts_with(&prefix)) else { return };
         let lock = lock.to_owned();
         let attempt = name.attempt.to_string();
+
         if name.origin.is_some() {
             // A mode change. The same transaction deletes the entry's old node.
             self.nodes.retain(|_, known| known.0 != lock || known.1 != attempt);
@@ -124,6 +127,7 @@ impl Reader {
             self.event_log.replaced(&lock, &attempt, path, name.mode);
             return;
         }
+
         let taken = self.nodes.values().any(|known| known.0 == lock && known.1 == attempt);
         // A second node of the same attempt is a duplicate, and needs its own removal.
         let entry = if taken { format!("{attempt}-{}", name.sequence) } else { attempt };

@@ -114,6 +114,7 @@ impl Fault for ConnectionFault {
                 }
             }
         }
+
         if self.kind == ConnectionFaultKind::LateRequests {
             // Let some requests accumulate.
             sleep(Duration::from_millis(300)).await;

@@ -33,12 +33,14 @@ async fn target(context: &FaultContext, rng: &SeededRng) -> Option<(usize, Owned
 async fn recover_server(context: &FaultContext, server: usize) {
     let servers = context.service.servers();
     let is_corrupted = || context.service.is_corrupted(server);
+
     // Two rounds: the server may be about to exit, or may detect corruption only at its restart.
     for _ in 0..2 {
         if is_running(context, server) {
             // A server with corrupted data may neither serve nor exit.
             let _ = timeout(RECOVERY * 3, servers.ready_or_exited(server)).await;
         }
+
         if is_corrupted() {
             if is_running(context, server) {
                 servers.kill(server).await;
@@ -46,10 +48,12 @@ async fn recover_server(context: &FaultContext, server: usize) {
             eprintln!("server {server} has corrupted data, and restarts empty");
             context.service.replace(server).await;
         }
+
         if !is_running(context, server) {
             servers.respawn(server).await;
         }
     }
+
     servers.ready().await;
 }
 

@@ -55,6 +55,7 @@ impl Fault for Pause {
             // Skip the pause while no worker holds a lock.
             (holds(&context.pool.workers()[victim.worker]) > 0).then_some(victim)?
         };
+
         self.until_expired = rng.chance(800);
         self.time = if self.until_expired {
             rng.millis_in(20..=900)
@@ -63,6 +64,7 @@ impl Fault for Pause {
             let ttl = u64::try_from(context.ttl.as_millis()).unwrap_or(u64::MAX);
             rng.millis_in(ttl / 2..=ttl * 5 / 4)
         };
+
         let target = format!("process {}", victim.worker);
         self.victim = Some(victim);
         Some(Injection { target, duration: Duration::ZERO })

@@ -97,6 +97,7 @@ impl Fault for ServerFault {
             ServerSelection::Rolling | ServerSelection::All => 0,
         };
         self.reserved = Some(reserved);
+
         let target = match self.selection {
             ServerSelection::Rolling | ServerSelection::All => "all servers".to_owned(),
             ServerSelection::Any | ServerSelection::Leader => format!("server {}", self.server),
@@ -153,6 +154,7 @@ impl Fault for ServerFault {
             }
             (ServerAction::Killed, ServerSelection::Rolling) => {}
         }
+
         context.service.servers().ready().await;
         self.reserved = None;
     }

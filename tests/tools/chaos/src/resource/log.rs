@@ -28,6 +28,7 @@ pub fn cross_check(log: &[LogLine], events: &[Event]) -> Vec<String> {
     for line in log {
         *decided.entry(line.signature()).or_default() += 1;
     }
+
     let mut calls = HashMap::new();
     let mut problems = Vec::new();
     for event in events {
@@ -56,12 +57,14 @@ pub fn cross_check(log: &[LogLine], events: &[Event]) -> Vec<String> {
             },
             _ => continue,
         };
+
         let left = decided.entry(heard.clone()).or_default();
         *left -= 1;
         if *left < 0 {
             problems.push(format!("{} got a reply missing from the resource's log: {heard}", event.process));
         }
     }
+
     problems
 }
 

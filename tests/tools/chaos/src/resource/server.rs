@@ -82,9 +82,11 @@ impl Resource {
                 return Ok(Response::Registers { all: all.collect() });
             }
         };
+
         let token = token(text)?;
         let empty = Register { fence: Fence::new(), version: 0, value: 0 };
         let register = self.registers.entry(name.clone()).or_insert(empty);
+
         let checked =
             if shared { register.fence.check_shared(token) } else { register.fence.check_exclusive(token) };
         let answer = match checked {
@@ -97,6 +99,7 @@ impl Resource {
                 Response::Accepted { version: register.version, value: register.value }
             }
         };
+
         let version = register.version;
         let accepted = matches!(answer, Response::Accepted { .. });
         let at = u64::try_from(self.clock.now().since_origin().as_nanos()).unwrap_or(u64::MAX);
@@ -104,6 +107,7 @@ impl Resource {
             .map_err(|error| error.to_string())?;
         line.push('\n');
         self.log.write_all(line.as_bytes()).map_err(|error| error.to_string())?;
+
         Ok(answer)
     }
 }

@@ -110,10 +110,12 @@ impl Service for EtcdService {
         let others: Vec<String> = others.map(EtcdServer::endpoint).collect();
         let members =
             || async { Ok(connect(&others).await?.member_list().await?.members().to_vec()) }.boxed();
+
         let url = format!("http://{}", node.endpoint());
         let old = retry_until_accepted("listing the members", members).await;
         let old = old.into_iter().find(|member| member.client_urls().contains(&url));
         let Some(old) = old else { panic!("{url} is not a member of its cluster") };
+
         // Each attempt reads first, because an earlier attempt may have succeeded without a reply.
         let remove = || async {
             if members().await?.iter().any(|member| member.id() == old.id()) {
@@ -122,6 +124,7 @@ impl Service for EtcdService {
             Ok(())
         };
         retry_until_accepted("removing a member", || remove().boxed()).await;
+
         let add = || async {
             let added = members().await?.into_iter().find(|member| member.peer_urls() == old.peer_urls());
             if let Some(added) = added {
@@ -133,6 +136,7 @@ impl Service for EtcdService {
         };
         let learner = retry_until_accepted("adding a learner", || add().boxed()).await;
         node.join().await;
+
         let promote = || async {
             // The learner exits if it contacts a member that has not yet seen the addition.
             if !node.is_running() {

@@ -20,12 +20,14 @@ impl Actor {
             self.sleep_randomly().await;
             return Ok(());
         }
+
         let Some(mut version) = self.read(held, target).await? else { return Ok(()) };
         for _ in 0..1 + self.rng.index(2) {
             self.sleep_randomly().await;
             if careful && !held.is_held() {
                 return Ok(());
             }
+
             let next = if target.mode == Mode::Exclusive {
                 self.write(held, target, version).await?
             } else {
@@ -34,6 +36,7 @@ impl Actor {
             let Some(next) = next else { return Ok(()) };
             version = next;
         }
+
         Ok(())
     }
 

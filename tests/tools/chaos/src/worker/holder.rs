@@ -48,6 +48,7 @@ impl Actor {
     {
         let only_if_free = matches!(style, AcquireStyle::Try);
         let op = self.recorder.invoke_acquire(target, only_if_free);
+
         let asked = async {
             match style {
                 AcquireStyle::Forever => Some(acquire(None).await),
@@ -60,6 +61,7 @@ impl Actor {
             asked = asked => asked,
             _ = self.stopping.wait_for(|stop| *stop) => None,
         };
+
         match asked {
             Some(Ok(Some(guard))) => {
                 self.granted(op, target, &guard);

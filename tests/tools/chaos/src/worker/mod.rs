@@ -63,6 +63,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(20);
 pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
     let recorder = Recorder::to_file(&plan.process, Clock::system(), &plan.history)?;
     record_panics(recorder.clone());
+
     let plan = Arc::new(plan);
     let (stop, stopping) = watch::channel(false);
     let mut coordinators = Vec::new();
@@ -83,6 +84,7 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
         }
         coordinators.push(coordinator);
     }
+
     tokio::spawn(print_heartbeats());
     let mut commands = leasehold_fixtures::process::commands();
     // The process exits when standard input closes.
@@ -90,12 +92,14 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
         command if command == expected => Ok(()),
         command => Err(format!("expected the command {expected:?}, but got {command:?}")),
     };
+
     expect("idle").await?;
     stop.send_replace(true);
     while let Some(ended) = tasks.join_next().await {
         // Panics are already in the history.
         ended??;
     }
+
     let mut leaked = None;
     if plan.leaks {
         let recipe = plan.recipes[0];
@@ -103,11 +107,13 @@ pub async fn run(plan: WorkerPlan) -> Result<(), Box<dyn Error>> {
         leaked = probe::acquire_alone(&coordinators[0], recipe, &rounds::lock_name(recipe, 0), limit).await?;
     }
     println!("ready");
+
     expect("probe").await?;
     for lock in probe::blocked_locks(&plan, &coordinators).await {
         println!("blocked {lock}");
     }
     println!("ready");
+
     expect("stop").await?;
     drop(leaked);
     for coordinator in &coordinators {
@@ -147,6 +153,7 @@ fn connect(
             Arc::new(KubernetesBackend::new(config.hosts(hosts))?)
         }
     };
+
     let sessions = Arc::<Sessions>::default();
     let watched = SessionRecorder { recorder: recorder.clone(), sessions: Arc::clone(&sessions) };
     let holder = HolderInfo::new("chaos", std::process::id()).with_purpose(&plan.process);
@@ -160,6 +167,7 @@ fn connect(
     if session.is_multiple_of(2) {
         builder = builder.recovery_dir(plan.history.with_file_name("recovery"));
     }
+
     Ok((builder.connect_lazy()?, sessions))
 }
 

@@ -48,6 +48,7 @@ impl Actor {
         let recipe = self.plan.recipes[self.rng.index(self.plan.recipes.len())];
         let name = lock_name(recipe, self.rng.index(self.plan.names));
         let style = self.random_acquire_style();
+
         match recipe {
             Recipe::Mutex => {
                 let lock = self.coordinator.mutex(&name);

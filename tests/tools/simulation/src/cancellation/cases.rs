@@ -227,6 +227,7 @@ fn registers() -> Vec<Case> {
         node.register("r").write("node").await?;
         node.register("r").delete().await
     }
+
     let is_settled: Action<bool> = action!(|other| {
         let register = other.register("r");
         let before = register.read().await?;
@@ -248,6 +249,7 @@ fn registers() -> Vec<Case> {
         None,
         is_settled,
     );
+
     let counters = cases!(
         |node| [node.counter("c").add(5), node.counter("c").compare_and_set(0, 5)],
         None,
@@ -257,6 +259,7 @@ fn registers() -> Vec<Case> {
             matches!(counter.read().await?, 0 | 5) && counter.add(1).await.is_ok()
         }),
     );
+
     let latches = cases!(
         |node| [
             node.latch("l", 2).count_down(),
@@ -266,6 +269,7 @@ fn registers() -> Vec<Case> {
         None,
         action!(|other| matches!(other.latch("l", 2).count_down().await?, 0 | 1)),
     );
+
     let barriers = cases!(
         |node| [node.barrier("b").set(), node.barrier("b").lift(), node.barrier("b").wait_for(WAIT)],
         None,
@@ -276,11 +280,13 @@ fn registers() -> Vec<Case> {
             barrier.wait_for(Duration::ZERO).await.optional()?.is_some()
         }),
     );
+
     let onces = cases!(
         |node| [node.once("o").run(result), node.once("o").try_run(result)],
         None,
         action!(|other| other.once("o").run(result).await??.result() == "result"),
     );
+
     let schedules = cases!(
         |node| [
             schedule(node).run(sleep(WAIT), async |_| Ok(())),
@@ -295,6 +301,7 @@ fn registers() -> Vec<Case> {
             if other.admin().schedule("s").await?.is_some() {
                 other.admin().resume("s").await?;
             }
+
             let work = async |_| {
                 ran.cancel();
                 Ok(())
@@ -303,5 +310,6 @@ fn registers() -> Vec<Case> {
             ran.is_cancelled()
         }),
     );
+
     [registers, counters, latches, barriers, onces, schedules].into_iter().flatten().collect()
 }

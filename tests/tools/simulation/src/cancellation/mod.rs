@@ -158,12 +158,14 @@ async fn drop_at(
             drop(obstacle);
         });
     }
+
     let met = AtomicUsize::new(0);
     fixture.service.on_call(move |call| {
         let is_met =
             injected.operation == Some(call.operation) && met.fetch_add(1, Ordering::Relaxed) < FAULTY_CALLS;
         if is_met { injected.fault } else { Fault::None }
     });
+
     let ended = poll_times((case.operate)(&fixture.node), polls, POLL_INTERVAL).await.is_some();
     sleep(SETTLE_TIME).await;
     fixture.service.clear_on_call();
@@ -186,16 +188,19 @@ impl Fixture {
                 return Some(format!("{path}: {left:?} is left"));
             }
         }
+
         match tokio::time::timeout(SETTLE_TIME, (case.next)(&self.other)).await {
             Ok(Ok(true)) => {}
             Ok(failure) => return Some(format!("the next contender fails: {failure:?}")),
             Err(_) => return Some("the next contender is blocked".to_owned()),
         }
+
         for coordinator in [&self.node, &self.other] {
             if let Err(error) = coordinator.shutdown(SETTLE_TIME).await {
                 return Some(error.to_string());
             }
         }
+
         // Any effect of a withdrawn request still in flight ends with the session.
         sleep(SETTLE_TIME).await;
         (!self.service.is_empty()).then(|| format!("left in the end: {:?}", self.service.keys("")))

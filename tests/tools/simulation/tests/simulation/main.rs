@@ -154,17 +154,21 @@ fn lost_update_without_fences_is_found_and_minimised() {
         outcome.violations.iter().any(|violation| violation.promise == "S1")
     });
     let plan = found.next().expect("some seed writes after a loss");
+
     let before = plan.size();
     let small = minimise(&plan, 2000);
     let after = small.plan.size();
+
     assert_eq!(small.outcome.violations[0].promise, "S1");
     let by_the_checker = |violation: &Violation| violation.description.starts_with("S1 ");
     assert!(small.outcome.violations.iter().any(by_the_checker), "{:?}", small.outcome.violations);
     // Some steps remain only for their timing.
     assert!(after[0] * 4 <= before[0], "{after:?} of {before:?}:\n{}", small.plan);
     assert!(after[1] <= before[1] && after[2] <= before[2], "{after:?} of {before:?}");
+
     let again = run(&small.plan, false);
     assert_eq!(again.hash, small.outcome.hash, "the minimised plan is deterministic too");
+
     // The fence prevents the violation.
     assert_eq!(run(&small.plan.with_fences(), false).violations, []);
 }

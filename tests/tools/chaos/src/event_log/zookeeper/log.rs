@@ -75,6 +75,7 @@ impl LogReader {
             self.read_more(&mut looked);
             let next = files.into_iter().find(|number| self.at.is_none_or(|(at, _)| *number > at));
             let Some(next) = next else { return looked };
+
             if let Some((at, _)) = self.at {
                 let mut again =
                     Self { directory: self.directory.clone(), at: Some((at, HEADER)), seen: Vec::new() };
@@ -83,6 +84,7 @@ impl LogReader {
                 let kept: HashSet<i64> = again.seen.into_iter().collect();
                 looked.cut_off.extend(self.seen.iter().filter(|zxid| !kept.contains(zxid)));
             }
+
             self.at = Some((next, HEADER));
             self.seen = Vec::new();
         }
