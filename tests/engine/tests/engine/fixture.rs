@@ -78,7 +78,7 @@ pub(crate) fn only_at(nth: u64, fault: Fault, meanwhile: impl Fn()) -> impl Fn(u
     }
 }
 
-fn inject_at(
+pub(crate) fn inject_at(
     service: &MemoryService,
     is_selected: impl Fn(&leasehold::memory::Call) -> bool + Send + Sync + 'static,
     fault: impl Fn(u64) -> Fault + Send + Sync + 'static,

@@ -9,6 +9,8 @@ use std::time::Duration;
 use futures::poll;
 use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Coordinator, ErrorKind, LossReason};
+use leasehold_core::backend::Clock;
+use leasehold_testkit::hooks::HookedBackend;
 use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -223,8 +225,8 @@ async fn a_renewal_counts_from_its_sending() {
     assert_eq!(entries(&service), 1, "the service still has the entry");
 }
 
-/// The driver is blocked for longer than the TTL between an enqueue and its reply. The reply is
-/// then ready before the session loss is reported.
+/// The driver is blocked for longer than the TTL between an enqueue and its reply. The reply and
+/// the loss of the session are then ready together.
 #[test]
 fn a_grant_after_a_blocked_driver_is_not_born_stale() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -248,6 +250,23 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
         assert_ne!(session_of(&node), first, "the grant belongs to a new session");
         assert_eq!(entries(&service), 1);
     });
+}
+
+/// The machine is suspended for a TTL during an enqueue. No timer has run when the reply arrives,
+/// so only the grant's own check can see the deadline.
+#[tokio::test(start_paused = true)]
+async fn a_grant_after_a_suspend_is_not_born_stale() {
+    let service = MemoryService::with_tokio_time();
+    let (clock, hand) = Clock::manual();
+    let node = builder_for(HookedBackend::new(service.backend(), clock)).connect().await.unwrap();
+    let first = session_of(&node);
+
+    let suspend = only_at(1, Fault::None, move || hand.advance(TTL));
+    inject_at(&service, |call| call.operation == Operation::Enqueue, suspend);
+    let guard = node.mutex("one").lock().await.unwrap();
+
+    assert!(guard.is_held(), "the lock was already lost when granted");
+    assert_ne!(session_of(&node), first, "the grant belongs to a new session");
 }
 
 /// Work that ends after the deadline fails with `Lost`, even before the loss is reported.
