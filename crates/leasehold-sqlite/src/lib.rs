@@ -1,6 +1,6 @@
 //! The SQLite backend of leasehold: locks between the processes of one machine, without a server.
 //!
-//! Applications enable the feature `sqlite` of the crate `leasehold`. The page
+//! Applications enable the feature `sqlite-bundled` of the crate `leasehold`. The page
 //! `leasehold::guide::sqlite` has the URL, the rights, the guarantees and the versions.
 //!
 //! ```no_run

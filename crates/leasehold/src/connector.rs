@@ -40,7 +40,8 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     #[cfg(not(feature = "postgres"))]
     ("postgresql", "postgres"),
     #[cfg(not(feature = "sqlite"))]
-    ("sqlite", "sqlite"),
+    // The feature `sqlite` alone does not link with the library of many systems.
+    ("sqlite", "sqlite-bundled"),
     #[cfg(not(feature = "kubernetes"))]
     ("kubernetes", "kubernetes"),
 ];

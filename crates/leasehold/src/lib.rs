@@ -62,9 +62,9 @@
 //!
 //! # Features
 //!
-//! Each service has a feature: `etcd`, `zookeeper`, `postgres`, `redis`, `kubernetes` and `sqlite`.
-//! The defaults are `memory` and `tracing`. The guide lists
-//! [all features](guide::adding#cargo-features).
+//! Each service has a feature: `etcd`, `zookeeper`, `postgres`, `redis`, `kubernetes` and
+//! `sqlite-bundled`. The defaults are `memory` and `tracing`. The guide lists [all
+//! features](guide::adding#cargo-features).
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

@@ -24,6 +24,7 @@ fn a_backend_that_was_not_compiled_in_names_its_feature() {
         ("zookeeper://localhost", "zookeeper", cfg!(feature = "zookeeper")),
         ("redis://localhost", "redis", cfg!(feature = "redis")),
         ("postgresql://localhost", "postgres", cfg!(feature = "postgres")),
+        ("sqlite://locks.db", "sqlite-bundled", cfg!(feature = "sqlite")),
         ("etcds://me:secret@a", "etcd-tls", cfg!(feature = "etcd-tls")),
         ("zookeepers://me:secret@a", "zookeeper-tls", cfg!(feature = "zookeeper-tls")),
         ("rediss://me:secret@a", "redis-tls", cfg!(feature = "redis-tls")),
