@@ -26,6 +26,7 @@ use leasehold_core::backend::{
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zookeeper_client::{Client, Connector, Error};
 
+use super::spawner::connect_on_tokio;
 use crate::config::{AuthMethod, Login, ZooKeeperConfig};
 #[cfg(feature = "tls")]
 use crate::connection::tls::{SessionCertificates, TlsSettings};
@@ -140,7 +141,7 @@ impl Ensemble {
     /// Opens a session that asks for the timeout `ttl`.
     pub(crate) async fn connect(&self, settings: &ClientSettings, ttl: Duration) -> Result<Client, Error> {
         let connect_string = settings.lasting_connect_string();
-        let connect = || settings.connector(ttl).connect(&connect_string);
+        let connect = || connect_on_tokio(settings.connector(ttl), &connect_string);
         let mut clients = FuturesUnordered::from_iter([connect()]);
         let mut last_start = Instant::now();
 

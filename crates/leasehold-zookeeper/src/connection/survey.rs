@@ -18,6 +18,7 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Backoff, Finding, 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zookeeper_client::{Client, Error};
 
+use super::spawner::connect_on_tokio;
 use crate::connection::ensemble::{ClientSettings, Server};
 
 /// Asks a server for a session with `ttl`, before the future is polled.
@@ -28,7 +29,7 @@ fn open(
 ) -> impl Future<Output = Option<Client>> + use<> {
     let address = settings.connect_string_of(server);
     let connector = settings.connector(ttl);
-    let connecting = tokio::spawn(async move { connector.connect(&address).await });
+    let connecting = tokio::spawn(async move { connect_on_tokio(connector, &address).await });
     async { connecting.await.ok()?.ok() }
 }
 

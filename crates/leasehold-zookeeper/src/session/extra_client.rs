@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SessionInfo, SessionState};
 
 use crate::connection::ensemble::{ClientSettings, TLS_PREFIX, silence_timeout};
+use crate::connection::spawner::connect_on_tokio;
 
 /// The effect of dropping an extra client.
 enum OnDrop {
@@ -49,7 +50,7 @@ impl Dialer {
 
         let connect = |connect_string: String| {
             let connector = connector.clone();
-            async move { connector.connect(&connect_string).await }
+            async move { connect_on_tokio(connector, &connect_string).await }
         };
         self.settings.connect_to_any(connect).await
     }
