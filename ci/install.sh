@@ -1,25 +1,41 @@
 #!/usr/bin/env bash
-# Installs missing Debian packages. Needs root and the network only if a package is missing, and
-# leaves no server running.
+# Checks the programs of the tests, and installs those that are missing or too old. Leaves no server
+# running.
 #
 #     ci/install.sh test    for ci/test.sh and ci/compare.sh
 #     ci/install.sh gate    also for ci/verify.sh
 #     ci/install.sh         also for ci/nightly.sh
+#
+# The first choice is apt, as root or with sudo. Otherwise micromamba installs the programs of the
+# level `test` into the target directory, and ci/lib/installed.sh selects them.
 set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly level=${1:-nightly}
 case $level in
-    test) echo 'This needs a C compiler, protoc, tzdata, etcd, Java and ZooKeeper. Missing packages are installed with apt-get.' ;;
-    gate | nightly) ;;
+    test | gate | nightly) ;;
     *)
         echo 'usage: ci/install.sh [test|gate]' >&2
         exit 2
         ;;
 esac
-[ "$(uname)" = Linux ] || { echo 'starting the servers needs Linux; "cargo test" runs the tests without a server' >&2; exit 1; }
+
+# fail LINE...
+fail() {
+    printf '%s\n' "$@" '"cargo test" runs the tests that need no server.' >&2
+    exit 1
+}
+
+[ "$(uname)" = Linux ] || fail 'Starting the servers needs Linux.'
 command -v cargo >/dev/null || { echo 'missing: cargo; see https://rustup.rs' >&2; exit 1; }
 
+. ci/lib/apt.sh
+. ci/lib/requirements.sh
+
+# The missing packages that only apt can install.
 missing=()
+# The requirements that are not met.
+unmet=()
 
 # need PACKAGE TEST...: the package is missing if the test fails.
 need() {
@@ -28,16 +44,101 @@ need() {
     "$@" >/dev/null 2>&1 || missing+=("$package")
 }
 
-need protobuf-compiler command -v "${PROTOC:-protoc}"
-need libprotobuf-dev "${PROTOC:-protoc}" ${PROTOC_INCLUDE:+"-I$PROTOC_INCLUDE"} -o /dev/null google/protobuf/descriptor.proto
+# Sets `unmet`. Selects an earlier local copy where the system's program is unfit.
+check_requirements() {
+    local name
+    unmet=()
+    for name in "${requirements[@]}"; do
+        if is_met "$name"; then
+            continue
+        fi
+
+        if [ -z "$(selection "$name")" ] && has_local_copy "$name"; then
+            select_local_copy "$name"
+        else
+            unmet+=("$name")
+        fi
+    done
+}
+
+# The user's own choice is never replaced.
+refuse_unfit_selections() {
+    local name
+    for name in "${unmet[@]}"; do
+        if [ "$name" = zookeeper ] && ! is_met java; then
+            continue
+        fi
+
+        if [ -n "$(selection "$name")" ]; then
+            fail "${variable[$name]}=$(selection "$name"): $(problem "$name")" 'Change or unset this variable.'
+        fi
+    done
+}
+
+# Installs the missing packages, and each requirement of which apt has a fit version.
+install_with_apt() {
+    local name package packages=("${missing[@]}")
+    for name in "${unmet[@]}"; do
+        # A server that is installed may be in use, so it is not upgraded.
+        [ -z "$(server_version "$name")" ] || continue
+
+        for package in ${debian_packages[$name]}; do
+            if is_new_enough "$name" "$(apt_version "$package")"; then
+                packages+=("$package")
+            fi
+        done
+    done
+    [ ${#packages[@]} -gt 0 ] || return 0
+
+    apt_install "${packages[@]}"
+    missing=()
+    check_requirements
+}
+
+install_with_micromamba() {
+    local name
+    for name in "${unmet[@]}"; do
+        # ZooKeeper may have lacked only Java.
+        if is_met "$name" || [ -n "$(selection "$name")" ]; then
+            continue
+        fi
+
+        echo "installing $name into $copies, which can take some minutes"
+        install_local_copy "$name"
+        select_local_copy "$name"
+    done
+    check_requirements
+}
+
+fail_with_remedies() {
+    local name command='apt-get install'
+    for name in "${unmet[@]}"; do
+        command+=" ${debian_packages[$name]}"
+    done
+
+    fail "The tests cannot run without ${unmet[*]}. There are two ways to install:" \
+        "  1. As root, on a system as new as Debian 12: $command" \
+        '  2. Without root: put micromamba (https://mamba.readthedocs.io) into PATH, and run this again.' \
+        'To use your own programs, set the variables that tests/README.md lists.'
+}
+
+# Writes the file for ci/lib/installed.sh.
+record_local_copies() {
+    local name used=()
+    mkdir -p "$copies"
+    for name in "${requirements[@]}"; do
+        if [ "$(selection "$name")" = "${local_copy[$name]}" ]; then
+            # shellcheck disable=SC2016 # the reader expands the variable
+            printf '[ -n "${%s:-}" ] || export %s=%q\n' "${variable[$name]}" "${variable[$name]}" "${local_copy[$name]}"
+            used+=("$name")
+        fi
+    done >"$copies/selected"
+
+    [ ${#used[@]} -eq 0 ] || echo "using ${used[*]} from $copies"
+}
+
 need gcc command -v cc
 need libc6-dev cc -E -include stdlib.h -x c /dev/null
-need tzdata test -e /usr/share/zoneinfo/Europe/Berlin
-need etcd-server command -v "${LEASEHOLD_ETCD_BIN:-etcd}"
-need default-jre-headless command -v "${LEASEHOLD_JAVA_BIN:-java}"
-if [ -z "${LEASEHOLD_ZOOKEEPER_CLASSPATH:-}" ]; then
-    need zookeeper test -e /usr/share/java/zookeeper.jar
-fi
 if [ "$level" != test ]; then
     need shellcheck command -v shellcheck
     need python3 command -v python3
@@ -77,61 +178,27 @@ if [ "$level" = nightly ]; then
     need libcurator-recipes-java test -e /usr/share/java/curator-recipes.jar
 fi
 
-if [ ${#missing[@]} -eq 0 ]; then
-    echo "nothing to install"
-    exit 0
-fi
-
-readonly elsewhere='to use existing programs, set the variables listed in tests/README.md'
-if ! command -v apt-get >/dev/null; then
-    echo "missing: the Debian packages ${missing[*]}; install their equivalents for this system" >&2
-    echo "$elsewhere" >&2
-    exit 1
-fi
-
-as_root=()
-if [ "$(id -u)" -ne 0 ]; then
-    if ! command -v sudo >/dev/null; then
-        echo "missing: ${missing[*]}; run as root: apt-get install ${missing[*]}" >&2
-        echo "$elsewhere" >&2
-        exit 1
-    fi
-    as_root=(sudo)
-fi
-
-echo "installing ${missing[*]}${as_root:+, with sudo}"
-
-# This policy stops Debian from starting servers during installation. Keep an existing policy.
-policy=/usr/sbin/policy-rc.d
-ours=
-cleanup() {
-    if [ -n "$ours" ]; then
-        "${as_root[@]}" rm -f "$policy"
-    fi
-}
-trap cleanup EXIT
-if ! [ -e "$policy" ]; then
-    ours=yes
-    printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin "$policy"
-fi
-
-# Stop PostgreSQL's package from creating a cluster. The tests create their own.
-clusters=/etc/postgresql-common/createcluster.conf
-if [[ " ${missing[*]} " == *" postgresql "* ]] && ! [ -e "$clusters" ]; then
-    "${as_root[@]}" install -d "${clusters%/*}"
-    echo 'create_main_cluster = false' | "${as_root[@]}" install -m 644 /dev/stdin "$clusters"
-fi
-
-"${as_root[@]}" apt-get update -qq
-"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-    apt-get install -qq --no-install-recommends "${missing[@]}" >/dev/null
-
-# The policy covers only the installation, so also disable the servers for the next boot.
-for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql pgbouncer:pgbouncer \
-    prometheus:prometheus nginx:nginx haproxy:haproxy; do
-    if [[ " ${missing[*]} " == *" ${service%:*} "* ]] && command -v systemctl >/dev/null; then
-        "${as_root[@]}" systemctl --quiet disable "${service#*:}.service" ||
-            echo "note: ${service#*:}.service may start at the next boot" >&2
-    fi
+check_requirements
+refuse_unfit_selections
+for name in "${unmet[@]}"; do
+    problem "$name"
 done
-echo "installed ${missing[*]}"
+
+if [ ${#missing[@]} -eq 0 ] && [ ${#unmet[@]} -eq 0 ]; then
+    echo 'nothing to install'
+elif open_apt; then
+    install_with_apt
+fi
+
+if [ ${#missing[@]} -gt 0 ]; then
+    fail "Run as root: apt-get install ${missing[*]}" \
+        'Or install their equivalents for this system, and set the variables that tests/README.md lists.'
+fi
+
+if [ ${#unmet[@]} -gt 0 ] && command -v micromamba >/dev/null; then
+    install_with_micromamba
+fi
+
+refuse_unfit_selections
+[ ${#unmet[@]} -eq 0 ] || fail_with_remedies
+record_local_copies

@@ -184,6 +184,7 @@ export LEASEHOLD_RECORD=$PWD/target/conformance
 
 if [ -z "$list" ]; then
     ci/install.sh >"$logs/install.log" 2>&1 || { cat "$logs/install.log"; exit 1; }
+    . ci/lib/installed.sh
     # A full run begins a new record.
     [ ${#chosen[@]} -gt 0 ] || [ ${#crates[@]} -gt 0 ] || rm -rf "$LEASEHOLD_RECORD"
 fi

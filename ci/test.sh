@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Tests the core, the engine and every recipe over memory, and the contract and the mutex on real
-# etcd and ZooKeeper. Installs missing Debian packages, and otherwise edits only the target
-# directory. Needs no root if the servers are present.
+# etcd and ZooKeeper. First installs the programs that are missing or too old: with apt, or without
+# root into the target directory. See ci/install.sh.
 #
 #     ci/test.sh            all steps
 #     ci/test.sh STEP...    only these steps
@@ -13,6 +13,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 choose "$@"
 
 ci/install.sh test
+. ci/lib/installed.sh
 
 mapfile -t programs < <(programs_in "${essential_folders[@]}")
 readonly on_servers=(conformance_zookeeper conformance_etcd)

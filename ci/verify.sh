@@ -159,6 +159,7 @@ run_examples() {
 
 step --shown test ci/test.sh
 [ "${chosen[*]}" = test ] || ci/install.sh gate
+. ci/lib/installed.sh
 
 begin_stage checks
 step scripts scripts

@@ -9,6 +9,10 @@
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+pushd "$root" >/dev/null
+. ci/lib/installed.sh
+popd >/dev/null
+
 built=$(
     cd "$root"
     . ci/lib/packages.sh

@@ -18,7 +18,7 @@ usage() {
 [ $# -eq 2 ] || usage
 readonly version=$2
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-dir=${CARGO_TARGET_DIR:-$root/target}/servers/$1-$version
+dir=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/servers/$1-$version")
 
 # `go install` refuses etcd because of its replace directives. A tool dependency of our own module
 # ignores them.

@@ -98,6 +98,7 @@ has_only_sections() {
 }
 
 ci/install.sh test
+. ci/lib/installed.sh
 for server in "${servers[@]}"; do
     if has_only_sections && [[ $server != etcd* && $server != zookeeper* ]]; then
         continue
