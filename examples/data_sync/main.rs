@@ -6,6 +6,7 @@
 //!
 //! With a URL and a directory, the program is a single replica, and runs until SIGTERM:
 //! `data_sync etcd://127.0.0.1:2379 DIRECTORY`. The files are `source.db` and `target.db`.
+//! Build it with `--features log` to see failed work.
 
 mod databases;
 mod replica;
@@ -24,6 +25,10 @@ const TENANTS: usize = 50;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
+    // Failed work and lost locks are reported to the log.
+    #[cfg(feature = "log")]
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+
     let url = env::args().nth(1).unwrap_or("memory://data-sync".into());
     if let Some(directory) = env::args().nth(2) {
         let shutdown = leasehold::shutdown_signal();

@@ -1,7 +1,7 @@
 //! An axum service in three replicas. `replica.rs` is the part to copy.
 //!
 //! ```sh
-//! cargo run --example web_service --features axum
+//! cargo run --example web_service --features axum,log
 //! curl 127.0.0.1:3001/status                                # which replica leads?
 //! curl -X POST 127.0.0.1:3001/users/7/export &              # takes two seconds
 //! curl -X POST 127.0.0.1:3002/users/7/export --include      # 409 Conflict
@@ -21,6 +21,10 @@ use tokio::task::JoinSet;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
+    // Failed work and lost locks are reported to the log.
+    #[cfg(feature = "log")]
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+
     let mut arguments = std::env::args().skip(1);
     let url = arguments.next().unwrap_or("memory://".into());
     let mut ports = arguments.map(|port| port.parse()).collect::<Result<Vec<u16>, _>>()?;

@@ -17,6 +17,9 @@ async fn reconcile(object: Arc<ConfigMap>, held: Arc<Held>) -> Result<Action, ku
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // Failed work and lost locks are reported to the log.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+
     let shutdown = leasehold::shutdown_signal();
     let url = std::env::var("LEASEHOLD_URL").unwrap_or("kubernetes://locks".into());
     let coordinator = leasehold::connect(&url).await?;

@@ -17,6 +17,9 @@ const EVERY: u64 = 2;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
+    // Failed work and lost locks are reported to the log.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+
     let port = env::var("METRICS_PORT")?.parse::<u16>()?;
     PrometheusBuilder::new().with_http_listener(([127, 0, 0, 1], port)).install()?;
     observability::describe_metrics();
