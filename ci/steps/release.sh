@@ -68,7 +68,12 @@ packages() {
     find "${CARGO_TARGET_DIR:-target}/package" -maxdepth 1 -name '*.crate' -printf '%s %f\n' | sort -k 2
 }
 
-# Runs the README's examples as a new project, with every backend. The project has only the
+# readme_program NUMBER: prints a Rust block of the README.
+readme_program() {
+    awk -v wanted="$1" '/^```rust/ { inside = ++seen == wanted; next } /^```/ { inside = 0 } inside' README.md
+}
+
+# Runs the README's two programs in a new project, with every backend. The project has only the
 # packages, and the newest versions of their dependencies.
 consumer() (
     target=$(realpath "${CARGO_TARGET_DIR:-target}")
@@ -76,11 +81,14 @@ consumer() (
     dir=$(mktemp -d)
     trap 'rm -rf "$dir"' EXIT
     cargo init --quiet --vcs none --name consumer "$dir"
-    awk '/^```/ { inside = /rust/; next } inside' README.md >"$dir/src/main.rs"
+    mkdir "$dir/src/bin"
+    readme_program 1 >"$dir/src/bin/lock.rs"
+    readme_program 2 >"$dir/src/bin/job.rs"
     cat >>"$dir/Cargo.toml" <<MANIFEST
 leasehold = { version = "$version", features = ["cron", "signal", "etcd", "zookeeper", "redis", "postgres", "kubernetes", "sqlite-bundled"] }
 k8s-openapi = { version = "0.29", features = ["latest"] }
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+tracing-subscriber = "0.3"
 [profile.dev]
 debug = false
 [patch.crates-io]
@@ -91,7 +99,17 @@ MANIFEST
     done
     # Leave the repository, because its .cargo/config.toml selects a version of k8s-openapi.
     cd "$dir"
-    cargo run --quiet --target-dir "$target/consumer" | grep 'fencing token'
+    cargo build --quiet --target-dir "$target/consumer"
+    "$target/consumer/debug/lock" | grep 'fencing token'
+
+    # Two replicas run the job for over a minute. Both must exit cleanly at SIGTERM.
+    replica=(timeout --foreground --preserve-status --kill-after=30 70 "$target/consumer/debug/job")
+    "${replica[@]}" >first.log &
+    "${replica[@]}" >second.log
+    wait $!
+
+    grep --no-filename '^the report of' first.log second.log | sort | tee runs
+    [ -z "$(uniq --repeated runs)" ] || { echo 'both replicas ran an occurrence' >&2; exit 1; }
 )
 
 case ${1:-} in
