@@ -28,7 +28,8 @@ jobs:
       image: rust:1.95-bookworm
       options: --init --shm-size 2g
     steps:
-      - uses: actions/checkout@v5
+      - &checkout
+        uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -42,3 +43,27 @@ jobs:
         with:
           name: logs-${{ matrix.name }}
           path: target/logs
+
+  # The next two jobs have never run. They start no server, because the fixtures need Linux.
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 40
+    steps:
+      - *checkout
+      - &toolchain
+        run: rustup default 1.95
+      - &cache
+        uses: Swatinem/rust-cache@v2
+      - run: cargo run --locked --example quickstart
+      - run: cargo test --locked
+
+  # SQLite, and so the quickstart, and the command need Unix. etcd would need protoc.
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 40
+    steps:
+      - *checkout
+      - *toolchain
+      - *cache
+      - run: cargo run --locked --package leasehold-examples --features "zookeeper,redis,postgres" --example mutex
+      - run: cargo test --locked --package leasehold-memory --package leasehold-engine-tests

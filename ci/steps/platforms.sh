@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Type-checks the published libraries for macOS and Windows, and the command and the tests for
-# macOS. Nothing is linked or run. Needs rustup.
+# Type-checks the published libraries for macOS and Windows, the command and the tests for macOS,
+# and some tests for Windows. Nothing is linked or run. Needs rustup.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -29,3 +29,5 @@ cargo check --locked --package leasehold-cli --no-default-features --target aarc
 aws_lc=$(cargo pkgid aws-lc-sys | sed 's/.*@//; s/\./_/g')
 TARGET_CC=true TARGET_AR=true cargo check "${without_tools[@]}" --tests --target aarch64-apple-darwin \
     --config="target.aarch64-apple-darwin.aws_lc_$aws_lc."{'include=""','rustc-cfg=["universal"]'}
+# The tests of the workflow's job on Windows.
+cargo check --locked --package=leasehold-{memory,engine-tests} --tests --target x86_64-pc-windows-gnu

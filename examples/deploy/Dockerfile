@@ -1,0 +1,19 @@
+# An image with the `leasehold` command and your programs. This file has never been built.
+# In the root of the checkout, with `serve` or `job` in the folder PROGRAMS:
+#
+#     docker build --file examples/deploy/Dockerfile --build-context app=PROGRAMS --tag your-image:1 .
+
+FROM rust:1.95-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends protobuf-compiler libprotobuf-dev
+WORKDIR /source
+COPY . .
+RUN cargo install --locked --path crates/leasehold-cli --root /out
+
+FROM debian:bookworm-slim
+# TLS needs the authorities, and `leasehold cron` needs the time zones.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tzdata \
+    && rm -rf /var/lib/apt/lists/*
+COPY --from=build /out/bin/leasehold /usr/local/bin/
+COPY --from=app . /app/
+USER 65534:65534
+CMD ["/app/serve"]
