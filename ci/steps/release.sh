@@ -51,8 +51,8 @@ for place, name in enumerate(order):
         if other in packages and dependency["kind"] != "dev":
             if other not in order[:place]:
                 wrong.append(f"{name} comes before {other}, on which it depends")
-            if dependency["req"] == "*":
-                wrong.append(f"{name} requires no version of {other}")
+            if dependency["req"] != "=" + p["version"]:
+                wrong.append(f"{name} does not require the exact version of {other}")
 print("\n".join(wrong) or f"{len(order)} crates to publish: " + ", ".join(order))
 sys.exit(bool(wrong))
 ' "$published"

@@ -4,11 +4,11 @@
 #     ci/steps/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
 #
 # The previous build is the last tag before HEAD. Until the first tag, it is the last commit of
-# version 0.1. The clone needs its history.
+# version 0.2. The clone needs its history.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD~ 2>/dev/null || echo 9b82d802)
+previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD~ 2>/dev/null || echo 1041a0ef)
 dir=$(realpath -m "${CARGO_TARGET_DIR:-target}/previous")
 worker=$dir/worker-$(git rev-parse --short "$previous")
 git log -1 --format='previous build: %h %s' "$previous"
