@@ -65,6 +65,14 @@ tests_in() {
     all_tests "${programs[@]/#/--test=}" -- "${@:2}"
 }
 
+# Also runs all seeds of the engine's tests. Their ignored tests belong to `fleets`.
+over_memory() {
+    local status=0
+    tests_in crates/leasehold-memory || status=$?
+    cargo test "${without_tools[@]}" --test engine || status=$?
+    return "$status"
+}
+
 behind_a_session_pool() {
     LEASEHOLD_POOL_MODE=session all_tests --test conformance_postgres_pooled --
 }
@@ -189,7 +197,7 @@ if [ -z "$list" ]; then
     [ ${#chosen[@]} -gt 0 ] || [ ${#crates[@]} -gt 0 ] || rm -rf "$LEASEHOLD_RECORD"
 fi
 
-nightly memory 'core memory testkit' tests_in crates/leasehold-memory
+nightly memory 'core memory testkit' over_memory
 nightly etcd 'etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip interop:: --skip a_leader_with_a_slow_disk
 nightly zookeeper 'zookeeper tls testkit fixtures' tests_in crates/leasehold-zookeeper --skip interop::
 nightly redis 'redis tls testkit fixtures' tests_in crates/leasehold-redis --skip redis_py::

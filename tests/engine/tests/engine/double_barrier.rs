@@ -107,7 +107,7 @@ async fn pass(barrier: DoubleBarrier, random: SeededRng, history: History, round
 /// Unless a party dies, all parties pass every round despite failed requests and waits.
 #[tokio::test(start_paused = true)]
 async fn faults_alone_break_no_round() {
-    for seed in 0..150 {
+    for seed in few_or_all(0..30, 0..150) {
         println!("seed {seed}");
         let random = SeededRng::new(seed);
         let history = History::default();
@@ -127,7 +127,7 @@ async fn faults_alone_break_no_round() {
 /// With more than n parties waiting, each round admits exactly n.
 #[tokio::test(start_paused = true)]
 async fn a_crowd_passes_in_rounds_of_n() {
-    for seed in 1_000..1_080 {
+    for seed in few_or_all(1_000..1_020, 1_000..1_080) {
         println!("seed {seed}");
         let random = SeededRng::new(seed);
         let history = History::default();
@@ -223,7 +223,7 @@ fn expire(service: &MemoryService, node: &Coordinator) {
 /// enters wrongly, leaves early or hangs. Afterwards the barrier still works.
 #[tokio::test(start_paused = true)]
 async fn crash_at_any_step_breaks_only_its_own_round() {
-    for seed in 2_000..2_300 {
+    for seed in few_or_all(2_000..2_030, 2_000..2_300) {
         println!("seed {seed}");
         let random = SeededRng::new(seed);
         let history = History::default();

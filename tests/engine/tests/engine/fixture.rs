@@ -9,6 +9,7 @@ use leasehold::{Coordinator, CoordinatorBuilder};
 use leasehold_core::backend::{KeyKind, KeyPath, LockBackend, Session, SessionOptions};
 use leasehold_core::config::Namespace;
 pub(crate) use leasehold_testkit::SeededRng;
+use leasehold_testkit::conformance::is_nightly;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -120,4 +121,9 @@ pub(crate) async fn wait_until_idle() {
 #[track_caller]
 pub(crate) fn assert_about(took: Duration, expected: Duration) {
     assert!(took >= expected && took <= expected + TICK, "{took:?} instead of {expected:?}");
+}
+
+/// Selects the seeds or cases of a slow test: a few for the gate, and all for the nightly run.
+pub(crate) fn few_or_all<T>(few: T, all: T) -> T {
+    if is_nightly() { all } else { few }
 }

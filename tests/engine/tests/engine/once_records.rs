@@ -118,7 +118,7 @@ async fn a_shorter_retention_does_not_affect_existing_records() {
 async fn the_cost_of_a_run_does_not_grow_with_the_records() {
     let (service, [node]) = service_with_nodes().await;
     let calls = disturb(&service, &node, |_| Fault::None);
-    for minute in 0..2000 {
+    for minute in few_or_all(0..400, 0..2000) {
         calls.store(0, Ordering::SeqCst);
         complete(&node.once("sync").occurrence(minute.to_string()), "").await;
         // Two reads, the lock and the write; the pointer and the previous record; then the times,

@@ -10,7 +10,7 @@ use leasehold_fixtures::fleet::Work;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::fixture::{millis, secs, service_with_nodes};
+use crate::fixture::{few_or_all, millis, secs, service_with_nodes};
 
 const FAILS: Work = Work::FailsAfter(0);
 
@@ -88,8 +88,9 @@ async fn a_healthy_minority_takes_all_items_after_a_minute() {
 
 #[tokio::test(start_paused = true)]
 async fn moves_end_if_the_work_fails_everywhere_and_a_newcomer_gets_a_share() {
+    let sizes = few_or_all(vec![(6, 2), (1, 2)], vec![(6, 1), (6, 2), (12, 5), (1, 2), (2, 4)]);
     for work in [FAILS, Work::FailsAfter(31)] {
-        for (items, members) in [(6, 1), (6, 2), (12, 5), (1, 2), (2, 4)] {
+        for &(items, members) in &sizes {
             let mut fleet = Fleet::settled(&vec![items; members]).await;
             for _ in 0..2 {
                 fleet.set_work(work);
@@ -155,7 +156,7 @@ async fn a_newcomer_takes_only_an_even_share_if_the_work_fails_slowly_everywhere
 
 #[tokio::test(start_paused = true)]
 async fn items_that_are_broken_everywhere_do_not_keep_the_fleet_moving() {
-    for broken in [1, 20, 30, 40] {
+    for broken in few_or_all(vec![30], vec![1, 20, 30, 40]) {
         let fleet = Fleet::settled(&[60; 4]).await;
         fleet.set_work(Work::BrokenItems(broken));
         fleet.run_for(500).await;

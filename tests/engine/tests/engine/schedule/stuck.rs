@@ -7,6 +7,7 @@ use leasehold::memory::{Fault, Operation};
 use tokio::time::sleep;
 
 use super::world::{HOUR, JOB, MINUTE, QUICK, Replica, SECOND, Work, World, hour};
+use crate::fixture::few_or_all;
 
 /// Starts an hourly job with a leader that runs `work`, and a standby.
 async fn leader_and_standby(work: Work) -> (World, Replica, Replica) {
@@ -164,7 +165,7 @@ async fn waiting_for_the_service_does_not_count() {
 
 #[tokio::test(start_paused = true)]
 async fn a_poll_at_the_last_moment_gives_a_single_run() {
-    for millis in 59_995..60_005 {
+    for millis in few_or_all(59_999..60_002, 59_995..60_005) {
         let (world, leader, _standby) = leader_and_standby(QUICK).await;
         world.service.on_call(|_| Fault::Delay(Duration::from_millis(1)));
         leader.polls.stop();
