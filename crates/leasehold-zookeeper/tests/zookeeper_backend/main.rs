@@ -24,4 +24,5 @@ mod request_log;
 mod round_trips;
 mod saturation;
 mod shared_client;
+mod spawner;
 mod stale_reads;
