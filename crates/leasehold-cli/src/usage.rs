@@ -45,7 +45,8 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
         None => "leasehold".to_owned(),
     };
 
-    let runs_command = matches!(command.as_str(), "leasehold run" | "leasehold once" | "leasehold elect");
+    let runs_command =
+        matches!(command.as_str(), "leasehold run" | "leasehold once" | "leasehold elect" | "leasehold cron");
     if runs_command
         && error.kind() == ErrorKind::UnknownArgument
         && let Some(word) = context_text(error, ContextKind::InvalidArg)

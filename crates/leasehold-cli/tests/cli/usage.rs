@@ -41,6 +41,7 @@ async fn invalid_urls_and_arguments_exit_64_with_one_line() {
         (UNREACHABLE_URL, &["ls", "--watch", "--recipe", "mutx"], "'mutex'"),
         (UNREACHABLE_URL, &["run", "a", "--min-hold", "2m", "--max-hold", "1m", "--", "true"], "longer"),
         (UNREACHABLE_URL, &["once", "a", "echo"], "leasehold once NAME -- echo"),
+        (UNREACHABLE_URL, &["cron", "a", "echo"], "leasehold cron NAME -- echo"),
         (UNREACHABLE_URL, &["once", "a", "--occurrence", "--", "true"], "value is required"),
         (UNREACHABLE_URL, &["once", "a", "--retention", "1d", "--", "true"], "--occurrence"),
         (UNREACHABLE_URL, &["elect", "a"], "--value"),
