@@ -69,7 +69,7 @@ refuse_unfit_selections() {
             continue
         fi
 
-        if [ -n "$(selection "$name")" ]; then
+        if is_chosen_by_user "$name"; then
             fail "${variable[$name]}=$(selection "$name"): $(problem "$name")" 'Change or unset this variable.'
         fi
     done
@@ -90,7 +90,8 @@ install_with_apt() {
     done
     [ ${#packages[@]} -gt 0 ] || return 0
 
-    apt_install "${packages[@]}"
+    # After a failure, micromamba may still help.
+    apt_install "${packages[@]}" || return 0
     missing=()
     check_requirements
 }
@@ -99,12 +100,12 @@ install_with_micromamba() {
     local name
     for name in "${unmet[@]}"; do
         # ZooKeeper may have lacked only Java.
-        if is_met "$name" || [ -n "$(selection "$name")" ]; then
+        if is_met "$name" || is_chosen_by_user "$name"; then
             continue
         fi
 
         echo "installing $name into $copies, which can take some minutes"
-        install_local_copy "$name"
+        install_local_copy "$name" || { echo "the installation of $name has failed" >&2; break; }
         select_local_copy "$name"
     done
     check_requirements
@@ -119,6 +120,7 @@ fail_with_remedies() {
     fail "The tests cannot run without ${unmet[*]}. There are two ways to install:" \
         "  1. As root, on a system as new as Debian 12: $command" \
         '  2. Without root: put micromamba (https://mamba.readthedocs.io) into PATH, and run this again.' \
+        '     This needs access to conda-forge, Maven Central and the Go module proxy.' \
         'To use your own programs, set the variables that tests/README.md lists.'
 }
 

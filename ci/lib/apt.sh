@@ -22,7 +22,7 @@ apt_version() {
     LC_ALL=C apt-cache policy "$1" | sed -En 's/^ *Candidate: ([0-9]+:)?([0-9][0-9.]*).*/\2/p'
 }
 
-# apt_install PACKAGE...
+# apt_install PACKAGE...: the caller tests the status, so `set -e` has no effect here.
 apt_install() (
     echo "installing $*"
 
@@ -30,18 +30,18 @@ apt_install() (
     policy=/usr/sbin/policy-rc.d
     if ! [ -e "$policy" ]; then
         trap '"${as_root[@]}" rm -f "$policy"' EXIT
-        printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin "$policy"
+        printf '#!/bin/sh\nexit 101\n' | "${as_root[@]}" install -m 755 /dev/stdin "$policy" || exit
     fi
 
     # Stop PostgreSQL's package from creating a cluster. The tests create their own.
     clusters=/etc/postgresql-common/createcluster.conf
     if [[ " $* " == *" postgresql "* ]] && ! [ -e "$clusters" ]; then
         "${as_root[@]}" install -d "${clusters%/*}"
-        echo 'create_main_cluster = false' | "${as_root[@]}" install -m 644 /dev/stdin "$clusters"
+        echo 'create_main_cluster = false' | "${as_root[@]}" install -m 644 /dev/stdin "$clusters" || exit
     fi
 
     "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive \
-        apt-get install -qq --no-install-recommends "$@" >/dev/null
+        apt-get install -qq --no-install-recommends "$@" >/dev/null || exit
 
     # The policy covers only the installation, so also disable the servers for the next boot.
     for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql pgbouncer:pgbouncer \

@@ -38,11 +38,17 @@ selection() {
     printenv "${variable[$1]}" || true
 }
 
+# is_chosen_by_user REQUIREMENT: a local copy belongs to the installation, which may replace it.
+is_chosen_by_user() {
+    [ -n "$(selection "$1")" ] && [ "$(selection "$1")" != "${local_copy[$1]}" ]
+}
+
 # server_version SERVER: prints nothing if the server does not run.
 server_version() {
     local classpath=${LEASEHOLD_ZOOKEEPER_CLASSPATH:-/usr/share/java/zookeeper.jar}
     case $1 in
-        etcd) "${LEASEHOLD_ETCD_BIN:-etcd}" --version ;;
+        # Without the variable, etcd 3.4 refuses to run on arm64.
+        etcd) ETCD_UNSUPPORTED_ARCH=arm64 "${LEASEHOLD_ETCD_BIN:-etcd}" --version ;;
         zookeeper) "${LEASEHOLD_JAVA_BIN:-java}" -cp "$classpath" org.apache.zookeeper.Version ;;
     esac 2>/dev/null | sed -En 's/^(etcd Version: )?([0-9]+\.[0-9]+\.[0-9]+).*/\2/p' || true
 }
@@ -89,8 +95,9 @@ conda_forge() {
     [ ! -e "$prefix/installed" ] || return 0
 
     rm -rf "$prefix"
-    CONDA_PKGS_DIRS=$copies/cache/conda micromamba create --quiet --yes --prefix "$prefix" \
-        --root-prefix "$copies/cache/mamba" --override-channels --channel conda-forge "${@:2}"
+    # With --quiet, micromamba would also hide its errors.
+    CONDA_PKGS_DIRS=$copies/cache/conda micromamba create --yes --prefix "$prefix" \
+        --root-prefix "$copies/cache/mamba" --override-channels --channel conda-forge "${@:2}" >/dev/null || return
     touch "$prefix/installed"
 }
 
@@ -100,7 +107,7 @@ install_java() {
 
 # conda-forge's etcd is too old.
 build_etcd() {
-    conda_forge go 'go-nocgo>=1.26'
+    conda_forge go 'go-nocgo>=1.26' || return
     # Without -modcacherw, `cargo clean` could not remove the modules.
     env -u GOROOT LEASEHOLD_GO_BIN="$copies/go/bin/go" GOFLAGS=-modcacherw \
         GOPATH="$copies/cache/go" GOCACHE="$copies/cache/go-build" ci/lib/servers.sh etcd "$local_etcd"
@@ -114,19 +121,23 @@ fetch_zookeeper() {
         [ ! -r "$store" ] || options+=" -Djavax.net.ssl.trustStore=$store"
     done
 
-    install_java
+    install_java || return
     env -u JAVA_HOME PATH="$copies/java/bin:$PATH" MAVEN_OPTS="$options ${MAVEN_OPTS:-}" \
         ci/lib/servers.sh zookeeper "$local_zookeeper"
 }
 
-# install_local_copy REQUIREMENT
+# install_local_copy REQUIREMENT: replaces any earlier copy, which is damaged. The caller tests the
+# status, so `set -e` has no effect here.
 install_local_copy() {
+    local path=${local_copy[$1]#"$copies/"}
+    rm -rf "$copies/$1.installed" "${copies:?}/${path%%/*}"
+
     case $1 in
         protoc) conda_forge protoc libprotobuf ;;
         tzdata) conda_forge tzdata tzdata ;;
         java) install_java ;;
         etcd) build_etcd ;;
         zookeeper) fetch_zookeeper ;;
-    esac
+    esac || return
     touch "$copies/$1.installed"
 }

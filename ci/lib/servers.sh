@@ -60,7 +60,7 @@ POM
 
 conda_forge() {
     command -v micromamba >/dev/null || { echo 'missing: micromamba; see https://mamba.readthedocs.io' >&2; return 1; }
-    micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "${@/%/=$version}"
+    micromamba create --yes --prefix "$dir" --override-channels --channel conda-forge "${@/%/=$version}" >/dev/null
 }
 
 redis() { conda_forge redis-server; }

@@ -8,7 +8,7 @@ set -euo pipefail
 
 conda_forge() {
     command -v micromamba >/dev/null || { echo 'missing: micromamba; see https://mamba.readthedocs.io' >&2; return 1; }
-    micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "$tool=$version"
+    micromamba create --yes --prefix "$dir" --override-channels --channel conda-forge "$tool=$version" >/dev/null
 }
 
 # A debug build is fast enough, and saves minutes.
