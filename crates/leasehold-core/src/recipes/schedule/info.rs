@@ -30,6 +30,9 @@ pub struct ScheduleInfo {
     /// `true` if a "run now" waits for its run.
     pub is_requested: bool,
     /// The living replicas in queue order. The first is the leader, which makes the runs.
+    ///
+    /// An entry stays for up to a TTL after a crash, or after hung work was dropped. In the second
+    /// case, the replica can be listed twice.
     pub replicas: Vec<ContenderInfo>,
     /// The run in progress.
     pub running: Option<StartedRun>,
