@@ -5,7 +5,7 @@
 //! 1. **The first call installs the handlers**, under a lock, so no call returns before they exist.
 //!    After a failure, the next call tries again.
 //! 2. **A thread of its own receives the signals.** So the caller needs no runtime, and a blocked
-//!    driver cannot make the process ignore them.
+//!    driver cannot make the process ignore them. Nor can a blocked log: the event is queued.
 //! 3. **A signal cancels a token of the process**, which stays cancelled. A future only waits for
 //!    this token, so a drop loses no signal. Nothing else cancels the token.
 
@@ -49,6 +49,9 @@ static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::
 /// signal ends the process, even if it is repeated or the future is dropped. Your program must exit
 /// by itself. Further listeners, such as those of `tokio::signal`, still get each signal.
 ///
+/// The log then shows `shutdown signal received`. A loop waits for its work, so hung work delays
+/// the exit until its [timeout](crate::Schedule::timeout) or [grace](crate::Election::grace) ends.
+///
 /// The handlers are installed by the call, and not by the first poll. A signal resolves all these
 /// futures, also those of later calls. So each loop can make its own call.
 ///
@@ -77,6 +80,7 @@ fn install_once() -> io::Result<()> {
         runtime.spawn(async move {
             let received = listener.recv().await;
             if received.is_some() {
+                observability::signal_received();
                 RECEIVED.cancel();
             }
         });

@@ -344,6 +344,11 @@ pub(super) fn renewal_late(origin: Origin, session: &dyn Session, remaining: Dur
 }
 
 #[cfg(feature = "signal")]
+pub(crate) fn signal_received() {
+    super::Delivery::Queued.deliver(&EVENTS, || info!(target: TARGET, "shutdown signal received"));
+}
+
+#[cfg(feature = "signal")]
 pub(crate) fn signal_handler_failed(error: std::io::Error) {
     // In place, because the system may also refuse the thread of the queue.
     super::Delivery::InPlace.deliver(&EVENTS, move || warn!(target: TARGET, %error, "signal handler failed"));

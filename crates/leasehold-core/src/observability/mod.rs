@@ -73,9 +73,9 @@ pub(crate) use alerts::AlertSink;
 pub use alerts::{Alert, Alerts};
 pub(crate) use delivery::{Delivery, Origin, mark_library_thread};
 use events::Scope;
-#[cfg(feature = "signal")]
-pub(crate) use events::signal_handler_failed;
 pub(crate) use events::{CallerSpan, Span, in_current_span, loop_stalled};
+#[cfg(feature = "signal")]
+pub(crate) use events::{signal_handler_failed, signal_received};
 pub(crate) use partition::PartitionEvent;
 pub use report_queue::dropped_reports;
 pub(crate) use schedule_event::ScheduleEvent;

@@ -105,4 +105,7 @@ pub(super) fn session_closed(_: Origin, _: &dyn Session) {}
 pub(super) fn renewal_late(_: Origin, _: &dyn Session, _: Duration) {}
 
 #[cfg(feature = "signal")]
+pub(crate) fn signal_received() {}
+
+#[cfg(feature = "signal")]
 pub(crate) fn signal_handler_failed(_: std::io::Error) {}

@@ -83,6 +83,40 @@ fn a_signal_stops_a_blocking_leader() {
     });
 }
 
+#[cfg(feature = "tracing")]
+#[test]
+fn a_signal_is_logged_and_arrives_while_the_log_is_blocked() {
+    use std::io::{self, Write};
+
+    /// Reports its first line, and then blocks.
+    struct BlockedLog(mpsc::Sender<String>);
+
+    impl Write for BlockedLog {
+        fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+            self.0.send(String::from_utf8_lossy(line).into_owned()).unwrap();
+            loop {
+                thread::park();
+            }
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    in_a_child_per_signal(|| {
+        let (sender, lines) = mpsc::channel();
+        tracing_subscriber::fmt().with_writer(move || BlockedLog(sender.clone())).init();
+        let shutdown = shutdown_signal();
+
+        send_signal();
+
+        let line = lines.recv_timeout(TEST_TIMEOUT).unwrap();
+        assert!(line.contains("shutdown signal received"), "{line}");
+        blocking::wait_for(shutdown, TEST_TIMEOUT).unwrap();
+    });
+}
+
 #[test]
 fn a_signal_arrives_while_the_driver_is_blocked() {
     in_a_child_per_signal(|| {
