@@ -126,11 +126,13 @@ fetch_zookeeper() {
         ci/lib/servers.sh zookeeper "$local_zookeeper"
 }
 
-# install_local_copy REQUIREMENT: replaces any earlier copy, which is damaged. The caller tests the
-# status, so `set -e` has no effect here.
+# install_local_copy REQUIREMENT: the caller tests the status, so `set -e` has no effect here.
 install_local_copy() {
     local path=${local_copy[$1]#"$copies/"}
-    rm -rf "$copies/$1.installed" "${copies:?}/${path%%/*}"
+    # An earlier copy has failed its check. A server without this mark was not checked, and stays.
+    if [ -e "$copies/$1.installed" ]; then
+        rm -rf "$copies/$1.installed" "${copies:?}/${path%%/*}"
+    fi
 
     case $1 in
         protoc) conda_forge protoc libprotobuf ;;
