@@ -49,8 +49,8 @@ static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::
 /// signal ends the process, even if it is repeated or the future is dropped. Your program must exit
 /// by itself. Further listeners, such as those of `tokio::signal`, still get each signal.
 ///
-/// The log then shows `shutdown signal received`. A loop waits for its work, so hung work delays
-/// the exit until its [timeout](crate::Schedule::timeout) or [grace](crate::Election::grace) ends.
+/// A signal is logged as `shutdown signal received`. A loop then waits for its work. To limit this
+/// wait, use a [grace period](crate::Election::grace) or a [timeout](crate::Schedule::timeout).
 ///
 /// The handlers are installed by the call, and not by the first poll. A signal resolves all these
 /// futures, also those of later calls. So each loop can make its own call.
