@@ -1,6 +1,8 @@
 //! Single-key locks while the library's driver thread is blocked. The thread serves the whole
 //! process, so this test has a program of its own.
 
+#![cfg(target_os = "linux")]
+
 use std::thread;
 use std::time::Duration;
 
