@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_core::ErrorKind;
 use leasehold_core::backend::KeyKind;
-use tokio::time::timeout;
+use leasehold_core::barrier::{DoubleBarrier, DoubleBarrierGuard};
+use leasehold_core::{Error, ErrorKind};
 
-use super::{
-    KIND, abort_party, assert_peer_lost, enter_all, expect_let_in, leave_all, spawn_enter, spawn_leave,
-};
-use crate::fixture::{Fixture, assert_fails, assert_fails_for, granted, joined, wait_until, write_raw};
+use super::{KIND, abort_party, enter_all, expect_let_in, leave_all, spawn_enter, spawn_leave};
+use crate::fixture::{Fixture, assert_fails, assert_fails_for, joined, soon, spawn, wait_until, write_raw};
 use crate::polls::{poll_counts, poll_times};
 
 pub(super) async fn foreign_data_and_spurious_wake_ups_let_no_party_pass(fixture: Fixture) {
@@ -85,6 +83,8 @@ pub(super) async fn invalid_or_differing_party_counts_are_refused(fixture: Fixtu
     fixture.wait_until_empty().await;
 }
 
+/// Each dropped `enter` has a barrier of its own. Its entry is withdrawn in the background, and
+/// could otherwise break the round of a later iteration.
 pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
     let node = fixture.node().await;
     let other = fixture.node().await;
@@ -92,52 +92,30 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
 
     // Enter as the only party: raise the count until the future completes.
     for polls in poll_counts() {
-        if let Some(inside) = poll_times(node.double_barrier("one", 1).enter(), polls, pace).await {
+        let barrier = node.double_barrier(format!("alone-{polls}"), 1);
+        if let Some(inside) = poll_times(barrier.enter(), polls, pace).await {
             inside.expect("let in").leave().await.expect("left");
             break;
         }
+
         if polls % 16 == 1 {
-            fixture.wait_until_empty().await;
+            soon("a new party passes", pass_despite_one_lost_peer(barrier)).await;
         }
     }
     fixture.wait_until_empty().await;
 
-    // Enter with a second party. Either both pass, or the second party keeps waiting or gets
-    // `PeerLost`. If it keeps waiting, it passes with a new partner.
+    // Enter with a peer. After a drop, the peer passes with a new party.
     for polls in (1..40).chain([80, 160, 320]) {
-        let mut waits = spawn_enter(&other, 2);
-        if let Some(inside) = poll_times(node.double_barrier("one", 2).enter(), polls, pace).await {
-            leave_all([inside.expect("let in"), granted("in", waits).await]).await;
-            continue;
-        }
+        let name = format!("pair-{polls}");
+        let barrier = node.double_barrier(&name, 2);
+        let peer = spawn(pass_despite_one_lost_peer(other.double_barrier(&name, 2)));
 
-        if let Ok(outcome) = timeout(fixture.service.ttl() / 16, &mut waits).await {
-            match outcome.expect("no panic") {
-                // The party passed just as its peer was dropped.
-                Ok(inside) => assert_peer_lost(joined("an answer", spawn_leave(inside)).await),
-                failed => assert_fails(failed, ErrorKind::PeerLost),
-            }
-            continue;
-        }
-
-        let mut partner = spawn_enter(&node, 2);
-        match joined("the party fails or passes with a new partner", waits).await {
-            // The waiting party passed, normally with the new partner.
-            Ok(inside) => match timeout(fixture.service.ttl(), &mut partner).await {
-                Ok(partner) => leave_all([inside, partner.expect("no panic").expect("let in")]).await,
-                // The party passed with the dropped party, but noticed late. Leaving reports the
-                // lost peer, while the new partner keeps waiting.
-                Err(_) => {
-                    assert_peer_lost(joined("an answer", spawn_leave(inside)).await);
-                    abort_party(partner);
-                    fixture.wait_until_empty().await;
-                }
-            },
-            failed => {
-                abort_party(partner);
-                assert_fails(failed, ErrorKind::PeerLost);
-            }
-        }
+        let entered = poll_times(barrier.enter(), polls, pace).await;
+        let round = match entered {
+            Some(inside) => soon("out", leave_round(inside.expect("let in"))).await.expect("left"),
+            None => soon("a new party passes", pass_despite_one_lost_peer(barrier)).await,
+        };
+        assert_eq!(joined("the peer passes", peer).await, round);
     }
 
     // Leaving continues after its future is dropped.
@@ -149,4 +127,29 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
         joined("all are out", spawn_leave(b)).await.expect("the peer has left");
     }
     fixture.wait_until_empty().await;
+}
+
+/// Enters and leaves, and returns the round's number. Tries again once after `PeerLost`, because a
+/// dropped party breaks at most one round.
+async fn pass_despite_one_lost_peer(barrier: DoubleBarrier) -> u64 {
+    match pass(&barrier).await {
+        Ok(round) => round,
+        failed => {
+            assert_fails_for(failed, ErrorKind::PeerLost, barrier.name());
+            pass(&barrier).await.expect("no further party is lost")
+        }
+    }
+}
+
+/// Enters and leaves, and returns the round's number.
+async fn pass(barrier: &DoubleBarrier) -> Result<u64, Error> {
+    let inside = barrier.enter().await?;
+    leave_round(inside).await
+}
+
+/// Leaves, and returns the round's number.
+async fn leave_round(inside: DoubleBarrierGuard) -> Result<u64, Error> {
+    let round = inside.round();
+    inside.leave().await?;
+    Ok(round)
 }
