@@ -98,9 +98,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
             break;
         }
 
-        if polls % 16 == 1 {
-            soon("a new party passes", pass_despite_one_lost_peer(barrier)).await;
-        }
+        soon("a new party passes", pass_despite_one_lost_peer(barrier)).await;
     }
     fixture.wait_until_empty().await;
 
