@@ -326,7 +326,9 @@ pub trait OptionalExt<T> {
     /// Converts [`Busy`](ErrorKind::Busy), [`Conflict`](ErrorKind::Conflict) and
     /// [`TimedOut`](ErrorKind::TimedOut) into `Ok(None)`, and a value into `Ok(Some(value))`.
     ///
-    /// The inner result of work is such a value, so its error stays an error.
+    /// On a nested result, such as that of [`Once::try_run`](crate::Once::try_run), write
+    /// `.optional()?.transpose()?`. With `.optional()?` alone, your closure's error ends up inside
+    /// an `Option`, which can be discarded without a compiler warning.
     ///
     /// # Errors
     /// An error of any further kind, unchanged.

@@ -52,6 +52,9 @@ impl Once {
 
     /// Runs like [`Once::run`], but fails with `Busy` instead of waiting for another runner.
     ///
+    /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
+    /// silently discards the job's error.
+    ///
     /// # Errors
     /// Same as the async method.
     ///

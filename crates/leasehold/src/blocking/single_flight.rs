@@ -41,6 +41,9 @@ impl SingleFlight {
     /// Works like [`SingleFlight::get_or_load`], but fails with `Busy` if a different caller is
     /// still loading after `timeout`.
     ///
+    /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
+    /// silently discards an error from `lookup` or `load`.
+    ///
     /// # Errors
     /// Same as the async method.
     ///

@@ -269,7 +269,24 @@ impl Once {
 
     /// Runs like [`Once::run`], but does not wait for another runner.
     ///
-    /// The inner `Result` must be used, so the compiler warns of a dropped error of `work`:
+    /// To skip a job that is already running, use `.optional()?.transpose()?`. Without the
+    /// `transpose`, **`.optional()?;` silently discards the job's error**, because the compiler
+    /// does not warn about an unused `Option`.
+    ///
+    /// ```
+    /// # extern crate leasehold_core as leasehold;
+    /// use leasehold::OptionalExt;
+    ///
+    /// # async fn work(_held: leasehold::Held) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(job: leasehold::Once) -> Result<(), Box<dyn std::error::Error>> {
+    /// match job.try_run(work).await.optional()?.transpose()? {
+    ///     Some(_completion) => println!("the job is complete"),
+    ///     None => println!("the job is running elsewhere"),
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// If you don't use `optional`, the compiler does warn when you forget the inner `Result`:
     ///
     /// ```compile_fail
     /// # #![deny(unused_must_use)]

@@ -208,6 +208,9 @@ impl SingleFlight {
     /// The timeout never interrupts this call's `lookup` or `load`. With a zero timeout, the call
     /// waits for no load, and for the service at most for the request timeout.
     ///
+    /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
+    /// silently discards an error from `lookup` or `load`.
+    ///
     /// ```
     /// # use std::{error::Error, io, time::Duration};
     /// # async fn lookup() -> io::Result<Option<u32>> { Ok(None) }
@@ -215,8 +218,8 @@ impl SingleFlight {
     /// # async fn example(flight: leasehold_core::SingleFlight) -> Result<(), Box<dyn Error>> {
     /// # use leasehold_core::OptionalExt;
     /// let timeout = Duration::from_millis(500);
-    /// match flight.try_get_or_load_for(timeout, lookup, load).await.optional()? {
-    ///     Some(value) => println!("{}", value?),
+    /// match flight.try_get_or_load_for(timeout, lookup, load).await.optional()?.transpose()? {
+    ///     Some(value) => println!("{value}"),
     ///     None => println!("still loading"),
     /// }
     /// # Ok(()) }
