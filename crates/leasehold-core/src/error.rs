@@ -206,6 +206,9 @@ impl Error {
     /// [`Unavailable`](ErrorKind::Unavailable) or [`Lost`](ErrorKind::Lost).
     ///
     /// `Busy`, `Conflict` and `TimedOut` are answers and no faults, so they give `false`.
+    ///
+    /// A retryable error does not mean that nothing happened. After `Lost`, your work may have run
+    /// partly or even completely, so retry it only if it is safe to repeat.
     pub fn is_retryable(&self) -> bool {
         matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Lost)
     }
