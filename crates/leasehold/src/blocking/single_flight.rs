@@ -41,6 +41,9 @@ impl SingleFlight {
     /// Works like [`SingleFlight::get_or_load`], but fails with `Busy` if a different caller is
     /// still loading after `timeout`.
     ///
+    /// To fall back on a stale value, use a short but nonzero timeout. With a zero timeout, each
+    /// miss can block for the whole request timeout during an outage.
+    ///
     /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
     /// silently discards an error from `lookup` or `load`.
     ///

@@ -153,6 +153,9 @@ impl Coordinator {
     /// Returns a handle to the single flight `name`, which uses the lock of
     /// [`mutex(name)`](Coordinator::mutex). Performs no I/O; an invalid name is reported on first
     /// use.
+    ///
+    /// Names are limited to 255 bytes, so hash cache keys such as URLs and queries. Use a hash that
+    /// is the same in every process, such as SHA-256.
     pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
         SingleFlight { lock: KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
     }
@@ -173,6 +176,9 @@ impl SingleFlight {
     /// `load` computes the value, **stores the value in the cache**, and returns the value. It runs
     /// at most once, with the [`Held`] of the lock. If the lock is lost, `load` is dropped at its
     /// current await point. See the [example](SingleFlight).
+    ///
+    /// If `load` cannot store the value, it should return an error. Otherwise, every waiter misses
+    /// the cache again and runs its own load, one after another.
     ///
     /// # Errors
     /// The inner error comes from this call's `lookup` or `load`. The outer errors are:
@@ -205,8 +211,10 @@ impl SingleFlight {
 
     /// Works like [`SingleFlight::get_or_load`], but waits at most `timeout` after the first miss.
     ///
-    /// The timeout never interrupts this call's `lookup` or `load`. With a zero timeout, the call
-    /// waits for no load, and for the service at most for the request timeout.
+    /// The timeout never interrupts this call's `lookup` or `load`. To fall back on a stale value,
+    /// use a short but nonzero timeout. A zero timeout doesn't wait for another caller's load, but
+    /// it does wait for the service, so during an outage each miss can take the whole request
+    /// timeout (5 s by default).
     ///
     /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
     /// silently discards an error from `lookup` or `load`.
