@@ -195,6 +195,7 @@ impl Partition {
     ///
     /// Each item has its own task on the caller's Tokio runtime, and each start calls a clone of
     /// `work`. So write the closure with `async move`, and capture shared state in an `Arc`.
+    /// Changes to variables captured by value are lost when the item restarts.
     ///
     /// An item restarts and stops like the [work of a leader](crate::Election::lead), without
     /// affecting the remaining items. A move or a removal of the item is a further stop request.

@@ -257,8 +257,11 @@ impl Schedule {
         self
     }
 
-    /// Takes part in the schedule, until `shutdown` resolves or the coordinator shuts down. Each
-    /// run calls a clone of `work`.
+    /// Takes part in the schedule, until `shutdown` resolves or the coordinator shuts down.
+    ///
+    /// Each run calls a fresh clone of `work`, so **changes to variables captured by value do not
+    /// carry over to the next run**. Keep state such as a cursor in your database or a
+    /// [`Register`](crate::Register), where the other replicas can see it too.
     ///
     /// | The work | The occurrence |
     /// |---|---|
