@@ -31,6 +31,10 @@ use crate::error::{Error, ErrorKind};
 /// The counter is built for correctness, not speed. Each increment costs a read and a write, and
 /// concurrent increments succeed one at a time.
 ///
+/// **Increments are not fair.** On a busy counter, a client that is just a few milliseconds further
+/// from the service than the others can starve. If you are allocating IDs, reserve them in blocks,
+/// as with `add(1000)`, or have every writer take the same [`Mutex`](crate::Mutex) first.
+///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
@@ -72,6 +76,9 @@ impl Counter {
     }
 
     /// Adds `amount`, which may be negative, and returns the sum.
+    ///
+    /// Conflicts are retried without a time limit, so this call [can
+    /// starve](Counter#guarantees-and-limits) under heavy contention.
     ///
     /// # Errors
     /// Same as [`Counter::read`] and [`Register::update`](crate::Register::update), and

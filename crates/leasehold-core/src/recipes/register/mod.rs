@@ -282,6 +282,11 @@ impl<T> Register<T> {
     /// The updates of a coordinator take turns, so they do not conflict with each other. A caller
     /// that blocks in `compute`, or is no longer polled, delays the others by 250 ms.
     ///
+    /// Between coordinators, **updates are not fair**: on a busy register, a client with higher
+    /// latency can keep losing to the others indefinitely. To prevent starvation, have every writer
+    /// take the same [`Mutex`](crate::Mutex) first. To limit how long a call retries, use
+    /// [`Register::update_for`].
+    ///
     /// # Errors
     /// Same as [`Register::read`] and [`Register::compare_and_set`], but never a conflict.
     ///
