@@ -93,6 +93,8 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 /// [fencing token](crate::Held::fencing_token) to the item's resource.
 ///
 /// - An unclaimed item is claimed within seconds by a member that lists the item and has room.
+/// - One member can briefly own every item, for example at a cold start or after an outage, so
+///   don't size a process for an even share only.
 /// - With equal lists and healthy members, the shares come to differ by at most one. Then nothing
 ///   moves, and nothing is written.
 /// - A new member takes items from other members only after its
