@@ -33,7 +33,8 @@ type Lane = VecDeque<Task>;
 pub(crate) struct Task {
     pub(crate) key: String,
     pub(crate) payload: String,
-    /// The number of starts, including the current start.
+    /// The number of starts, including the current one. It rises quickly during an outage, so don't
+    /// use it to decide when to give up.
     pub(crate) attempt: u32,
     /// The version of the lane before the `put`, and so unique in the lane.
     id: u64,
