@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use leasehold::admin::Recipe;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
@@ -113,4 +114,40 @@ async fn a_task_per_item_costs_a_bounded_traffic_on_etcd() {
 async fn a_task_per_item_costs_a_bounded_traffic_and_fills_no_session_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
     check_a_task_per_item("zookeeper", &server.endpoint()).await;
+}
+
+/// Starts 4,000 short reads behind a writer on each of `names`, and checks that they all succeed.
+async fn check_a_backlog_of_reads(url: &str, names: &[&str], other_locks: usize) {
+    const READS: usize = 4_000;
+    const PLACES: usize = 128;
+    let coordinator = leasehold::connect(url).await.unwrap();
+    let admin = coordinator.admin();
+    let locking = (0..other_locks).map(async |index| coordinator.mutex(index.to_string()).lock().await);
+    let _other_guards = try_join_all(locking).await.unwrap();
+    let locks: Vec<_> = names.iter().map(|name| coordinator.rw_lock(name)).collect();
+    let writers = try_join_all(locks.iter().map(|lock| lock.write())).await.unwrap();
+
+    let mut readers = JoinSet::new();
+    for lock in locks.into_iter().cycle().take(READS) {
+        readers.spawn(async move { lock.with_read(async |_held| ()).await.unwrap() });
+    }
+    for name in names {
+        until(async || admin.contenders(Recipe::RwLock, name).await.unwrap().len() > 1 + PLACES).await;
+    }
+    assert!(!is_busy(coordinator.mutex("unrelated").try_lock().await));
+
+    drop(writers);
+    readers.join_all().await;
+}
+
+#[tokio::test]
+#[ignore = "takes too long for the gate"]
+async fn a_backlog_of_reads_does_not_fill_a_zookeeper_session() {
+    let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
+    let url = format!("zookeeper://{}?connect_timeout=60s&request_timeout=60s", server.endpoint());
+
+    check_a_backlog_of_reads(&url, &["one"], 0).await;
+    check_a_backlog_of_reads(&url, &["a", "b", "c", "d", "e"], 0).await;
+    check_a_backlog_of_reads(&url, &[&"n".repeat(255)], 0).await;
+    check_a_backlog_of_reads(&url, &["crowded"], 1_500).await;
 }

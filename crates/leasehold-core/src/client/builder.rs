@@ -481,6 +481,7 @@ impl CoordinatorBuilder {
             alerts: Arc::new(AlertSink { alerts: self.alerts, delivery, runtime: driver.handle().clone() }),
             long_waits: Default::default(),
             queue_places: Default::default(),
+            entry_budget: Default::default(),
             recovery_options: self.recovery,
             recovery,
             withdrawals: Default::default(),

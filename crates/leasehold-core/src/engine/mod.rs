@@ -3,6 +3,7 @@
 pub(crate) mod acquisition;
 pub(crate) mod claims;
 pub(crate) mod driver;
+mod entry_budget;
 pub(crate) mod entry_value;
 #[cfg(test)]
 pub(crate) mod fake_backend;
@@ -43,6 +44,7 @@ use crate::contract::session::Session;
 use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::endpoints::connect_retry::ConnectLimit;
 use crate::engine::driver::Driver;
+use crate::engine::entry_budget::EntryBudget;
 use crate::engine::long_waits::LongWaits;
 use crate::engine::open_holds::OpenHolds;
 use crate::engine::queue_places::QueuePlaces;
@@ -77,6 +79,7 @@ pub(crate) struct Engine {
     pub(crate) alerts: Arc<AlertSink>,
     pub(crate) long_waits: LongWaits,
     pub(crate) queue_places: PathCache<QueuePlaces>,
+    pub(crate) entry_budget: EntryBudget,
     pub(crate) recovery_options: RecoveryOptions,
     pub(crate) recovery: Option<Recovery>,
     pub(crate) withdrawals: Withdrawals,

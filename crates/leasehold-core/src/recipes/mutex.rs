@@ -42,7 +42,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// requests (FIFO), unless they give up or lose their session. Each acquisition has its own queue
 /// entry, so two tasks exclude each other like two machines.
 ///
-/// A coordinator has at most 128 waiting entries in the queue of any lock. Further tasks wait in
+/// A coordinator has at most 128 waiting entries in the queue of a mutex. Further tasks wait in
 /// the process, in their order unless many of them give up. Until they have an entry, other
 /// processes and tries can overtake them.
 ///

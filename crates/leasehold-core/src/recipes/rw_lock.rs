@@ -26,8 +26,12 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// Readers and writers of all processes share a queue, in the order in which the service received
 /// their requests. A writer waits for all earlier contenders. A reader waits for all earlier
 /// *writers*, including waiting writers, even while readers hold the lock. So neither readers nor
-/// writers starve. As with a [`Mutex`](crate::Mutex), only the first 128 waiters of a coordinator
-/// wait in the queue.
+/// writers starve.
+///
+/// Readers that queue behind the same writer get the lock together. As with a
+/// [`Mutex`](crate::Mutex), a coordinator has 128 places in the queue, but readers can take extra
+/// ones: about 1,000 per coordinator, or fewer if names are long or it holds many other locks. Any
+/// remaining tasks wait in the process, where newer readers can overtake them.
 ///
 /// An `RwLock` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
 /// reentrant. A task with a read lock deadlocks if it requests the write lock, or a second read

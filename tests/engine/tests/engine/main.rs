@@ -14,6 +14,7 @@ mod once_records;
 mod partition;
 mod quorum_lock;
 mod races;
+mod reader_backlog;
 mod reconciliation;
 mod registers;
 mod schedule;

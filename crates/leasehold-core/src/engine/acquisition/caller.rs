@@ -17,6 +17,9 @@
 //! 6. **A caller without a [place](crate::engine::queue_places) is `Waiting`** once an entry ahead
 //!    waits for contenders. The phase lasts through its first enqueue. In a backlog with equal
 //!    timeouts, each caller gets its place just before its deadline, and this is no outage.
+//! 7. **The same goes for a reader with an [extra place](crate::engine::entry_budget)**, whose
+//!    enqueue may be stuck behind a thousand others. If its first attempt times out, it counts as
+//!    `Waiting` if any of the lock's own places was blocked in the meantime.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -30,9 +33,10 @@ use tokio::time::{Instant, sleep, timeout};
 use super::context::Acquisition;
 use super::deadline::CallerDeadline;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::contract::contenders::AttemptId;
+use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::key_path::KeyKind;
 use crate::contract::loss::LossReason;
+use crate::engine::entry_budget::Charge;
 use crate::engine::hold_task::Grant;
 use crate::engine::queue_entry::QueueEntry;
 use crate::engine::queue_places::{Admission, QueuePlace, QueuePlaces, Ticket};
@@ -59,6 +63,10 @@ pub(super) struct Caller<'a> {
     phase: Phase,
     /// Dropped at the grant, or with the task.
     place: Option<QueuePlace>,
+    /// The lock's own places, during the first attempt of a reader that took an extra place.
+    bypassed_places: Option<Arc<QueuePlaces>>,
+    /// Dropped with the task, after the last withdrawal.
+    charge: Option<Charge<'a>>,
     /// The latest attempt.
     attempt: Option<AttemptId>,
     /// The latest transient error of this attempt.
@@ -104,6 +112,8 @@ impl<'a> Caller<'a> {
             reply: Some(reply),
             phase: Phase::Enqueuing,
             place: None,
+            bypassed_places: None,
+            charge: None,
             attempt: None,
             last_error: None,
             stall,
@@ -131,20 +141,38 @@ impl<'a> Caller<'a> {
         self.attempt.is_some()
     }
 
-    /// Takes a place in the queue, if the acquisition needs one. A caller that stops meanwhile gets
-    /// its result instead.
+    /// Takes a place in the queue, if the acquisition needs one, and charges the budget for the
+    /// entry. A caller that stops meanwhile gets its result instead.
     pub(super) async fn wait_for_place(&mut self) {
         let Acquisition { engine, request, .. } = self.acquisition;
-        if self.is_try() || !request.options.rule.excludes() {
-            return;
+
+        let needs_place = !self.is_try() && request.options.rule.excludes();
+        if needs_place {
+            let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::default);
+            match places.request() {
+                Admission::Placed(place) => self.place = Some(place),
+                // Boxed, because this rarely used future would enlarge every acquisition task.
+                Admission::Waiting(ticket) => Box::pin(self.bypass_or_wait(places, ticket)).await,
+            }
         }
 
-        let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::default);
-        self.place = match places.request() {
-            Admission::Placed(place) => Some(place),
-            // Boxed, because this rarely used future would enlarge every acquisition task.
-            Admission::Waiting(ticket) => Box::pin(self.wait_locally(&places, ticket)).await,
-        };
+        if self.charge.is_none() {
+            self.charge = Some(engine.entry_budget.charge(&request.path));
+        }
+    }
+
+    /// Takes an extra place if the caller is a reader and the budget allows it. Otherwise waits for
+    /// one of the lock's own places.
+    async fn bypass_or_wait(&mut self, places: Arc<QueuePlaces>, ticket: Ticket) {
+        let Acquisition { engine, request, .. } = self.acquisition;
+        if request.options.mode == Mode::Shared {
+            self.charge = engine.entry_budget.try_charge_extra(&request.path);
+        }
+
+        match self.charge {
+            Some(_) => self.bypassed_places = Some(places),
+            None => self.place = self.wait_locally(&places, ticket).await,
+        }
     }
 
     async fn wait_locally(&mut self, places: &QueuePlaces, mut ticket: Ticket) -> Option<QueuePlace> {
@@ -208,6 +236,7 @@ impl<'a> Caller<'a> {
     /// Ends an attempt without a grant.
     pub(super) fn end_attempt(&mut self) {
         self.deadline.resume();
+        self.bypassed_places = None;
         if let Some(place) = &mut self.place {
             place.mark_unblocked();
         }
@@ -319,6 +348,13 @@ impl<'a> Caller<'a> {
     }
 
     fn respond_to_stop(&mut self, stop: Stop) {
+        if self.phase == Phase::Enqueuing
+            && let Some(places) = &self.bypassed_places
+            && places.was_blocked_since(self.since)
+        {
+            self.phase = Phase::Waiting;
+        }
+
         let last_error = self.last_error.take();
         match stop {
             Stop::Cancelled => self.send(AcquireOutcome::Cancelled, Ok(None)),

@@ -38,6 +38,7 @@
 //! | [`caller`] | cancellation, errors and the result |
 //! | [`deadline`] | the caller's timeout |
 //! | [`queue_places`](crate::engine::queue_places) | the bound on waiting entries |
+//! | [`entry_budget`](crate::engine::entry_budget) | extra places for readers |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
 //! | [`waiting_line`](crate::engine::waiting_line) | the waiters of a semaphore |

@@ -7,6 +7,7 @@
 //!   overtake nor wait. Concurrent calls of `try_read` all succeed.
 //! * A release wakes only the granted waiters. Readers do not wait for each other, and a cancelled
 //!   waiter blocks no later waiter.
+//! * Readers that queue behind one writer are granted together, even if there are more than 128.
 //! * A downgrade keeps the hold, even if the reply is lost, and fails for a lost hold.
 //! * A fence rejects only stale read and write tokens.
 //! * The entry of a dead reader is removed, and an expired session gets no grant.
@@ -28,6 +29,7 @@ table! {
     sharing::readers_share_and_writers_are_alone [35]
     sharing::first_come_first_served [8]
     sharing::a_stream_of_readers_does_not_starve_a_writer [37]
+    sharing::a_backlog_of_readers_is_granted_before_the_next_writer
     sharing::tries_neither_overtake_nor_wait [7]
     sharing::concurrent_tries_to_read_all_succeed
     sharing::a_release_wakes_only_the_granted_waiters [36]

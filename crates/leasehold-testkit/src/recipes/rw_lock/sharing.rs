@@ -159,6 +159,31 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
     fixture.wait_until_empty().await;
 }
 
+pub(super) async fn a_backlog_of_readers_is_granted_before_the_next_writer(fixture: Fixture) {
+    // More than the 128 places that a coordinator has in each queue.
+    const READERS: usize = 150;
+    let for_readers = fixture.node().await.rw_lock("one");
+    let for_writers = fixture.node().await.rw_lock("one");
+    let observer = fixture.observer().await;
+
+    let writer = for_writers.write().await.expect("locked");
+    let readers: Vec<_> = (0..READERS).map(|_| spawn_read(for_readers.clone())).collect();
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 1 + READERS).await;
+    let next_writer = spawn_write(for_writers);
+    observer.wait_for_len_of(KeyKind::RwLock, "one", 2 + READERS).await;
+
+    writer.release().await.expect("released");
+    let mut guards = Vec::new();
+    for reader in readers {
+        guards.push(granted("all readers hold at once", reader).await);
+    }
+    assert!(!next_writer.is_finished(), "the next writer did not wait for the readers");
+
+    drop(guards);
+    release_when_granted("the next writer is granted", next_writer).await;
+    fixture.wait_until_empty().await;
+}
+
 pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     let one = fixture.node().await.rw_lock("one");
     let other = fixture.node().await.rw_lock("one");

@@ -1,0 +1,76 @@
+//! The budget from which readers take extra places in a queue.
+//!
+//! Readers that queue behind the same writer are granted together. If they were limited to a lock's
+//! own [places](super::queue_places), only 128 of them would get through between two writers. We
+//! can't simply give every lock more places, because all locks of a coordinator share one session,
+//! and ZooKeeper limits the total length of a session's paths. Instead, a reader that finds no free
+//! place may take an *extra place* if the session has room to spare.
+//!
+//! # Implementation
+//!
+//! 1. **Every acquisition that may have an entry is charged** for the size of that entry. Its task
+//!    owns the [`Charge`] and drops it after the last withdrawal, however the acquisition ends.
+//!    Returning it at the grant would let in a second batch of readers while the first still holds.
+//! 2. **Only an extra place can be refused**, in which case the reader waits for one of the lock's
+//!    own places. Those never depend on the budget, and nothing waits for the budget, so it needs
+//!    no wake-ups and can't deadlock nested locks.
+//! 3. **An extra place is charged double.** Readers therefore take at most half of the room that
+//!    the other entries have left, and the other half stays free for locks that come later.
+//! 4. **Writers don't starve.** A reader with an extra place joins the end of the queue like any
+//!    other. It can overtake a writer that is still waiting locally, but it never takes a place
+//!    that this writer is waiting for.
+//! 5. **The budget grants nothing.** As with the places, a bug here can't produce two holders.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use crate::contract::key_path::KeyPath;
+
+/// Slightly less than a ZooKeeper session can hold. It applies to every backend, so that an
+/// application behaves the same in its tests as in production.
+const BUDGET_BYTES: usize = 240 * 1024;
+
+/// An upper bound on what an entry's own name adds to the path of its queue.
+const ENTRY_NAME_BYTES: usize = 92;
+
+/// An estimate of how full a coordinator's session is.
+#[derive(Default)]
+pub(crate) struct EntryBudget {
+    charged_bytes: AtomicUsize,
+}
+
+/// An acquisition's share of the budget, which is returned on drop.
+pub(crate) struct Charge<'a> {
+    budget: &'a EntryBudget,
+    bytes: usize,
+}
+
+impl EntryBudget {
+    /// Charges for an entry in the queue at `path`, even if that exceeds the budget.
+    pub(crate) fn charge(&self, path: &KeyPath) -> Charge<'_> {
+        let bytes = entry_bytes(path);
+        self.charged_bytes.fetch_add(bytes, Relaxed);
+        Charge { budget: self, bytes }
+    }
+
+    /// Charges for an extra place in the queue at `path`, or returns `None` if it doesn't fit.
+    pub(crate) fn try_charge_extra(&self, path: &KeyPath) -> Option<Charge<'_>> {
+        let bytes = 2 * entry_bytes(path);
+        let add = |charged: usize| {
+            let total = charged + bytes;
+            if total <= BUDGET_BYTES { Some(total) } else { None }
+        };
+
+        self.charged_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
+        Some(Charge { budget: self, bytes })
+    }
+}
+
+impl Drop for Charge<'_> {
+    fn drop(&mut self) {
+        self.budget.charged_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+fn entry_bytes(path: &KeyPath) -> usize {
+    path.as_str().len() + ENTRY_NAME_BYTES
+}
