@@ -108,7 +108,7 @@ impl QueueHooks for Arc<CallCounter> {
         changed
     }
 
-    fn on_withdraw(&self) {
+    async fn on_withdraw(&self) {
         self.withdrawals.fetch_add(1, Ordering::SeqCst);
     }
 }

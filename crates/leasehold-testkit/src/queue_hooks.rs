@@ -32,7 +32,7 @@ pub(crate) trait QueueHooks: Send + Sync + 'static {
         change.await
     }
 
-    fn on_withdraw(&self) {}
+    async fn on_withdraw(&self) {}
 }
 
 /// A wrapper that calls [`QueueHooks`] and forwards every call to a queue.
@@ -69,7 +69,7 @@ impl<H: QueueHooks> Queue for HookedQueue<H> {
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        self.hooks.on_withdraw();
+        self.hooks.on_withdraw().await;
         self.inner.withdraw(attempt, status).await
     }
 

@@ -9,6 +9,7 @@
 //! * Each coordinator runs at most two failing loads for its waiters.
 //! * Every call ends even if no value is ever stored, or if each process has its own cache.
 //! * A timeout ends only the wait, and the name is the name of a mutex.
+//! * A loaded value is returned even if the release stalls, and the release still completes.
 
 use std::future::{Ready, ready};
 use std::panic::resume_unwind;
@@ -16,9 +17,11 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::future::join_all;
 use leasehold_core::admin::Recipe;
-use leasehold_core::{Coordinator, Error, ErrorKind};
+use leasehold_core::backend::{KeyPath, Queue, Session};
+use leasehold_core::{CancellationToken, Coordinator, Error, ErrorKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -28,7 +31,9 @@ use crate::fixture::{
     ExclusionChecker, Fixture, QUIET_PERIOD, Release, assert_fails, assert_fails_for, assert_pending,
     assert_timed_out, joined, soon, spawn, wait_until,
 };
+use crate::hooks::{BackendHooks, HookedBackend};
 use crate::is_busy;
+use crate::queue_hooks::{HookedQueue, QueueHooks};
 
 table! {
     a_hit_needs_no_service
@@ -45,6 +50,7 @@ table! {
     each_process_loads_into_its_own_cache
     every_call_ends_without_a_stored_value
     a_holder_of_the_mutex_delays_the_load
+    a_stalled_release_does_not_hold_up_the_value
 }
 
 type Outcome = Result<Result<u32, &'static str>, Error>;
@@ -305,5 +311,39 @@ async fn a_holder_of_the_mutex_delays_the_load(fixture: Fixture) {
     assert_timed_out(soon("the wait ends", get(QUIET_PERIOD)).await);
     guard.expect_released().await;
     assert_eq!(soon("a try ends", get(Duration::ZERO)).await.expect("answered"), Ok(1));
+    fixture.wait_until_empty().await;
+}
+
+/// Holds back all withdrawals until `resume` is cancelled.
+#[derive(Clone, Default)]
+struct StalledWithdrawals {
+    resume: CancellationToken,
+}
+
+impl BackendHooks for StalledWithdrawals {
+    fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
+        Arc::new(HookedQueue { inner: session.queue(path), hooks: self.clone() })
+    }
+}
+
+#[async_trait]
+impl QueueHooks for StalledWithdrawals {
+    async fn on_withdraw(&self) {
+        self.resume.cancelled().await;
+    }
+}
+
+async fn a_stalled_release_does_not_hold_up_the_value(fixture: Fixture) {
+    let stalled = StalledWithdrawals::default();
+    let backend = HookedBackend::new(fixture.service.backend(), stalled.clone());
+    let node = fixture.connect(fixture.builder_over(backend)).await;
+    let crowd = Crowd::gather(&fixture, &node, 0, 3).await;
+
+    crowd.finish.send(Ok(1)).expect("the load is running");
+    assert_eq!(joined("the loader returns", crowd.loader).await.expect("answered"), Ok(1));
+    assert_all_get(1, crowd.waiters).await;
+    assert_eq!(node.admin().contenders(Recipe::Mutex, "page").await.expect("listed").len(), 1);
+
+    stalled.resume.cancel();
     fixture.wait_until_empty().await;
 }

@@ -102,6 +102,27 @@ async fn waiters_do_not_poll_and_look_up_concurrently() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loader_waits_at_most_250_ms_for_its_release() {
+    for (fault, waited, entries_left) in [
+        (Fault::Delay(millis(200)), millis(200), 0),
+        (Fault::Delay(secs(1)), millis(250), 1),
+        (Fault::Delay(secs(3_600)), millis(250), 1),
+    ] {
+        let (service, [node]) = service_with_nodes().await;
+        inject_once(&service, Operation::Withdraw, fault);
+        let cache = Cache::new(Duration::ZERO, secs(1));
+
+        let start = Instant::now();
+        assert_eq!(cache.get(&node).await.unwrap(), 1);
+        assert_about(start.elapsed(), cache.load_time + waited);
+        assert_eq!(entries(&service), entries_left, "{fault:?}");
+
+        sleep(2 * REQUEST_TIMEOUT).await;
+        assert_eq!(entries(&service), 0, "{fault:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lost_notification_only_delays_the_waiters() {
     let (service, [first, second]) = service_with_nodes().await;
     inject(&service, Operation::Changed, Fault::LoseEvent(secs(3600)));

@@ -58,6 +58,9 @@
 //! 11. **A waiter that is not polled keeps no grant.** After 250 ms, the round offers an untaken
 //!     grant to all waiters, and after as long again, releases the grant. The second time doubles
 //!     with each untaken grant, so the waiters of an overloaded runtime get a grant at last.
+//! 12. **A loaded value doesn't wait for the service.** The hold ends locally as soon as the
+//!     release starts, which wakes the flight's waiters. The loader waits [`MAX_RELEASE_WAIT`] at
+//!     most, and then leaves the withdrawal to the hold's task, just as a dropped guard would.
 
 mod caller;
 mod holder_gone;
@@ -79,6 +82,9 @@ use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use caller::{Caller, Step};
 use patience::{Patience, detach_on_drop};
+
+/// How long a loader waits for the service to confirm its release.
+const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 
 /// A single load for the concurrent cache misses of all processes.
 ///
@@ -112,6 +118,8 @@ use patience::{Patience, detach_on_drop};
 ///   remaining callers wait. The same applies if the application stops polling the loading call, as
 ///   `buffered` can. An earlier lookup delays only its own caller. A waiter that is not polled
 ///   delays the rest by about half a second.
+/// - After loading, the call waits up to 250 ms for the lock to be released. If the service is slow
+///   or down, it returns the value anyway and the release continues in the background.
 /// - After 3 s, a wait shows in the queue of the mutex. It is then
 ///   [reported](crate::observability#spans-and-events) and
 ///   [recovers](crate::CoordinatorBuilder::recovery_dir) like any other wait.
@@ -386,8 +394,12 @@ impl SingleFlight {
             () = exhausted => return Err(self.busy_error(operation)),
         };
 
-        // The value is valid even if the release fails.
-        let _ = guard.release().await;
+        // The value is valid even if the release fails. Dropping the release doesn't cancel it.
+        tokio::select! {
+            biased;
+            _ = guard.release() => {}
+            () = self.lock.sleep(MAX_RELEASE_WAIT) => {}
+        }
         Ok(value)
     }
 
