@@ -1,8 +1,8 @@
 //! The replies that etcd has not written, such as the error page of a proxy.
 //!
 //! Such a reply says nothing about a key, a lease or the user, and the proxy may have forwarded the
-//! request. So the reply counts as lost. Only before a backend's first session can it also mean a
-//! wrong address or an unfit server.
+//! request. So the reply counts as lost. The one exception is a reply that rejects the credentials
+//! before a backend's first session, which most likely means that they are wrong.
 //!
 //! The application's client has no accessible channel. So a page is recognised by tonic's error,
 //! which names the HTTP status unless the page has only one to four bytes.
@@ -61,8 +61,10 @@ impl fmt::Display for ForeignReply<'_> {
     }
 }
 
-/// Makes the error of a first session permanent, if a foreign reply has refused the user or the
-/// method. tonic gives an empty 401, 403 or 404 the same codes.
+/// Makes the error of a first session permanent if a foreign reply rejected the credentials. tonic
+/// gives an empty 401 or 403 the same codes.
+///
+/// `UNIMPLEMENTED` and 404 stay transient, because proxies send them until they have a route.
 pub(crate) fn refuse_first_session(error: BackendError) -> BackendError {
     let cause = error.source().and_then(|source| source.downcast_ref::<Error>());
     let Some(ForeignReply { status }) = cause.and_then(ForeignReply::of) else { return error };
@@ -70,7 +72,6 @@ pub(crate) fn refuse_first_session(error: BackendError) -> BackendError {
     let kind = match status.code() {
         Code::Unauthenticated => BackendErrorKind::Unauthenticated,
         Code::PermissionDenied => BackendErrorKind::PermissionDenied,
-        Code::Unimplemented | Code::NotFound => BackendErrorKind::Unsupported,
         _ => return error,
     };
     error.reworded(kind, error.message()).with_source(Error::GRpcStatus(status.clone()))
@@ -144,11 +145,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_first_session_is_refused_only_for_the_user_or_the_method() {
+    async fn a_first_session_is_refused_only_for_its_credentials() {
         for (status, kind) in [
-            (Status::unimplemented("unknown service etcdserverpb.Lease"), Kind::Unsupported),
-            (Status::not_found(""), Kind::Unsupported),
-            (page(404, "").await, Kind::Unsupported),
+            (Status::unimplemented("unknown service etcdserverpb.Lease"), Kind::Unavailable),
+            (Status::not_found(""), Kind::Unavailable),
+            (page(404, "").await, Kind::Unavailable),
             (page(401, "").await, Kind::Unauthenticated),
             (page(403, "").await, Kind::PermissionDenied),
             (page(502, "<html>Sorry</html>").await, Kind::Unavailable),

@@ -27,6 +27,9 @@ const ANSWERS: [Answer; 10] = [
     Answer::Redirect,
 ];
 
+/// The answers of proxies that have no route to etcd.
+const NO_ROUTE: [Answer; 3] = [Answer::Grpc(12), Answer::Grpc(5), Answer::Empty(404)];
+
 async fn etcd_behind_nginx() -> (EtcdServer, NginxServer) {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let nginx = NginxServer::in_front_of_etcd(&etcd).await;
@@ -155,16 +158,55 @@ async fn a_session_leaves_an_endpoint_that_answers_with_pages() {
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn a_first_session_is_refused_by_a_server_without_the_methods_of_etcd() {
+async fn a_process_may_start_before_its_proxy_has_a_route() {
     let (_etcd, nginx) = etcd_behind_nginx().await;
-    for answer in [Answer::Grpc(12), Answer::Empty(404)] {
+    for answer in NO_ROUTE {
+        nginx.answer(answer).await;
+        let node = Coordinator::builder(backend(&nginx.endpoint())).connect_lazy().unwrap();
+        let mutex = node.mutex("a");
+        let add_route = async {
+            let error = mutex.try_lock().await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+            nginx.forward().await;
+        };
+
+        let (locked, ()) = tokio::join!(soon(mutex.lock()), add_route);
+
+        locked.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn a_wrong_address_fails_after_the_connect_timeout_and_names_the_status() {
+    const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+    let (_etcd, nginx) = etcd_behind_nginx().await;
+    for answer in NO_ROUTE {
         nginx.answer(answer).await;
 
         for is_read_only in [false, true] {
-            let builder = patient_builder(backend(&nginx.endpoint())).read_only(is_read_only);
-            let error = builder.connect().await.unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+            let builder = Coordinator::builder(backend(&nginx.endpoint())).read_only(is_read_only);
+            let start = Instant::now();
+            let error = builder.connect_timeout(CONNECT_TIMEOUT).connect().await.unwrap_err();
+
+            assert!(start.elapsed() > CONNECT_TIMEOUT / 2, "{error}");
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
             assert!(error.to_string().contains(&answer.status()), "{error}");
         }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs nginx"]
+async fn a_first_session_fails_at_once_if_a_proxy_rejects_its_credentials() {
+    let (_etcd, nginx) = etcd_behind_nginx().await;
+    for (answer, kind) in
+        [(Answer::Grpc(16), ErrorKind::Unauthenticated), (Answer::Empty(403), ErrorKind::PermissionDenied)]
+    {
+        nginx.answer(answer).await;
+
+        let error = patient_builder(backend(&nginx.endpoint())).connect().await.unwrap_err();
+
+        assert_eq!(error.kind(), kind, "{error}");
     }
 }
