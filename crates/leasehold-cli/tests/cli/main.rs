@@ -10,6 +10,7 @@ mod cron_reports;
 mod descendants;
 mod docs;
 mod doctor;
+mod doctor_divergence;
 mod doctor_trial;
 mod elections;
 mod foreign_path;

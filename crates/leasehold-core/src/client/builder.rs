@@ -357,7 +357,7 @@ impl CoordinatorBuilder {
         self.backend.endpoint()
     }
 
-    /// Queries the servers for diagnostic reports, without opening a session.
+    /// Queries the servers for diagnostic reports. This works even if no session can be opened.
     ///
     /// # Errors
     /// As [`Coordinator::server_reports`] and [`connect_lazy`](Self::connect_lazy).

@@ -22,7 +22,7 @@ use super::spawner::connect_on_tokio;
 use crate::connection::ensemble::{ClientSettings, Server};
 
 /// Asks a server for a session with `ttl`, before the future is polled.
-fn open(
+pub(crate) fn open(
     settings: &ClientSettings,
     server: &Server,
     ttl: Duration,

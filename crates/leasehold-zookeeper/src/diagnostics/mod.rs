@@ -14,14 +14,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use self::divergence::{CheckedServer, Mismatches};
-use crate::connection::ensemble::Ensemble;
+use self::divergence::Mismatches;
+use crate::connection::ensemble::{Ensemble, Server};
 #[cfg(feature = "tls")]
 use crate::connection::tls::TlsSettings;
+use crate::connection::{CatchUp, survey};
 use crate::error::UNFIT_REMEDY;
 
 /// A real ZooKeeper server sends much less.
 const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
+
+/// The TTL of the session that makes a test write. The server adjusts it to its own bounds.
+const TEST_WRITE_TTL: Duration = Duration::from_secs(30);
 
 #[cfg(feature = "tls")]
 const WHAT: &str = "check of a server";
@@ -63,14 +67,48 @@ async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit:
     let checks = supported.map(|report| async move {
         let endpoint = endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint);
         let mismatches = match endpoint {
-            Some(endpoint) => ServerProbe::new(ensemble, endpoint.clone()).mismatches(limit).await,
+            Some(endpoint) => check_mismatches(ensemble, endpoint, limit).await,
             None => Mismatches::Unknown,
         };
-        CheckedServer { report, mismatches }
+        report.findings.extend(mismatches.finding());
     });
+    join_all(checks).await;
+}
 
-    let mut servers = join_all(checks).await;
-    divergence::add_findings(&mut servers);
+/// Reads a server's mismatch count and, unless it is zero, checks whether a write raises it.
+async fn check_mismatches(ensemble: &Ensemble, endpoint: &Endpoint, limit: Duration) -> Mismatches {
+    let probe = ServerProbe::new(ensemble, endpoint.clone());
+    let before = match probe.mismatch_count(limit).await {
+        None => return Mismatches::Unknown,
+        Some(0) => return Mismatches::Zero,
+        Some(count) => count,
+    };
+
+    // Read again even if our write fails, because other clients' writes raise the count too.
+    let _ = timeout(limit, make_test_write(ensemble, endpoint)).await;
+
+    match probe.mismatch_count(limit).await {
+        Some(after) if after > before => Mismatches::Rising { before, after },
+        _ => Mismatches::Past(before),
+    }
+}
+
+/// Tries to make the server apply a transaction that changes no node.
+async fn make_test_write(ensemble: &Ensemble, endpoint: &Endpoint) {
+    // Opening a session is already a transaction, and it needs no credentials.
+    let mut anonymous = ensemble.clone();
+    anonymous.config.login = None;
+    let Ok(settings) = anonymous.client_settings(String::new()).await else { return };
+
+    let server = if ensemble.has_tls() {
+        Server::TlsName(endpoint.host().clone())
+    } else {
+        Server::Address(endpoint.address())
+    };
+    let Some(client) = survey::open(&settings, &server, TEST_WRITE_TTL).await else { return };
+
+    // With `localSessionsEnabled`, it takes an explicit transaction. A rejected one counts too.
+    let _ = CatchUp::Quorum.send(&client, "/").await;
 }
 
 /// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
@@ -107,10 +145,10 @@ impl ServerProbe {
         report
     }
 
-    async fn mismatches(self, limit: Duration) -> Mismatches {
+    async fn mismatch_count(&self, limit: Duration) -> Option<u64> {
         match timeout(limit, self.send_command("mntr")).await {
-            Ok(Ok(response)) => Mismatches::of_mntr(&response),
-            Ok(Err(_)) | Err(_) => Mismatches::Unknown,
+            Ok(Ok(response)) => divergence::parse_count(&response),
+            Ok(Err(_)) | Err(_) => None,
         }
     }
 
