@@ -75,7 +75,7 @@ impl Health {
 
         // This is well below the half that leads to an offer. Otherwise the members would keep
         // passing their items around if about half of all items are broken.
-        let has_many_failures = 3 * count(items, Runs::has_failed_recently) > items.len();
+        let has_many_failures = 3 * count(items, Runs::has_failed_repeatedly) > items.len();
         if has_many_failures || self.state().is_sick() {
             self.troubled_at = Some(Instant::now());
         }

@@ -60,6 +60,11 @@ impl Runs {
         self.failures >= FAILURES_IN_A_ROW && self.has_failed_recently()
     }
 
+    /// Returns `true` from the second failure in a row, which a transient error rarely causes.
+    pub(super) fn has_failed_repeatedly(&self) -> bool {
+        self.failures >= 2 && self.has_failed_recently()
+    }
+
     pub(super) fn has_failed_recently(&self) -> bool {
         self.failures > 0 && self.running_for() < self.proof_time()
     }

@@ -64,6 +64,18 @@ async fn a_standby_takes_over_a_single_item() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_single_failure_per_item_does_not_keep_members_from_accepting_offers() {
+    let fleet = Fleet::settled(&[30; 3]).await;
+    fleet.set_work(Work::ResetAt(Instant::now()));
+    fleet.run_for(5).await;
+
+    fleet.replica(0).set_work(FAILS);
+    fleet.run_for(10).await;
+
+    assert_eq!(fleet.shares(), [0, 15, 15]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_sick_member_keeps_and_retries_the_items_that_only_it_lists() {
     let fleet = Fleet::settled(&[30, 20, 1, 1]).await;
     fleet.replica(0).set_work(FAILS);
