@@ -195,7 +195,7 @@ impl<'a> Claimant<'a> {
     /// Brings the health and the room up to date.
     fn assess(&mut self, list: &ItemList) -> Situation {
         let runs = self.run.tasks.runs();
-        self.run.health.update(&runs, self.peers.has_working_member());
+        self.run.health.update(&runs);
         self.room.grow(list.keys().len());
 
         let conditions = Conditions {

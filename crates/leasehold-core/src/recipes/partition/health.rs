@@ -3,12 +3,13 @@
 //! | From | To | When |
 //! |---|---|---|
 //! | healthy | offering | most items are failing |
-//! | offering | probing | all items are gone, a rest has passed, and another member can work |
+//! | offering | probing | all items are gone, and a rest has passed |
 //! | probing | offering | the item fails once |
 //! | offering, probing | healthy | at least half of the items work |
 //!
-//! Only working items make a member healthy again. So if the work fails everywhere, all members
-//! come to offer, none begins a probe, and the moves end.
+//! Only working items make a member healthy again. If the work fails everywhere, all members end
+//! up offering and keep even shares. Members without an item go on probing, with exponential
+//! backoff, because they have no other way to find out that they have recovered.
 
 use std::time::Duration;
 
@@ -61,7 +62,7 @@ impl Health {
     }
 
     /// Judges the member by the runs of its `items`.
-    pub(super) fn update(&mut self, items: &[Runs], has_working_peer: bool) {
+    pub(super) fn update(&mut self, items: &[Runs]) {
         // The latest median is about the same on all members that share a fault. So they recover
         // together.
         let failing = items.iter().filter(|runs| runs.is_failing());
@@ -71,7 +72,7 @@ impl Health {
             self.proof_time = proof_times[proof_times.len() / 2];
         }
 
-        self.update_phase(items, has_working_peer);
+        self.update_phase(items);
 
         // This is well below the half that leads to an offer. Otherwise the members would keep
         // passing their items around if about half of all items are broken.
@@ -81,7 +82,7 @@ impl Health {
         }
     }
 
-    fn update_phase(&mut self, items: &[Runs], has_working_peer: bool) {
+    fn update_phase(&mut self, items: &[Runs]) {
         let now = Instant::now();
         let holds_for_most = |condition: fn(&Runs) -> bool| 2 * count(items, condition) > items.len();
 
@@ -98,7 +99,7 @@ impl Health {
             Phase::Offering { .. } | Phase::Probing if has_recovered => {
                 self.phase = Phase::Healthy { since: now };
             }
-            Phase::Offering { since } if items.is_empty() && now - since >= self.rest && has_working_peer => {
+            Phase::Offering { since } if items.is_empty() && now - since >= self.rest => {
                 self.rest = (2 * self.rest).min(MAX_REST);
                 self.phase = Phase::Probing;
             }

@@ -103,7 +103,9 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 ///   until healthy members take the items. After 1 to 32 minutes, it tries again with a single
 ///   item. A stop or a loss does not count. `Ok` resets an item's count. So does a run of 70 s,
 ///   unless the runs keep failing after the same time of less than five minutes, as by a timeout.
-/// - If the work keeps failing on all members, each item stays claimed, and the moves end.
+/// - If the work keeps failing on all members, each item stays claimed. Items eventually stop
+///   moving, unless there are more members than items: idle members keep trying an item, at
+///   intervals that grow to 32 minutes.
 ///
 /// Hung work is no failure, so give each step a timeout. A member that is stuck or has lost its
 /// rights keeps its items until its session ends.

@@ -104,10 +104,6 @@ impl Peers {
         self.peers.iter().skip_while(move |peer| peer.id != id).skip(1).filter_map(Peer::claims)
     }
 
-    pub(super) fn has_working_member(&self) -> bool {
-        self.count(MemberState::can_work) > 0
-    }
-
     pub(super) fn has_lost_newcomer_within(&self, time: Duration) -> bool {
         self.newcomer_left_at.is_some_and(|left_at| left_at.elapsed() < time)
     }

@@ -10,8 +10,9 @@
 //!    the same *vacancies* below the quotas. A member that takes its part changes no further pair.
 //! 5. **An item that is not taken opens to further members**: to one after a second, and to twice
 //!    as many after each further second. They *adopt* the item, whatever their quota.
-//! 6. **The moves end.** Between members without a limit, an item moves only to a smaller share. If
-//!    the two shares merely swap, the item moves to the member that is first for the remainder.
+//! 6. **Items stop moving once no member changes its state.** Between members without a limit, an
+//!    item moves only to a smaller share. If the two shares merely swap, the item moves to the
+//!    member that is first for the remainder.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold::group::OwnedItem;
-use leasehold_fixtures::fleet::Work;
+use leasehold_fixtures::fleet::{Replica, Work};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
@@ -100,7 +100,7 @@ async fn a_healthy_minority_takes_all_items_after_a_minute() {
 
 #[tokio::test(start_paused = true)]
 async fn moves_end_if_the_work_fails_everywhere_and_a_newcomer_gets_a_share() {
-    let sizes = few_or_all(vec![(6, 2), (1, 2)], vec![(6, 1), (6, 2), (12, 5), (1, 2), (2, 4)]);
+    let sizes = few_or_all(vec![(6, 2), (3, 2)], vec![(6, 1), (6, 2), (12, 5), (3, 2), (5, 4)]);
     for work in [FAILS, Work::FailsAfter(31)] {
         for &(items, members) in &sizes {
             let mut fleet = Fleet::settled(&vec![items; members]).await;
@@ -115,6 +115,38 @@ async fn moves_end_if_the_work_fails_everywhere_and_a_newcomer_gets_a_share() {
             }
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_members_back_off_if_the_work_fails_everywhere() {
+    for (items, members) in few_or_all(vec![(1, 3)], vec![(1, 2), (1, 3), (2, 4)]) {
+        let fleet = Fleet::settled(&vec![items; members]).await;
+        fleet.set_work(FAILS);
+        fleet.run_for(3_600).await;
+
+        // Each member probes at most once in 32 minutes, which moves an item there and back.
+        let figures = fleet.run_for(32 * 60).await;
+        assert!((1..=2 * members).contains(&figures.moves), "{items} items on {members}: {figures:?}");
+        assert_even(&claim_counts(&fleet).await, items);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_item_leaves_the_only_member_that_has_not_recovered() {
+    let fleet = Fleet::settled(&[1; 3]).await;
+    fleet.set_work(FAILS);
+    fleet.run_for(20).await;
+    assert_eq!(members_in(&fleet, MemberState::Offering).await, 3);
+
+    let last_failure = |replica: &&Replica| replica.status().last_failure.as_ref().unwrap().time;
+    let owner = fleet.replicas.values().max_by_key(last_failure).unwrap();
+    fleet.set_work(Work::Sound);
+    owner.set_work(FAILS);
+    fleet.run_for(30).await;
+    assert_eq!(progressing(&fleet), 0);
+
+    fleet.run_for(30).await;
+    assert_eq!(progressing(&fleet), 1);
 }
 
 #[tokio::test(start_paused = true)]
