@@ -17,7 +17,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::builder(&url)?.alerts(alerts).connect().await?;
 
     coordinator.mutex("slow").with(async |_held| sleep(Duration::from_millis(300)).await).await?;
-    print!("{}", exporter.render());
 
-    Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
+    // Metrics are delivered in the background, and a shutdown waits for the last of them.
+    coordinator.shutdown(Duration::from_secs(5)).await?;
+    print!("{}", exporter.render());
+    Ok(())
 }

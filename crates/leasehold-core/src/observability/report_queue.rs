@@ -14,8 +14,10 @@
 //! 6. **Drops are announced when the queue moves again.** The first drop adds a notice to the full
 //!    queue. The notice moves on to [`EVENTS`], and there takes the count. Until then, further
 //!    drops only raise the count. So each queue has at most a single notice.
-//! 7. **The thread pauses before waiting for a notification.** So a busy application pays for at
-//!    most one wake-up per [`PAUSE`], also without a subscriber or a recorder.
+//! 7. **The thread pauses before it goes idle**, and a push doesn't interrupt the pause. A busy
+//!    application therefore pays for at most two wake-ups per pause, however many locks it takes.
+//! 8. **A pause causes no drops and delays no shutdown**, because it is cut short once
+//!    [`BATCH_SIZE`] reports are waiting, or by [`wait_delivered`].
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,12 +31,21 @@ use crate::util::sync::Mutex;
 /// The number of waiting reports at which a queue starts to drop.
 const CAPACITY: usize = 16_384;
 
-/// The time for which a thread sleeps after emptying its queue.
-const PAUSE: Duration = Duration::from_millis(1);
+/// The number of waiting reports that cuts a pause short.
+const BATCH_SIZE: usize = CAPACITY / 8;
 
-pub(super) static EVENTS: ReportQueue = ReportQueue::new("events");
-pub(super) static METRICS: ReportQueue = ReportQueue::new("metrics");
-pub(super) static ALERTS: ReportQueue = ReportQueue::new("alerts");
+/// The pause for events and alerts, which the application timestamps when they arrive.
+const SHORT_PAUSE: Duration = Duration::from_millis(1);
+
+/// The pause for metrics. Every lock reports several, even if no recorder is installed.
+const LONG_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often [`wait_delivered`] checks the queues.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+pub(super) static EVENTS: ReportQueue = ReportQueue::new("events", SHORT_PAUSE);
+pub(super) static METRICS: ReportQueue = ReportQueue::new("metrics", LONG_PAUSE);
+pub(super) static ALERTS: ReportQueue = ReportQueue::new("alerts", SHORT_PAUSE);
 
 static QUEUES: [&ReportQueue; 3] = [&EVENTS, &METRICS, &ALERTS];
 
@@ -43,6 +54,8 @@ type Report = Box<dyn FnOnce() + Send>;
 /// A bounded queue of reports, with a thread to run them.
 pub(super) struct ReportQueue {
     name: &'static str,
+    /// How long the thread lets reports accumulate after it has emptied the queue.
+    pause: Duration,
     state: Mutex<State>,
     not_empty: Condvar,
     finished: AtomicU64,
@@ -55,14 +68,15 @@ struct State {
     reports: VecDeque<Report>,
     pushed: u64,
     has_thread: bool,
-    /// `true` while the thread waits for `not_empty`.
+    /// `true` while the thread waits for `not_empty` without a timeout.
     is_idle: bool,
 }
 
 impl ReportQueue {
-    const fn new(name: &'static str) -> Self {
+    const fn new(name: &'static str, pause: Duration) -> Self {
         Self {
             name,
+            pause,
             state: Mutex::new(State {
                 reports: VecDeque::new(),
                 pushed: 0,
@@ -119,7 +133,7 @@ impl ReportQueue {
             // After a failure, the next push tries again.
             let builder = thread::Builder::new().name(format!("leasehold-{}", self.name));
             state.has_thread = builder.spawn(|| self.run()).is_ok();
-        } else if state.is_idle {
+        } else if state.is_idle || state.reports.len() == BATCH_SIZE {
             state.is_idle = false;
             drop(state);
             self.not_empty.notify_one();
@@ -136,13 +150,12 @@ impl ReportQueue {
 
     /// Blocks until the queue has a report, and removes the report.
     fn next(&self) -> Report {
-        if let Some(report) = self.state.lock().reports.pop_front() {
-            return report;
+        let mut state = self.state.lock();
+        if state.reports.is_empty() {
+            (state, _) =
+                self.not_empty.wait_timeout(state, self.pause).unwrap_or_else(PoisonError::into_inner);
         }
 
-        thread::sleep(PAUSE);
-
-        let mut state = self.state.lock();
         loop {
             if let Some(report) = state.reports.pop_front() {
                 return report;
@@ -162,12 +175,13 @@ pub(super) fn contain_panic(code: impl FnOnce()) {
 /// Waits until all reports so far have run.
 pub(super) async fn wait_delivered() {
     // Let woken tasks report first, such as the holds just ended by a shutdown.
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(POLL_INTERVAL).await;
 
     let pushed_so_far = QUEUES.map(|queue| (queue, queue.state.lock().pushed));
     for (queue, pushed) in pushed_so_far {
         while queue.finished.load(Ordering::Acquire) < pushed {
-            tokio::time::sleep(PAUSE).await;
+            queue.not_empty.notify_one();
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -182,4 +196,32 @@ pub(super) async fn wait_delivered() {
 /// ```
 pub fn dropped_reports() -> u64 {
     QUEUES.iter().map(|queue| queue.dropped.load(Ordering::Relaxed)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn a_burst_cuts_the_pause_short() {
+        static QUEUE: ReportQueue = ReportQueue::new("test", Duration::from_secs(3_600));
+        let (sender, delivered) = mpsc::channel();
+        let mut backlog = 0;
+
+        for _ in 0..2 * CAPACITY {
+            let sender = sender.clone();
+            QUEUE.push(move || sender.send(()).unwrap_or_default());
+            backlog += 1;
+
+            // Wait for the thread, so that a busy machine can't cause drops.
+            if backlog == CAPACITY / 2 {
+                delivered.recv_timeout(Duration::from_secs(120)).expect("the thread wakes up");
+                backlog -= 1;
+            }
+        }
+
+        assert_eq!(QUEUE.dropped.load(Ordering::Relaxed), 0);
+    }
 }
