@@ -30,7 +30,7 @@ use super::spawner::connect_on_tokio;
 use crate::config::{AuthMethod, Login, ZooKeeperConfig};
 #[cfg(feature = "tls")]
 use crate::connection::tls::{SessionCertificates, TlsSettings};
-use crate::diagnostics;
+use crate::diagnostics::probe;
 use crate::error::{Idempotency, backend_error};
 
 /// The bounds of the silence timeout, a fifth of the TTL, after which the client tries another
@@ -147,7 +147,7 @@ impl Ensemble {
 
         let probe = async |endpoint| {
             sleep(ATTEMPT_DELAY).await;
-            diagnostics::answers(self, endpoint).await
+            probe::answers(self, endpoint).await
         };
         let mut silent: FuturesUnordered<_> = self.endpoints.known().into_iter().map(&probe).collect();
         let mut any_answers = false;

@@ -3,35 +3,26 @@
 //! Uses the four-letter word `srvr`, which servers allow by default, and `mntr` for diverged data.
 
 mod divergence;
+pub(crate) mod probe;
 
 use std::cmp::Reverse;
 use std::time::Duration;
-use std::{fmt, io};
 
 use futures::future::join_all;
-use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoint, Finding, ServerReport, Severity};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use leasehold_core::backend::{Endpoint, Finding, ServerReport, Severity};
 use tokio::time::timeout;
 
 use self::divergence::Mismatches;
+use self::probe::{ServerProbe, no_response_error};
 use crate::connection::ensemble::{Ensemble, Server};
-#[cfg(feature = "tls")]
-use crate::connection::tls::TlsSettings;
 use crate::connection::{CatchUp, survey};
 use crate::error::UNFIT_REMEDY;
-
-/// A real ZooKeeper server sends much less.
-const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
 /// The TTL of the session that makes a test write. The server adjusts it to its own bounds.
 const TEST_WRITE_TTL: Duration = Duration::from_secs(30);
 
-#[cfg(feature = "tls")]
-const WHAT: &str = "check of a server";
-
 pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
-    let report = |endpoint| ServerProbe::new(ensemble, endpoint).server_report(limit);
+    let report = |endpoint| server_report(ServerProbe::new(ensemble, endpoint), limit);
     let mut reports = ensemble.endpoints.reports(limit, report).await;
 
     let is_standalone = |report: &ServerReport| report.role.as_deref() == Some("standalone");
@@ -78,7 +69,7 @@ async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit:
 /// Reads a server's mismatch count and, unless it is zero, checks whether a write raises it.
 async fn check_mismatches(ensemble: &Ensemble, endpoint: &Endpoint, limit: Duration) -> Mismatches {
     let probe = ServerProbe::new(ensemble, endpoint.clone());
-    let before = match probe.mismatch_count(limit).await {
+    let before = match mismatch_count(&probe, limit).await {
         None => return Mismatches::Unknown,
         Some(0) => return Mismatches::Zero,
         Some(count) => count,
@@ -87,7 +78,7 @@ async fn check_mismatches(ensemble: &Ensemble, endpoint: &Endpoint, limit: Durat
     // Read again even if our write fails, because other clients' writes raise the count too.
     let _ = timeout(limit, make_test_write(ensemble, endpoint)).await;
 
-    match probe.mismatch_count(limit).await {
+    match mismatch_count(&probe, limit).await {
         Some(after) if after > before => Mismatches::Rising { before, after },
         _ => Mismatches::Past(before),
     }
@@ -111,86 +102,23 @@ async fn make_test_write(ensemble: &Ensemble, endpoint: &Endpoint) {
     let _ = CatchUp::Quorum.send(&client, "/").await;
 }
 
-/// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
-pub(crate) async fn answers(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
-    ServerProbe::new(ensemble, endpoint).send_command("srvr").await.is_ok()
+async fn server_report(probe: ServerProbe, limit: Duration) -> ServerReport {
+    let mut report = ServerReport::new(probe.endpoint.to_string());
+    let answered = timeout(limit, probe.send_command("srvr")).await;
+    let response = answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}"))));
+
+    match response {
+        Ok(response) => read_srvr(&response, &mut report),
+        Err(error) => report.findings.push(Finding::from_error(error)),
+    }
+    report
 }
 
-struct ServerProbe {
-    endpoint: Endpoint,
-    #[cfg(feature = "tls")]
-    tls_settings: Option<TlsSettings>,
-}
-
-impl ServerProbe {
-    #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    fn new(ensemble: &Ensemble, endpoint: Endpoint) -> Self {
-        Self {
-            endpoint,
-            #[cfg(feature = "tls")]
-            tls_settings: ensemble.tls_settings.clone(),
-        }
+async fn mismatch_count(probe: &ServerProbe, limit: Duration) -> Option<u64> {
+    match timeout(limit, probe.send_command("mntr")).await {
+        Ok(Ok(response)) => divergence::parse_count(&response),
+        Ok(Err(_)) | Err(_) => None,
     }
-
-    async fn server_report(self, limit: Duration) -> ServerReport {
-        let mut report = ServerReport::new(self.endpoint.to_string());
-        let answered = timeout(limit, self.send_command("srvr")).await;
-        let response =
-            answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}"))));
-
-        match response {
-            Ok(response) => read_srvr(&response, &mut report),
-            Err(error) => report.findings.push(Finding::from_error(error)),
-        }
-        report
-    }
-
-    async fn mismatch_count(&self, limit: Duration) -> Option<u64> {
-        match timeout(limit, self.send_command("mntr")).await {
-            Ok(Ok(response)) => divergence::parse_count(&response),
-            Ok(Err(_)) | Err(_) => None,
-        }
-    }
-
-    async fn send_command(&self, command: &str) -> Result<String, BackendError> {
-        let socket = TcpStream::connect(self.endpoint.address()).await.map_err(no_response_error)?;
-
-        #[cfg(feature = "tls")]
-        if let Some(tls_settings) = &self.tls_settings {
-            let stream = tls_settings.connect(WHAT, &self.endpoint, socket).await?;
-            return exchange(stream, command).await.map_err(|error| {
-                let refused = tls_settings.handshake_error(WHAT, &self.endpoint, &error);
-                if refused.kind() == BackendErrorKind::Unavailable {
-                    no_response_error(error)
-                } else {
-                    refused
-                }
-            });
-        }
-
-        match exchange(socket, command).await {
-            // The server may close the connection before reading the command.
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) =>
-            {
-                Ok(String::new())
-            }
-            response => response.map_err(no_response_error),
-        }
-    }
-}
-
-fn no_response_error(why: impl fmt::Display) -> BackendError {
-    BackendError::new(BackendErrorKind::Unavailable, format!("the server does not answer: {why}"))
-}
-
-async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str) -> io::Result<String> {
-    stream.write_all(command.as_bytes()).await?;
-    stream.flush().await?;
-
-    let mut response = Vec::new();
-    stream.take(MAX_RESPONSE_BYTES).read_to_end(&mut response).await?;
-    Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
 fn read_srvr(response: &str, report: &mut ServerReport) {
