@@ -1,4 +1,4 @@
-//! `leasehold cron` under the signals of a deploy, and of the kernel.
+//! `leasehold cron` in a deployment: the example units, and signals from systemd or the kernel.
 
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
@@ -8,6 +8,9 @@ use serde_json::Value;
 use crate::cron::{database, start_replica, stop, wait_for_job};
 use crate::job::{children, send, wait_until};
 use crate::support::{check, wait_for_exit_code, wait_until_exited};
+
+const UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron.service");
+const TEMPLATE_UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron@.service");
 
 /// Runs the command from its input, and exits with 0 at SIGTERM.
 const OBEDIENT: &str = "trap 'exit 0' TERM; echo pid $$; read end; eval $end";
@@ -145,4 +148,13 @@ async fn a_stop_excuses_no_kill() {
 
     assert_eq!(wait_for_end(url, replica).await["failures"], 1);
     assert!(check(url, "schedule ls", 2).await.contains("SIGKILL"));
+}
+
+/// A password file that appears late causes the same exit status as a mistyped option.
+#[test]
+fn the_units_restart_after_any_exit_status() {
+    for unit in [UNIT, TEMPLATE_UNIT] {
+        assert!(unit.contains("\nRestart=always\n"), "{unit}");
+        assert!(!unit.contains("RestartPreventExitStatus"), "{unit}");
+    }
 }
