@@ -1,5 +1,7 @@
 //! `leasehold cron` in a deployment: the example units, and signals from systemd or the kernel.
 
+use std::fs;
+
 use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use rustix::process::Signal;
@@ -7,7 +9,7 @@ use serde_json::Value;
 
 use crate::cron::{database, start_replica, stop, wait_for_job};
 use crate::job::{children, send, wait_until};
-use crate::support::{check, wait_for_exit_code, wait_until_exited};
+use crate::support::{check, spawn_cli, wait_for_exit_code, wait_until_exited};
 
 const UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron.service");
 const TEMPLATE_UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron@.service");
@@ -157,4 +159,40 @@ fn the_units_restart_after_any_exit_status() {
         assert!(unit.contains("\nRestart=always\n"), "{unit}");
         assert!(!unit.contains("RestartPreventExitStatus"), "{unit}");
     }
+}
+
+/// Starts the template unit's command line, expanding its variables the way systemd does.
+async fn start_template_unit(url: &str, options: &str, command: &str) -> Worker {
+    let line = TEMPLATE_UNIT.lines().find(|line| line.starts_with("ExecStart=")).unwrap();
+
+    let mut arguments = Vec::new();
+    for word in line.split(' ').skip(1) {
+        match word {
+            "%i" => arguments.push("job"),
+            "${SCHEDULE}" => arguments.push("0 0 29 2 *"),
+            "${ZONE}" => arguments.push("UTC"),
+            "${COMMAND}" => arguments.push(command),
+            "$OPTIONS" => arguments.extend(options.split_whitespace()),
+            _ => arguments.push(word),
+        }
+    }
+
+    let replica = spawn_cli(url, &arguments);
+    wait_for_job(url, |job| job["replicas"] == 1).await;
+    replica
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_template_unit_runs_a_whole_crontab_line() {
+    let (directory, url) = &database();
+    let folder = directory.path().display();
+    let line = format!("echo report > '{folder}/log' && cp '{folder}/log' '{folder}/uploaded'");
+    let replica = start_template_unit(url, "", &line).await;
+
+    check(url, "schedule run-now job", 0).await;
+    wait_for_job(url, |job| job["last_success"].is_object()).await;
+    stop(replica).await;
+
+    let uploaded = fs::read_to_string(directory.path().join("uploaded")).unwrap();
+    assert_eq!(uploaded, "report\n");
 }
