@@ -92,6 +92,8 @@ pub(crate) struct Arguments {
     /// At SIGTERM, start no further run, and let the command finish within this time. A second
     /// signal stops the command. The supervisor must wait longer, and signal only leasehold
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
+    // The last value wins, so that a job can override the default of its systemd unit.
+    #[arg(overrides_with = "finish")]
     finish: Duration,
     /// Print nothing about the next due time, and the start and the success of runs
     #[arg(short, long)]

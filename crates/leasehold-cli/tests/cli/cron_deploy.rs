@@ -196,3 +196,17 @@ async fn the_template_unit_runs_a_whole_crontab_line() {
     let uploaded = fs::read_to_string(directory.path().join("uploaded")).unwrap();
     assert_eq!(uploaded, "report\n");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_can_override_the_finish_time_of_the_template_unit() {
+    let (_directory, url) = &database();
+    let mut replica = start_template_unit(url, "--finish 1h", OBEDIENT).await;
+    start_run(url, &mut replica).await;
+
+    replica.terminate();
+    replica.expect("leasehold: \"job\": no further run here; waiting up to 1h").await;
+    replica.send("exit 0").await;
+
+    let job = wait_for_end(url, replica).await;
+    assert!(job["last_success"].is_object(), "{job}");
+}
