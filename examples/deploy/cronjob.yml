@@ -23,3 +23,10 @@ spec:
                 - name: JOB
                   valueFrom:
                     fieldRef: { fieldPath: "metadata.labels['batch.kubernetes.io/job-name']" }
+              securityContext: # meets the "restricted" Pod Security Standard
+                runAsNonRoot: true
+                runAsUser: 65534
+                runAsGroup: 65534
+                allowPrivilegeEscalation: false
+                capabilities: { drop: [ALL] }
+                seccompProfile: { type: RuntimeDefault }

@@ -29,3 +29,10 @@ spec:
               valueFrom: { secretKeyRef: { name: coordination, key: url } }
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+          securityContext: # meets the "restricted" Pod Security Standard
+            runAsNonRoot: true
+            runAsUser: 65534
+            runAsGroup: 65534
+            allowPrivilegeEscalation: false
+            capabilities: { drop: [ALL] }
+            seccompProfile: { type: RuntimeDefault }

@@ -18,6 +18,13 @@ spec:
           image: controller:0.1 # your image with the example's program
           env:
             - {name: LEASEHOLD_URL, value: "kubernetes://locks"}
+          securityContext: # meets the "restricted" Pod Security Standard
+            runAsNonRoot: true
+            runAsUser: 65534
+            runAsGroup: 65534
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role

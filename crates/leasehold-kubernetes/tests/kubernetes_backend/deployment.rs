@@ -77,3 +77,21 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
             > 0.0
     );
 }
+
+#[tokio::test]
+#[ignore = "needs kube-apiserver"]
+async fn the_pod_templates_meet_the_restricted_security_standard() {
+    let place = Place::new().await;
+    place.servers.retire();
+    let api = place.api();
+
+    // `enforce` only applies to Pods, whereas `warn` also checks the templates of workloads.
+    api.kubectl(&["label", "namespace", "default", "pod-security.kubernetes.io/warn=restricted"]).await;
+
+    let manifests =
+        ["deploy/controller.yaml", "../../examples/deploy/leader.yml", "../../examples/deploy/cronjob.yml"];
+    for manifest in manifests {
+        let path = format!("{}/{manifest}", env!("CARGO_MANIFEST_DIR"));
+        api.kubectl(&["apply", "--dry-run=server", "--warnings-as-errors", "--filename", &path]).await;
+    }
+}
