@@ -98,8 +98,9 @@ pub enum ErrorKind {
 
 /// The error of a failed operation, with its kind, lock name and backend.
 ///
-/// `Display` prints a single line without the source. Follow [`std::error::Error::source`] for the
-/// underlying causes.
+/// `Display` prints a single line that explains the failure. When a backend fails, the original
+/// error is usually available through [`std::error::Error::source`] so that you can downcast it,
+/// and its text may repeat part of that line.
 #[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,

@@ -62,7 +62,7 @@ impl ForeignPath {
 
         let key_path = KeyPath::verbatim(coordinator.namespace(), layout, path).map_err(|cause| {
             let error = Error::new(ErrorKind::InvalidName, OPERATION, cause.to_string());
-            error.with_name(path.clone()).with_backend(coordinator.backend_name()).with_source(cause)
+            error.with_name(path.clone()).with_backend(coordinator.backend_name())
         })?;
         Ok(KeyHandle::at_path(coordinator.clone(), path.clone(), key_path))
     }
@@ -120,6 +120,7 @@ mod tests {
 
         let refused = at(ClientLayout::EtcdV3, "leasehold/x").mutex().unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::InvalidName);
+        assert!(std::error::Error::source(&refused).is_none(), "a source would repeat the reason");
         assert!(at(ClientLayout::EtcdV3, "/app/lock").mutex().is_ok());
     }
 

@@ -65,9 +65,7 @@ impl KeyHandle {
     /// # Errors
     /// [`ErrorKind::InvalidName`]
     pub(crate) fn path(&self, operation: &'static str) -> Result<KeyPath, Error> {
-        self.path.clone().map_err(|error| {
-            self.error(ErrorKind::InvalidName, operation, &error.to_string()).with_source(error)
-        })
+        self.path.clone().map_err(|error| self.error(ErrorKind::InvalidName, operation, &error.to_string()))
     }
 
     /// Builds the request for the engine.

@@ -122,7 +122,7 @@ impl LibraryThread {
 
         let handle = self.start().map_err(|error| {
             let detail = format!("the thread {} could not be started: {error}", self.name);
-            Error::new(ErrorKind::DriverGone, "connect", detail).with_source(error)
+            Error::new(ErrorKind::DriverGone, "connect", detail)
         })?;
         *started = Some(handle.clone());
         Ok(handle)

@@ -17,7 +17,7 @@ pub(super) async fn bad_names_are_refused(fixture: MutexFixture) {
         ] {
             assert_eq!(error.kind(), ErrorKind::InvalidName);
             assert_eq!((error.name(), error.backend()), (Some(bad), Some(fixture.service.name())));
-            assert!(std::error::Error::source(&error).is_some(), "the error has the reason as its source");
+            assert!(std::error::Error::source(&error).is_none(), "a source would repeat the reason");
         }
     }
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());

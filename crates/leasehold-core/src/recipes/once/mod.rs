@@ -452,7 +452,7 @@ impl Once {
         let path_of = |name: &str, what: &str| {
             KeyPath::new(namespace, KeyKind::Once, name).map_err(|error| {
                 let detail = format!("{what}: {error}");
-                self.key.error(ErrorKind::InvalidName, operation, &detail).with_source(error)
+                self.key.error(ErrorKind::InvalidName, operation, &detail)
             })
         };
 
