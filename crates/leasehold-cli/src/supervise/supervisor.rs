@@ -395,7 +395,9 @@ fn describe_end(end: &JobEnd) -> &'static str {
     if end.is_out_of_reach {
         "a process of the command could not be killed, and ran to its end"
     } else if end.is_expired {
-        "the command was ended by the watchdog"
+        // Don't name the watchdog: it shares its deadline with this process, so it often gets there
+        // first even in an ordinary outage.
+        "the command was killed"
     } else {
         "the command was ended"
     }

@@ -108,7 +108,7 @@ async fn the_kill_fails_a_run_of_cron_although_the_session_is_alive() {
 
     let listed = wait_for_job(url, |job| job["failures"] == 1).await;
     let error = listed["last_failure"]["error"].as_str().unwrap();
-    assert!(error.contains("was lost") && error.contains("ended by the watchdog"), "{error}");
+    assert!(error.contains("was lost") && error.contains("the command was killed"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

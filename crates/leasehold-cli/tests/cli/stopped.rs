@@ -35,7 +35,7 @@ const LOCKS: [&str; 6] = [
 const SINGLE_KEY: &str = "run --layout redis-py --path key";
 
 /// Checks that `run` exits as after a loss, and returns its last message.
-async fn expect_loss(run: &mut Worker) -> String {
+pub(crate) async fn expect_loss(run: &mut Worker) -> String {
     let mut last_line = String::new();
     while let Some(line) = run.line().await {
         last_line = line;
@@ -48,7 +48,7 @@ async fn expect_loss(run: &mut Worker) -> String {
 /// Checks that `run` reports a loss with a kill by the watchdog, and returns the message.
 pub(crate) async fn expect_reported_kill(run: &mut Worker) -> String {
     let message = expect_loss(run).await;
-    assert!(message.ends_with("the command was ended by the watchdog"), "{message}");
+    assert!(message.ends_with("the command was killed"), "{message}");
     message
 }
 
@@ -154,7 +154,7 @@ async fn a_command_that_has_exited_during_the_stop_is_not_reported_as_killed() {
     run.resume();
 
     let message = expect_loss(&mut run).await;
-    assert!(!message.contains("watchdog"), "{message}");
+    assert!(!message.contains("killed"), "{message}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -183,7 +183,7 @@ async fn a_stopped_command_is_killed_at_the_deadline_and_fg_reports_it() {
     assert_eq!(text(&next.stdout), "mine\n", "{}", text(&next.stderr));
     shell.type_line("fg");
     shell.expect("\"a\" was lost");
-    shell.expect("the command was ended by the watchdog");
+    shell.expect("the command was killed");
     let (status, before) = shell.status();
     assert_eq!((status, before.contains("got-")), (74, false), "{before}");
 }
