@@ -193,6 +193,13 @@ impl KeyKind {
         matches!(self, KeyKind::Group | KeyKind::Election)
     }
 
+    /// Returns `true` if readers and writers share the queues of this kind. Every waiter in such a
+    /// queue views all of it, even a writer.
+    #[doc(hidden)]
+    pub fn has_readers(self) -> bool {
+        matches!(self, KeyKind::RwLock)
+    }
+
     /// Returns `true` if a session enters as many queues of this kind as the backend accepts.
     ///
     /// A backend that limits the entries of a session must keep some room for the remaining kinds.

@@ -18,7 +18,7 @@ use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
+    KeyKind, KeyPath, Mode, NewEntry, Queue, QueueScope, UpdateEntry, UpdateEntryOutcome, VisitContenders,
     WaitOutcome, WatchTarget, WithdrawOutcome,
 };
 use tokio::time::timeout;
@@ -64,7 +64,10 @@ impl EtcdQueue {
         head_waiters: Arc<HeadWaiters>,
     ) -> Self {
         let is_foreign = path.foreign_layout().is_some();
-        let chooser = WaitChooser::new(head_waiters.load.clone(), context.replica_limit, is_foreign);
+        let has_readers = path.native_kind().is_some_and(KeyKind::has_readers);
+        let replica_limit = if has_readers { usize::MAX } else { context.replica_limit };
+
+        let chooser = WaitChooser::new(head_waiters.load.clone(), replica_limit, is_foreign);
         Self { context, path, replica_task, head_waiters, chooser }
     }
 

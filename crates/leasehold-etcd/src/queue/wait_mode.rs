@@ -12,6 +12,9 @@
 //! A queue is *long* above the replica limit per handle of this session, because the handles share
 //! the replica. It is short again at half of this length, so the choice does not oscillate.
 //!
+//! The queue of a read/write lock never counts as long. Its writers wait on the replica anyway, and
+//! asking for a notification would make every reader list the queue when it releases.
+//!
 //! Every way is safe for a queue of any length. So the shared estimates need no synchronisation.
 
 use std::sync::Arc;

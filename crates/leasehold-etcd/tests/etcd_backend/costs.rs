@@ -5,10 +5,11 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use etcd_client::WatchOptions;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use leasehold_core::Coordinator;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, NewEntry, QueueScope,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, KeyKind, KeyPath, Namespace, NewEntry,
+    QueueScope,
 };
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_fixtures::{patient_builder, until};
@@ -60,6 +61,23 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     assert!(received(&after, "Watch") <= 1 + 2 * long_holds);
     // The session also reads the format version, and a slow request causes probes.
     assert!(listings(&after) <= 2 + delays, "{} listings, {delays} delays", listings(&after));
+}
+
+#[tokio::test]
+async fn a_writer_behind_many_readers_does_not_ask_for_a_notification() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let for_readers = coordinator(&server.endpoint()).await.rw_lock("a");
+    let _readers = try_join_all((0..50).map(|_| for_readers.read())).await.unwrap();
+    let session = open(&server.endpoint(), TTL).await;
+    let path = KeyPath::new(&Namespace::default(), KeyKind::RwLock, "a").unwrap();
+    let queue = session.queue(&path);
+
+    enqueue(&*queue, &AttemptIds::new().unwrap()).await;
+
+    // With this flag, each reader's release would cost a listing of the whole queue.
+    let flag = admin(&server).await.get(format!("{path}!notify"), None).await.unwrap();
+    assert_eq!(flag.count(), 0);
+    assert_eq!(queue.entries().await.unwrap().len(), 51);
 }
 
 #[tokio::test]
