@@ -19,11 +19,17 @@
 //! 4. **Writers don't starve.** A reader with an extra place joins the end of the queue like any
 //!    other. It can overtake a writer that is still waiting locally, but it never takes a place
 //!    that this writer is waiting for.
-//! 5. **The budget grants nothing.** As with the places, a bug here can't produce two holders.
+//! 5. **Extra places don't undo the backpressure.** A reader only asks for one while the lock is
+//!    contended, not when the service is merely slow. It then needs one of 128 *turns* to enqueue,
+//!    so other locks never find a thousand requests ahead of theirs. The turn is passed on as soon
+//!    as the entry starts waiting, which depends on the service but not on any holder.
+//! 6. **The budget grants nothing.** As with the places, a bug here can't produce two holders.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::contract::key_path::KeyPath;
+use crate::engine::queue_places::{Admission, QueuePlaces};
 
 /// Slightly less than a ZooKeeper session can hold. It applies to every backend, so that an
 /// application behaves the same in its tests as in production.
@@ -36,12 +42,15 @@ const ENTRY_NAME_BYTES: usize = 92;
 #[derive(Default)]
 pub(crate) struct EntryBudget {
     charged_bytes: AtomicUsize,
+    /// Turns are handed out like a lock's places, so that callers with timeouts don't starve.
+    turns: Arc<QueuePlaces>,
 }
 
 /// An acquisition's share of the budget, which is returned on drop.
 pub(crate) struct Charge<'a> {
     budget: &'a EntryBudget,
     bytes: usize,
+    is_extra: bool,
 }
 
 impl EntryBudget {
@@ -49,7 +58,7 @@ impl EntryBudget {
     pub(crate) fn charge(&self, path: &KeyPath) -> Charge<'_> {
         let bytes = entry_bytes(path);
         self.charged_bytes.fetch_add(bytes, Relaxed);
-        Charge { budget: self, bytes }
+        Charge { budget: self, bytes, is_extra: false }
     }
 
     /// Charges for an extra place in the queue at `path`, or returns `None` if it doesn't fit.
@@ -61,7 +70,18 @@ impl EntryBudget {
         };
 
         self.charged_bytes.fetch_update(Relaxed, Relaxed, add).ok()?;
-        Some(Charge { budget: self, bytes })
+        Some(Charge { budget: self, bytes, is_extra: true })
+    }
+
+    /// Asks for a turn to enqueue, on behalf of a reader with an extra place.
+    pub(crate) fn request_turn(&self) -> Admission {
+        self.turns.request()
+    }
+}
+
+impl Charge<'_> {
+    pub(crate) fn is_extra(&self) -> bool {
+        self.is_extra
     }
 }
 

@@ -34,7 +34,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::{Notify, oneshot};
-use tokio::time::Instant;
 
 use crate::util::sync::Mutex;
 
@@ -52,8 +51,6 @@ pub(crate) struct QueuePlaces {
 struct State {
     taken: usize,
     blocked: usize,
-    /// The last time that a place stopped being blocked.
-    unblocked_at: Option<Instant>,
     /// The places that the current backlog has wasted.
     wasted: usize,
     /// The local waiters by their numbers, oldest first. Empty unless all places are taken.
@@ -107,12 +104,6 @@ impl QueuePlaces {
         }
     }
 
-    /// Returns `true` if any place has been blocked at some point after `time`.
-    pub(crate) fn was_blocked_since(&self, time: Instant) -> bool {
-        let state = self.state.lock();
-        state.blocked > 0 || state.unblocked_at.is_some_and(|unblocked_at| unblocked_at > time)
-    }
-
     /// Gives a dropped place to a local waiter, or frees it.
     fn pass_on(self: &Arc<Self>, is_wasted: bool) {
         let mut state = self.state.lock();
@@ -151,17 +142,13 @@ impl QueuePlace {
     }
 
     pub(crate) fn mark_unblocked(&mut self) {
-        if !self.is_blocked {
-            return;
+        if self.is_blocked {
+            self.is_blocked = false;
+            self.places.state.lock().blocked -= 1;
         }
-        self.is_blocked = false;
-
-        let mut state = self.places.state.lock();
-        state.blocked -= 1;
-        state.unblocked_at = Some(Instant::now());
     }
 
-    pub(crate) fn free_after_grant(mut self) {
+    pub(crate) fn free_after_use(mut self) {
         self.is_wasted_if_dropped = false;
     }
 }

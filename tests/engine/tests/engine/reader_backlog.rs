@@ -126,12 +126,12 @@ async fn the_budget_is_returned_after_cancellations_timeouts_and_a_lost_session(
 
 #[tokio::test(start_paused = true)]
 async fn holders_keep_the_budget_but_do_not_block_nested_locks() {
-    let (service, [node]) = service_with_nodes().await;
+    let (_service, [node]) = service_with_nodes().await;
     let outer = node.rw_lock("outer");
     let inner = node.rw_lock("inner");
-    inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
-    let _guards = soon(try_join_all((0..BACKLOG).map(|_| outer.read()))).await.unwrap();
-    service.clear_on_call();
+    let writer = outer.write().await.unwrap();
+    let reading = soon(try_join_all((0..BACKLOG).map(|_| outer.read())));
+    let _guards = tokio::try_join!(reading, writer.with(|_held| sleep(millis(10)))).unwrap();
 
     assert_eq!(room_for_readers(&node, "inner").await, PLACES);
 
@@ -155,4 +155,18 @@ async fn a_timeout_before_the_enqueue_is_busy_unless_the_service_is_silent() {
             assert_eq!(outcome.unwrap_err().kind(), expected);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_of_readers_does_not_crowd_out_other_locks() {
+    let (service, [node]) = service_with_nodes().await;
+    let lock = node.rw_lock("one");
+    let _writer = lock.write().await.unwrap();
+    let _queued = spawn_readers(&lock, PLACES, Duration::MAX).await;
+
+    // At 32 requests at a time, the whole backlog takes 9 s to enqueue.
+    inject(&service, Operation::Enqueue, Fault::Delay(millis(300)));
+    let _backlog = spawn_readers(&lock, BACKLOG, Duration::MAX).await;
+
+    node.mutex("unrelated").try_lock_for(secs(2)).await.unwrap().release().await.unwrap();
 }

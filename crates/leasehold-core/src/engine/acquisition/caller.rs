@@ -17,9 +17,8 @@
 //! 6. **A caller without a [place](crate::engine::queue_places) is `Waiting`** once an entry ahead
 //!    waits for contenders. The phase lasts through its first enqueue. In a backlog with equal
 //!    timeouts, each caller gets its place just before its deadline, and this is no outage.
-//! 7. **The same goes for a reader with an [extra place](crate::engine::entry_budget)**, whose
-//!    enqueue may be stuck behind a thousand others. If its first attempt times out, it counts as
-//!    `Waiting` if any of the lock's own places was blocked in the meantime.
+//! 7. **That is also when a reader asks for an [extra place](crate::engine::entry_budget).** If it
+//!    gets one, it gives up its ticket and waits for a turn to enqueue instead.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -61,10 +60,9 @@ pub(super) struct Caller<'a> {
     /// `None` once the caller has its result.
     reply: Option<oneshot::Sender<AcquireResult>>,
     phase: Phase,
-    /// Dropped at the grant, or with the task.
+    /// Dropped at the grant, or with the task. For a reader with an extra place, this is its turn
+    /// to enqueue, which it only keeps until its entry starts waiting.
     place: Option<QueuePlace>,
-    /// The lock's own places, during the first attempt of a reader that took an extra place.
-    bypassed_places: Option<Arc<QueuePlaces>>,
     /// Dropped with the task, after the last withdrawal.
     charge: Option<Charge<'a>>,
     /// The latest attempt.
@@ -112,7 +110,6 @@ impl<'a> Caller<'a> {
             reply: Some(reply),
             phase: Phase::Enqueuing,
             place: None,
-            bypassed_places: None,
             charge: None,
             attempt: None,
             last_error: None,
@@ -149,29 +146,16 @@ impl<'a> Caller<'a> {
         let needs_place = !self.is_try() && request.options.rule.excludes();
         if needs_place {
             let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::default);
-            match places.request() {
-                Admission::Placed(place) => self.place = Some(place),
+            self.place = match places.request() {
+                Admission::Placed(place) => Some(place),
                 // Boxed, because this rarely used future would enlarge every acquisition task.
-                Admission::Waiting(ticket) => Box::pin(self.bypass_or_wait(places, ticket)).await,
-            }
+                Admission::Waiting(ticket) => Box::pin(self.wait_locally(&places, ticket)).await,
+            };
         }
 
+        // An extra place has already been charged for.
         if self.charge.is_none() {
             self.charge = Some(engine.entry_budget.charge(&request.path));
-        }
-    }
-
-    /// Takes an extra place if the caller is a reader and the budget allows it. Otherwise waits for
-    /// one of the lock's own places.
-    async fn bypass_or_wait(&mut self, places: Arc<QueuePlaces>, ticket: Ticket) {
-        let Acquisition { engine, request, .. } = self.acquisition;
-        if request.options.mode == Mode::Shared {
-            self.charge = engine.entry_budget.try_charge_extra(&request.path);
-        }
-
-        match self.charge {
-            Some(_) => self.bypassed_places = Some(places),
-            None => self.place = self.wait_locally(&places, ticket).await,
         }
     }
 
@@ -181,7 +165,15 @@ impl<'a> Caller<'a> {
         loop {
             tokio::select! {
                 biased;
-                () = places.wait_blocked(), if self.phase != Phase::Waiting => self.begin_waiting(),
+                () = places.wait_blocked(), if self.phase != Phase::Waiting => {
+                    self.begin_waiting();
+
+                    match self.request_extra_place() {
+                        Some(Admission::Placed(turn)) => return Some(turn),
+                        Some(Admission::Waiting(for_turn)) => ticket = for_turn,
+                        None => {}
+                    }
+                }
                 stop = self.wait_stopped() => {
                     self.respond_to_stop(stop);
                     return None;
@@ -191,10 +183,23 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Frees the place of a granted entry.
+    /// Takes an extra place and asks for a turn to enqueue. Returns `None` if the caller is not a
+    /// reader, or if the budget is used up.
+    fn request_extra_place(&mut self) -> Option<Admission> {
+        let Acquisition { engine, request, .. } = self.acquisition;
+        if request.options.mode != Mode::Shared {
+            return None;
+        }
+
+        let charge = engine.entry_budget.try_charge_extra(&request.path)?;
+        self.charge = Some(charge);
+        Some(engine.entry_budget.request_turn())
+    }
+
+    /// Frees the place once it has served its purpose.
     pub(super) fn free_place(&mut self) {
         if let Some(place) = self.place.take() {
-            place.free_after_grant();
+            place.free_after_use();
         }
     }
 
@@ -236,7 +241,6 @@ impl<'a> Caller<'a> {
     /// Ends an attempt without a grant.
     pub(super) fn end_attempt(&mut self) {
         self.deadline.resume();
-        self.bypassed_places = None;
         if let Some(place) = &mut self.place {
             place.mark_unblocked();
         }
@@ -252,7 +256,9 @@ impl<'a> Caller<'a> {
         if let Some(stall) = &mut self.stall {
             stall.end();
         }
-        if let Some(place) = &mut self.place {
+        if self.charge.as_ref().is_some_and(Charge::is_extra) {
+            self.free_place();
+        } else if let Some(place) = &mut self.place {
             place.mark_blocked();
         }
         self.set_waiting_flag(true);
@@ -348,13 +354,6 @@ impl<'a> Caller<'a> {
     }
 
     fn respond_to_stop(&mut self, stop: Stop) {
-        if self.phase == Phase::Enqueuing
-            && let Some(places) = &self.bypassed_places
-            && places.was_blocked_since(self.since)
-        {
-            self.phase = Phase::Waiting;
-        }
-
         let last_error = self.last_error.take();
         match stop {
             Stop::Cancelled => self.send(AcquireOutcome::Cancelled, Ok(None)),

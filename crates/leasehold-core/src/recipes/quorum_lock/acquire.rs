@@ -157,7 +157,7 @@ impl<'a> QuorumAcquire<'a> {
     async fn retry_until_acquired(&mut self) -> Result<CompositeGuard, Error> {
         let mut place = self.wait_for_place().await?;
         let guard = self.run_rounds(&mut place).await?;
-        place.free_after_grant();
+        place.free_after_use();
         Ok(guard)
     }
 
