@@ -20,6 +20,7 @@ use std::thread;
 use futures_util::future::FutureExt;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::error::{Error, ErrorKind};
 use crate::observability::mark_library_thread;
@@ -91,6 +92,12 @@ impl Driver {
             Some(poll_hook) => self.handle.spawn(poll_hook.clone().wrap(task)),
             None => self.handle.spawn(task),
         }
+    }
+
+    /// Returns the time on this runtime's clock, which can differ from the caller's in a test.
+    pub(crate) fn now(&self) -> Instant {
+        let _context = self.handle.enter();
+        Instant::now()
     }
 
     pub(crate) fn poll_hook(&self) -> Option<&PollHook> {

@@ -99,14 +99,14 @@ enum Stop {
 impl<'a> Caller<'a> {
     pub(super) fn new(acquisition: &'a Acquisition, reply: oneshot::Sender<AcquireResult>) -> Self {
         let options = acquisition.options();
-        let now = Instant::now();
+        let start = acquisition.called_at.unwrap_or_else(Instant::now);
         let stall =
             if options.is_persistent { Some(Box::new(Stall::new(&acquisition.engine))) } else { None };
 
         Self {
             acquisition,
-            since: options.waiting_since.unwrap_or(now),
-            deadline: CallerDeadline::new(now, options.timeout, acquisition.engine.request_timeout),
+            since: options.waiting_since.unwrap_or(start),
+            deadline: CallerDeadline::new(start, options.timeout, acquisition.engine.request_timeout),
             reply: Some(reply),
             phase: Phase::Enqueuing,
             place: None,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tokio::time::Instant;
+
 use super::request::{AcquireOptions, AcquireRequest};
 use crate::contract::backend_error::BackendError;
 use crate::contract::fencing_token::FencingToken;
@@ -11,11 +13,14 @@ use crate::engine::queue_entry::QueueEntry;
 use crate::engine::{Engine, LiveSession};
 use crate::error::{Error, ErrorKind};
 use crate::observability::{Reporter, Span};
+use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A request, with the engine that serves it. All attempts share this value.
 pub(super) struct Acquisition {
     pub(super) engine: Arc<Engine>,
     pub(super) request: AcquireRequest,
+    /// The time of the call, if the caller specified a timeout.
+    pub(super) called_at: Option<Instant>,
     span: Span,
 }
 
@@ -24,7 +29,12 @@ impl Acquisition {
     pub(super) fn new(engine: &Arc<Engine>, request: AcquireRequest) -> Self {
         let reporter = Reporter::new(request.name.clone(), &request.path, engine.origin());
         let span = Span::acquisition(&reporter, request.options.operation);
-        Self { engine: engine.clone(), request, span }
+
+        let called_at = match request.options.timeout {
+            AcquireTimeout::After(_) => Some(engine.driver.now()),
+            AcquireTimeout::Immediate | AcquireTimeout::Never => None,
+        };
+        Self { engine: engine.clone(), request, called_at, span }
     }
 
     pub(super) fn options(&self) -> &AcquireOptions {

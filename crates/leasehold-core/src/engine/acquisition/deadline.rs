@@ -2,7 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. The deadline counts from the call, and covers all attempts.
+//! 1. The deadline counts from the call, and covers all attempts. If it counted from the start of
+//!    the task, an overloaded driver would keep working for calls that are long overdue.
 //! 2. **[`AcquireTimeout::Immediate`] has no time of its own**, and gets the request timeout. This
 //!    deadline is *suspended* during the first requests, which the [window](crate::engine::window)
 //!    and the backend bound. The deadline runs again after an error, before a wait for contenders
