@@ -1,11 +1,11 @@
-//! `leasehold doctor` on a ZooKeeper ensemble in which one server really has different data.
+//! `leasehold doctor` on a ZooKeeper server whose data really is wrong.
 
 use leasehold::zookeeper::zookeeper_client::{Acls, Client, CreateMode};
 use leasehold_fixtures::corrupt_logged_value;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use leasehold_testkit::soon;
 
-use crate::doctor::run_doctor;
+use crate::doctor::{count, run_doctor};
 use crate::support::TEST_TIMEOUT;
 
 const NODE: &str = "/diverged";
@@ -66,4 +66,20 @@ async fn doctor_fails_only_while_the_mismatch_count_rises() {
         .config_line("localSessionsEnabled=true")
         .config_line("localSessionsUpgradingEnabled=true");
     check_divergence(local_sessions).await;
+}
+
+#[tokio::test]
+async fn doctor_fails_for_a_damaged_standalone_server() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let url = format!("zookeeper://{}/doctor?connect_timeout=20s&request_timeout=20s", server.endpoint());
+    let writer = connect(&server).await;
+    writer.create(NODE, VALUE, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+
+    server.kill().await;
+    corrupt_logged_value(&server.dir().join("data"), VALUE);
+    server.restart().await;
+    let (findings, status) = run_doctor(&url, &[]).await;
+
+    assert_eq!(status, Some(70), "{findings:?}");
+    assert_eq!(count(&findings, "server", "problem", "differs from its own log"), 1, "{findings:?}");
 }

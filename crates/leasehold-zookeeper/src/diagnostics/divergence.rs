@@ -32,6 +32,8 @@ pub(super) enum Mismatches {
     Zero,
     /// The count did not rise, or could not be read a second time.
     Past(u64),
+    /// A standalone server never resyncs, and its count doesn't rise even if its data is damaged.
+    Standalone(u64),
     Rising {
         before: u64,
         after: u64,
@@ -39,6 +41,17 @@ pub(super) enum Mismatches {
 }
 
 impl Mismatches {
+    /// Classifies the counts that a server reported before and after a write.
+    pub(super) fn new(role: Option<&str>, before: Option<u64>, after: Option<u64>) -> Self {
+        match (before, after) {
+            (None, _) => Self::Unknown,
+            (Some(count @ 1..), _) if role == Some("standalone") => Self::Standalone(count),
+            (Some(before), Some(after)) if after > before => Self::Rising { before, after },
+            (Some(0), _) => Self::Zero,
+            (Some(count), _) => Self::Past(count),
+        }
+    }
+
     pub(super) fn finding(self) -> Option<Finding> {
         let finding = match self {
             Self::Zero => return None,
@@ -55,6 +68,11 @@ impl Mismatches {
                 ),
                 format!("watch whether the count rises; {ADVICE}"),
             ),
+            Self::Standalone(count) => Finding::new(
+                Severity::Problem,
+                format!("the server's data differs from its own log ({METRIC} is {count})"),
+                "keep its data, because no other server has a copy; check the disk, and raise the epoch if you restore a backup",
+            ),
             Self::Rising { before, after } => Finding::new(
                 Severity::Problem,
                 format!(
@@ -70,6 +88,24 @@ impl Mismatches {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_of_an_ensemble_only_has_a_problem_if_its_count_rises() {
+        for (role, before, after, expected) in [
+            ("follower", Some(0), Some(0), None),
+            ("follower", Some(0), Some(1), Some(Severity::Problem)),
+            ("follower", Some(7), Some(9), Some(Severity::Problem)),
+            ("follower", Some(7), Some(7), Some(Severity::Warning)),
+            ("follower", Some(7), None, Some(Severity::Warning)),
+            ("follower", None, None, Some(Severity::Note)),
+            ("standalone", Some(0), Some(0), None),
+            ("standalone", Some(7), Some(7), Some(Severity::Problem)),
+        ] {
+            let finding = Mismatches::new(Some(role), before, after).finding();
+
+            assert_eq!(finding.map(|finding| finding.severity), expected, "{role}: {before:?}, {after:?}");
+        }
+    }
 
     #[test]
     fn mntr_responses_are_parsed() {

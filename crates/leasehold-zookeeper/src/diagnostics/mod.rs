@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use self::divergence::Mismatches;
 use self::probe::{ServerProbe, no_response_error};
+use crate::config::AuthMethod;
 use crate::connection::ensemble::{Ensemble, Server};
 use crate::connection::{CatchUp, survey};
 use crate::error::UNFIT_REMEDY;
@@ -50,55 +51,63 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
 /// Asks each server with a supported version for its digest mismatches, and adds the findings.
 async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit: Duration) {
     let endpoints = ensemble.endpoints.known();
-    let endpoints = &endpoints;
-    let supported = reports
-        .iter_mut()
-        .filter(|report| report.version.as_deref().is_some_and(|version| !is_too_old(version)));
+    let mut checked = Vec::new();
+    let mut probes = Vec::new();
+    for report in reports {
+        let is_supported = report.version.as_deref().is_some_and(|version| !is_too_old(version));
+        if !is_supported {
+            continue;
+        }
 
-    let checks = supported.map(|report| async move {
-        let endpoint = endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint);
-        let mismatches = match endpoint {
-            Some(endpoint) => check_mismatches(ensemble, endpoint, limit).await,
-            None => Mismatches::Unknown,
-        };
-        report.findings.extend(mismatches.finding());
-    });
-    join_all(checks).await;
-}
+        match endpoints.iter().find(|endpoint| endpoint.to_string() == report.endpoint) {
+            Some(endpoint) => {
+                probes.push(ServerProbe::new(ensemble, endpoint.clone()));
+                checked.push(report);
+            }
+            None => report.findings.extend(Mismatches::Unknown.finding()),
+        }
+    }
 
-/// Reads a server's mismatch count and, unless it is zero, checks whether a write raises it.
-async fn check_mismatches(ensemble: &Ensemble, endpoint: &Endpoint, limit: Duration) -> Mismatches {
-    let probe = ServerProbe::new(ensemble, endpoint.clone());
-    let before = match mismatch_count(&probe, limit).await {
-        None => return Mismatches::Unknown,
-        Some(0) => return Mismatches::Zero,
-        Some(count) => count,
+    let read_counts = || join_all(probes.iter().map(|probe| mismatch_count(probe, limit)));
+    let before = read_counts().await;
+
+    // Test every server, because a diverged leader only raises the counts of its followers.
+    let has_mismatches = before.iter().flatten().any(|count| *count > 0);
+    let after = if has_mismatches {
+        // Even if our writes fail, those of other clients raise the counts.
+        join_all(probes.iter().map(|probe| timeout(limit, make_test_write(ensemble, &probe.endpoint)))).await;
+        read_counts().await
+    } else {
+        before.clone()
     };
 
-    // Read again even if our write fails, because other clients' writes raise the count too.
-    let _ = timeout(limit, make_test_write(ensemble, endpoint)).await;
-
-    match mismatch_count(&probe, limit).await {
-        Some(after) if after > before => Mismatches::Rising { before, after },
-        _ => Mismatches::Past(before),
+    for (index, report) in checked.into_iter().enumerate() {
+        let mismatches = Mismatches::new(report.role.as_deref(), before[index], after[index]);
+        report.findings.extend(mismatches.finding());
     }
 }
 
 /// Tries to make the server apply a transaction that changes no node.
 async fn make_test_write(ensemble: &Ensemble, endpoint: &Endpoint) {
-    // Opening a session is already a transaction, and it needs no credentials.
-    let mut anonymous = ensemble.clone();
-    anonymous.config.login = None;
-    let Ok(settings) = anonymous.client_settings(String::new()).await else { return };
-
-    let server = if ensemble.has_tls() {
+    let server = &if ensemble.has_tls() {
         Server::TlsName(endpoint.host().clone())
     } else {
         Server::Address(endpoint.address())
     };
-    let Some(client) = survey::open(&settings, &server, TEST_WRITE_TTL).await else { return };
+    let connect = |password| async move {
+        let settings = ensemble.client_settings(password).await?;
+        let client = survey::open(&settings, server, TEST_WRITE_TTL).await;
+        client.ok_or_else(|| no_response_error("no session could be opened"))
+    };
 
-    // With `localSessionsEnabled`, it takes an explicit transaction. A rejected one counts too.
+    // The digest scheme accepts any password, so `log_in` could adopt a new one prematurely.
+    let connected = match &ensemble.config.login {
+        Some(login) if !matches!(login.method, AuthMethod::Digest) => login.password.log_in(connect).await,
+        _ => connect(String::new()).await,
+    };
+    let Ok(client) = connected else { return };
+
+    // This needs no permissions, because a rejected transaction is logged and compared too.
     let _ = CatchUp::Quorum.send(&client, "/").await;
 }
 
