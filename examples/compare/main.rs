@@ -61,10 +61,8 @@ fn print_table(rows: &[Measurement]) {
     line("T, ms", &|row| millis(row.last_grant));
     line("L = N/T, grants/s", &|row| format!("{:.0}", row.throughput));
 
-    line("FIFO", &|row| yes(row.capabilities.fifo));
     line("tokens safe in a failover", &|row| yes(row.capabilities.durable_tokens));
     line("safe deadline", &|row| yes(row.capabilities.safe_deadline));
-    line("conditional writes", &|row| yes(row.capabilities.conditional_writes));
 }
 
 fn print_legend(options: &Options, rows: &[Measurement]) {
@@ -84,11 +82,9 @@ L = N/T: N = {workers} nodes ask for the lock at once. T is the time until the l
 
     println!(
         "
-FIFO: waiters are granted in the order of their requests.
 tokens safe in a failover: fencing tokens keep increasing after a restart or a failover.
   With NO, a new holder can get an old token, and a resource cannot tell the holders apart.
 safe deadline: the service never hands a lock on before the holder's own deadline.
-  With NO, two holders can overlap, for example after a jump of the server's clock.
-conditional writes: the service can refuse a register write of a former holder."
+  With NO, two holders can overlap, for example after a jump of the server's clock."
     );
 }

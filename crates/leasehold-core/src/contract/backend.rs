@@ -173,10 +173,6 @@ pub struct Capabilities {
     /// except for the server bugs listed in the backend's documentation. A backend that can prove
     /// the death of a process may free its locks at once.
     pub safe_deadline: bool,
-    /// `true` if contenders are granted in the order in which the service received them.
-    pub fifo: bool,
-    /// `true` if the service can make a register write conditional on an attempt still holding.
-    pub conditional_writes: bool,
     /// `true` if only a client with the right to write can cause a notification. Otherwise the
     /// engine checks a lasting grant against the service, if the grant rests on notifications.
     pub trusted_notifications: bool,
@@ -214,8 +210,6 @@ impl Capabilities {
         Self {
             durable_tokens: true,
             safe_deadline: true,
-            fifo: true,
-            conditional_writes: true,
             trusted_notifications: true,
             fresh_reads: true,
             min_ttl,

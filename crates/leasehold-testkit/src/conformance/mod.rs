@@ -22,8 +22,6 @@
 //!
 //! A skipped case never counts as passed. It is listed as ignored, with one of these reasons:
 //!
-//! * The backend does not [declare](leasehold_core::backend::Capabilities) the tested capability.
-//!   Another case then checks that the backend refuses the operation.
 //! * The case does not apply to a recipe that is [used as a mutex](crate::mutex).
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   at most *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on
@@ -83,7 +81,7 @@ use leasehold_core::backend::LockBackend;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::contract::TestService;
-pub(crate) use case::{Case, Requirement, body, requirement};
+pub(crate) use case::{Case, body};
 #[doc(hidden)]
 pub use document::document;
 pub use plan::is_nightly;

@@ -78,19 +78,16 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
     let recipes = recipes::SUITES.iter().flat_map(|(suite, cases)| {
         cases.iter().map(move |case| (format!("recipes::{suite}::{}", case.name), case))
     });
-    let plain = |(name, case): (String, &'static super::Case)| {
-        let skip_reason = case.requires.and_then(|requirement| requirement.skip_reason(&capabilities));
-        PlannedCase {
-            run: CaseRun {
-                case: name,
-                clauses: case.clauses.to_owned(),
-                behaviours: case.behaviours.to_vec(),
-                backend: service.to_owned(),
-                adapter: String::new(),
-                outcome: skip_reason.map_or(CaseOutcome::Passed, CaseOutcome::NotRun),
-            },
-            body: Box::new(case.run),
-        }
+    let plain = |(name, case): (String, &'static super::Case)| PlannedCase {
+        run: CaseRun {
+            case: name,
+            clauses: case.clauses.to_owned(),
+            behaviours: case.behaviours.to_vec(),
+            backend: service.to_owned(),
+            adapter: String::new(),
+            outcome: CaseOutcome::Passed,
+        },
+        body: Box::new(case.run),
     };
 
     // These cases come first, because most of their time is waiting.
@@ -402,20 +399,11 @@ mod tests {
     }
 
     #[test]
-    fn case_for_undeclared_capability_is_skipped_with_reason() {
-        let mut less = Capabilities::full(Duration::ZERO, 1);
-        less.conditional_writes = false;
-        let planned = plan("memory", less, true);
-        let reason = |name: &str| {
-            let case = planned.iter().find(|planned| planned.run.case.ends_with(name)).expect(name);
-            case.skip_reason().map(str::to_owned)
-        };
+    fn a_case_that_does_not_apply_to_an_adapter_is_skipped() {
+        let planned = plan("memory", Capabilities::full(Duration::ZERO, 1), true);
+        let name = "as_election::lifecycle::the_status_follows_the_session";
 
-        assert_eq!(
-            reason("conditional_write_succeeds_only_if_the_entry_exists").unwrap(),
-            "the backend does not declare conditional_writes"
-        );
-        assert_eq!(reason("conditional_write_is_refused_if_unsupported"), None);
-        assert!(reason("as_election::lifecycle::the_status_follows_the_session").is_some());
+        let case = planned.iter().find(|planned| planned.run.case == name).expect(name);
+        assert!(case.skip_reason().is_some());
     }
 }

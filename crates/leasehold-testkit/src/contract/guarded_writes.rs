@@ -1,8 +1,8 @@
 //! Cases for register writes with `if_held`.
 
 use leasehold_core::backend::{
-    AttemptId, BackendErrorKind, HeldEntry, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry,
-    UpdateEntryOutcome, WithdrawOutcome,
+    AttemptId, HeldEntry, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry, UpdateEntryOutcome,
+    WithdrawOutcome,
 };
 
 use super::queue_client::*;
@@ -115,12 +115,4 @@ pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fi
     // A forced release is meant for the attempt, so it also removes the recreated entry.
     assert_eq!(other.withdraw(attempt).await, WithdrawOutcome::Removed);
     assert_not_held(&fixture, &[&client, &other], &recreated).await;
-}
-
-pub(super) async fn conditional_write_is_refused_if_unsupported(fixture: Fixture) {
-    let client = fixture.client().await;
-    let register = fixture.register("r");
-    let held = place(&fixture, &client, new_attempt(), Mode::Exclusive).await;
-    assert_fails(client.session.write(&register, guarded(&held, None)).await, BackendErrorKind::Unsupported);
-    assert_eq!(read(&client.session, &register).await, None, "nothing was written");
 }

@@ -35,16 +35,15 @@ pub use access::Access;
 pub use memory_test_service::MemoryTestService;
 pub use test_service::TestService;
 
-use crate::conformance::{Case, body, requirement};
+use crate::conformance::{Case, body};
 
 macro_rules! table {
-    ($($module:ident::$name:ident $clauses:literal $([$($requirement:tt)*])?)*) => {
+    ($($module:ident::$name:ident $clauses:literal)*) => {
         /// All cases.
         pub(crate) static CASES: &[Case] = &[$(Case {
             name: concat!(stringify!($module), "::", stringify!($name)),
             clauses: $clauses,
             behaviours: &[],
-            requires: requirement!($($($requirement)*)?),
             run: body!($module::$name, crate::fixture::Fixture::for_contract),
         }),*];
     };
@@ -106,14 +105,13 @@ table! {
     registers::register_changed_reports_each_version "Session 5"
     registers::register_changed_survives_a_cut "Session 5"
     registers::a_register_outlives_its_session "Session 5"
-    guarded_writes::conditional_write_succeeds_only_if_the_entry_exists "Session 6" [if conditional_writes]
-    guarded_writes::conditional_write_requires_the_same_access "Session 6" [if conditional_writes]
-    guarded_writes::a_recreated_entry_meets_no_condition_on_the_removed_entry "Session 6, Queue 5, Queue 6" [if conditional_writes]
-    guarded_writes::conditional_write_is_refused_if_unsupported "Session 6" [unless conditional_writes]
+    guarded_writes::conditional_write_succeeds_only_if_the_entry_exists "Session 6"
+    guarded_writes::conditional_write_requires_the_same_access "Session 6"
+    guarded_writes::a_recreated_entry_meets_no_condition_on_the_removed_entry "Session 6, Queue 5, Queue 6"
     deletion::a_deletion_needs_the_current_version "Session 9"
     deletion::versions_rise_across_deletions "Session 5"
     deletion::versions_of_an_earlier_incarnation_are_refused "Session 9"
-    deletion::guarded_writes_to_an_earlier_incarnation_are_refused "Session 6, Session 9" [if conditional_writes]
+    deletion::guarded_writes_to_an_earlier_incarnation_are_refused "Session 6, Session 9"
     deletion::a_session_can_change_an_incarnation_that_it_never_read "Session 6, Session 9"
     deletion::waiters_learn_of_a_deletion "Session 9"
     deletion::a_deletion_during_a_cut_is_not_missed "Session 9"

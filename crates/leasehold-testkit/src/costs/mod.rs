@@ -39,8 +39,8 @@ crate::recipes::table! {
     shared_state::a_newcomer_costs_each_member_of_a_partition_the_same [92]
     shared_state::tasks_share_the_views_of_their_coordinator [93]
     shared_state::an_addition_costs_each_task_the_same [94]
-    locks::a_job_costs_the_same_beside_many_records [95] {if conditional_writes}
-    locks::a_job_costs_each_replica_the_same [96] {if conditional_writes}
+    locks::a_job_costs_the_same_beside_many_records [95]
+    locks::a_job_costs_each_replica_the_same [96]
     locks::a_load_costs_each_caller_the_same [96]
     locks::a_round_of_a_double_barrier_is_at_most_quadratic [96]
     locks::a_listing_skips_other_names [97]

@@ -28,7 +28,7 @@ crate::recipes::table! {
     rotation::the_password_changes_on_the_server_first [85]
     rotation::the_password_changes_in_the_file_first [85]
     rotation::an_outdated_password_is_reported_until_the_file_changes [85]
-    rotation::the_work_resumes_after_a_late_password [85] {if conditional_writes}
+    rotation::the_work_resumes_after_a_late_password [85]
     rotation::a_refused_password_is_replaced_by_its_callback [85]
     rotation::a_callback_that_fails_or_hangs_costs_no_lock [86]
     rotation::a_missing_password_file_costs_no_lock [86]
@@ -37,12 +37,12 @@ crate::recipes::table! {
     full_service::a_connection_limit_is_waited_out [88]
     refusals::refused_users_fail_at_once [29, 89]
     refusals::connect_waits_out_an_outage [99]
-    read_only::looking_changes_nothing [100] {if conditional_writes}
+    read_only::looking_changes_nothing [100]
     read_only::a_reader_sees_no_entry_of_an_ended_session [100]
     read_only::a_reader_follows_changes_across_an_outage [100]
     read_only::a_reader_refuses_another_format [100]
-    read_only::a_reader_works_on_a_full_service [101] {if conditional_writes}
-    read_only::the_least_rights_suffice_for_locking_and_looking [102] {if conditional_writes}
+    read_only::a_reader_works_on_a_full_service [101]
+    read_only::the_least_rights_suffice_for_locking_and_looking [102]
     loss_causes::a_loss_names_a_pause [103]
     loss_causes::a_loss_names_a_blocked_driver [103]
     loss_causes::a_loss_names_a_silent_service [103]

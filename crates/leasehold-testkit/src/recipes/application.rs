@@ -23,7 +23,7 @@ use super::table;
 use crate::fixture::{Fixture, TEST_TIMEOUT, wait_until};
 
 table! {
-    the_work_resumes_after_outages [90] {if conditional_writes}
+    the_work_resumes_after_outages [90]
 }
 
 const LEADER: &str = "scheduler";

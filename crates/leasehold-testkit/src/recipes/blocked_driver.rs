@@ -30,7 +30,7 @@ use crate::is_busy;
 
 table! {
     every_guard_ends_at_its_deadline [108]
-    the_work_of_every_loop_is_dropped_at_the_deadline [108] {if conditional_writes}
+    the_work_of_every_loop_is_dropped_at_the_deadline [108]
     a_shutdown_keeps_its_time_limit [108]
 }
 

@@ -23,13 +23,13 @@ use crate::fixture::{
 };
 
 table! {
-    users_are_listed_and_leave_no_key {if conditional_writes}
+    users_are_listed_and_leave_no_key
     a_deletion_ends_waits_and_outdates_versions
     deletions_under_contention_lose_no_increment
-    a_deletion_is_not_fenced {if conditional_writes}
-    refused_first_writes_leave_no_key {if conditional_writes}
+    a_deletion_is_not_fenced
+    refused_first_writes_leave_no_key
     barriers_and_latches_in_use_are_not_deleted
-    a_double_barrier_is_deleted_only_without_parties {if conditional_writes}
+    a_double_barrier_is_deleted_only_without_parties
     slow_waiters_fail_after_a_deletion
     damaged_values_and_placeholders_are_deleted
 }

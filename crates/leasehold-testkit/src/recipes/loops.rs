@@ -34,7 +34,7 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, joined, soon, spawn};
 
 table! {
     work_starts_again_however_it_ends
-    work_starts_again_after_a_refused_write {if conditional_writes}
+    work_starts_again_after_a_refused_write
     a_failing_leader_gives_way
     a_failing_item_does_not_disturb_the_rest
     a_release_request_stops_the_work

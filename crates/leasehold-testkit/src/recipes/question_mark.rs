@@ -15,7 +15,7 @@ use crate::fixture::{Fixture, soon};
 
 table! {
     a_busy_lock_stops_the_caller
-    a_running_job_stops_the_caller {if conditional_writes}
+    a_running_job_stops_the_caller
     a_failed_comparison_stops_the_caller
     a_reset_within_a_round_stops_the_caller
     a_wait_that_runs_out_stops_the_caller

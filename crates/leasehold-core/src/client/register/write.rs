@@ -402,12 +402,9 @@ impl KeyHandle {
     /// Returns the `if_held` condition for `held`. Every recipe gets its condition here.
     ///
     /// # Errors
-    /// [`ErrorKind::Unsupported`] if the service has no guarded writes,
     /// [`ErrorKind::InvalidArgument`] if the hold belongs to another coordinator,
     /// [`ErrorKind::Lost`] if the hold has ended.
     pub(crate) fn held_condition(&self, operation: &'static str, held: &Held) -> Result<HeldEntry, Error> {
-        self.check_conditional_writes(operation)?;
-
         let state = held.state();
         if !state.belongs_to(self.coordinator().engine()) {
             let detail = format!("{:?} is held through another coordinator", held.name());
@@ -418,17 +415,6 @@ impl KeyHandle {
         }
 
         Ok(state.held_entry())
-    }
-
-    /// # Errors
-    /// [`ErrorKind::Unsupported`] if the service has no guarded writes.
-    pub(crate) fn check_conditional_writes(&self, operation: &'static str) -> Result<(), Error> {
-        if self.coordinator().capabilities().conditional_writes {
-            return Ok(());
-        }
-
-        let detail = "the service cannot write on condition that a lock is held";
-        Err(self.error(ErrorKind::Unsupported, operation, detail))
     }
 
     /// Returns the error for a guarded write after the hold has ended.

@@ -211,8 +211,6 @@ impl DoubleBarrier {
     /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down.
     /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes each) exceeds the
     ///   service's value limit.
-    /// - [`Unsupported`](ErrorKind::Unsupported) if the service lacks
-    ///   [`Capabilities::conditional_writes`](crate::backend::Capabilities::conditional_writes).
     /// - Any permanent refusal by the service.
     ///
     /// While the service is unreachable, the call keeps waiting.

@@ -226,7 +226,6 @@ impl Once {
     /// The inner error comes from `work`. After these outer errors, `work` did not run:
     ///
     /// - [`ErrorKind::InvalidName`].
-    /// - [`ErrorKind::Unsupported`] if the service cannot make a write conditional on a hold.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down.
     /// - [`ErrorKind::Corrupt`] if the record of this occurrence is damaged.
     /// - [`ErrorKind::Unavailable`], or a refusal by the service.
@@ -251,7 +250,7 @@ impl Once {
         R: JobResult,
     {
         const OPERATION: &str = "run";
-        self.check(OPERATION)?;
+        self.record_path(OPERATION)?;
         if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Ok(done));
         }
@@ -307,7 +306,7 @@ impl Once {
         R: JobResult,
     {
         const OPERATION: &str = "try_run";
-        self.check(OPERATION)?;
+        self.record_path(OPERATION)?;
         if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Ok(done));
         }
@@ -437,11 +436,6 @@ impl Once {
             Some(occurrence) => format!("occurrence {occurrence:?}"),
             None => "the job".to_owned(),
         }
-    }
-
-    fn check(&self, operation: &'static str) -> Result<(), Error> {
-        self.record_path(operation)?;
-        self.key.check_conditional_writes(operation)
     }
 
     /// Validates the name, the occurrence and their combination, and returns the record's path.

@@ -120,6 +120,11 @@ const MIN_MEMBERS: usize = 3;
 /// protect data, use the resource's own compare-and-set, or a [fence](crate::fencing) with a
 /// [`Mutex`] on a single service with durable tokens (etcd, ZooKeeper).
 ///
+/// **There are no guarded writes, and grants are not strictly FIFO.** No single service knows who
+/// has the majority, so you can't pass the guard to
+/// [`Register::write_held`](crate::Register::write_held), and a newcomer can
+/// [overtake a waiter](#order).
+///
 /// # Losing members
 ///
 /// The holder acquires a lost member again as soon as possible, behind the member's waiters. So a
@@ -247,9 +252,9 @@ impl QuorumLock {
 
     /// Returns the combined guarantees of the members.
     ///
-    /// There are no tokens, no FIFO order and no conditional writes. The deadline is safe if any
-    /// two majorities share a member with a safe deadline. With an odd number of members, all
-    /// members need a safe deadline.
+    /// `durable_tokens` is always `false`, because a quorum lock has no fencing token. The deadline
+    /// is safe if any two majorities share a member with a safe deadline. With an odd number of
+    /// members, all members need a safe deadline.
     pub fn capabilities(&self) -> Capabilities {
         let members = || self.members.iter().map(|member| member.coordinator().capabilities());
         let min_ttl = members().map(|member| member.min_ttl).max().unwrap_or_default();
@@ -260,8 +265,6 @@ impl QuorumLock {
         let mut combined = Capabilities::full(min_ttl, max_value_bytes);
         combined.safe_deadline = unsafe_members < overlap_of_majorities;
         combined.durable_tokens = false;
-        combined.fifo = false;
-        combined.conditional_writes = false;
         combined
     }
 

@@ -231,8 +231,6 @@ impl<T> Register<T> {
     /// - [`ErrorKind::Lost`] if the hold has ended, or was downgraded during the call. Nothing was
     ///   written.
     /// - [`ErrorKind::InvalidArgument`] if `held` belongs to a different coordinator.
-    /// - [`ErrorKind::Unsupported`] if the service lacks
-    ///   [`Capabilities::conditional_writes`](crate::backend::Capabilities::conditional_writes).
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].

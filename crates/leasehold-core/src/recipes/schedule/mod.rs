@@ -290,7 +290,6 @@ impl Schedule {
     ///
     /// - [`ErrorKind::InvalidName`].
     /// - [`ErrorKind::InvalidArgument`] if `attempts`, `catch_up`, `timeout` or `max_delay` is 0.
-    /// - [`ErrorKind::Unsupported`] if the service cannot make a write conditional on a hold.
     /// - A refusal of the coordinator's first session, or [`ErrorKind::ReadOnly`].
     /// - [`ErrorKind::DriverGone`] if a custom runtime has shut down.
     ///
@@ -428,7 +427,6 @@ impl Schedule {
 
     fn check(&self) -> Result<(), Error> {
         self.queue.path(OPERATION)?;
-        self.queue.check_conditional_writes(OPERATION)?;
 
         let problem = if self.policy.attempts == 0 {
             "attempts must be at least 1"

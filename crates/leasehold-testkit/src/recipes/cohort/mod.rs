@@ -35,7 +35,7 @@ table! {
     fairness::an_uncontended_cohort_lingers_beyond_max_time
     loss::a_loss_is_reported_to_the_task_that_has_the_turn [16, 24]
     loss::waiting_tasks_outlive_a_lost_session [3]
-    loss::a_pending_write_is_not_applied_in_the_next_turn {if conditional_writes}
+    loss::a_pending_write_is_not_applied_in_the_next_turn
     cancel::handovers_dropped_at_every_poll [10]
     cancel::dropped_at_every_poll [10]
     cancel::nothing_is_left_behind

@@ -28,18 +28,18 @@ use super::table;
 use crate::fixture::{assert_fails_for, granted, joined, spawn};
 
 table! {
-    rounds::parties_enter_and_leave_together_in_every_round {if conditional_writes}
-    rounds::a_restart_while_waiting [61] {if conditional_writes}
-    rounds::extra_parties_wait_for_the_next_round [62, 65] {if conditional_writes}
-    loss::a_party_that_dies_inside [63] {if conditional_writes}
-    loss::a_party_that_dies_while_it_waits [63] {if conditional_writes}
-    loss::a_party_that_gives_up [63] {if conditional_writes}
-    loss::the_barrier_is_usable_after_all_parties_die_inside [63] {if conditional_writes}
-    loss::a_lost_session_is_reported_to_the_party_and_its_peers {if conditional_writes}
-    foreign_data::foreign_data_and_spurious_wake_ups_let_no_party_pass [64] {if conditional_writes}
-    foreign_data::foreign_round_data_is_reported_as_corrupt {if conditional_writes}
-    foreign_data::invalid_or_differing_party_counts_are_refused {if conditional_writes}
-    foreign_data::dropped_at_every_poll {if conditional_writes}
+    rounds::parties_enter_and_leave_together_in_every_round
+    rounds::a_restart_while_waiting [61]
+    rounds::extra_parties_wait_for_the_next_round [62, 65]
+    loss::a_party_that_dies_inside [63]
+    loss::a_party_that_dies_while_it_waits [63]
+    loss::a_party_that_gives_up [63]
+    loss::the_barrier_is_usable_after_all_parties_die_inside [63]
+    loss::a_lost_session_is_reported_to_the_party_and_its_peers
+    foreign_data::foreign_data_and_spurious_wake_ups_let_no_party_pass [64]
+    foreign_data::foreign_round_data_is_reported_as_corrupt
+    foreign_data::invalid_or_differing_party_counts_are_refused
+    foreign_data::dropped_at_every_poll
 }
 
 const KIND: KeyKind = KeyKind::DoubleBarrier;

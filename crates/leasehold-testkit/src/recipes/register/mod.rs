@@ -30,11 +30,11 @@ table! {
     writing::one_of_many_writers_wins
     writing::updates_under_contention_are_exact
     writing::an_update_retries_on_conflict_until_its_timeout
-    guarded_writes::a_write_depends_on_a_lock {if conditional_writes}
-    guarded_writes::a_late_holder_writes_nothing {if conditional_writes}
-    guarded_writes::a_holder_can_write_during_a_shutdown {if conditional_writes}
-    late_writes::a_writers_write_is_refused_after_a_downgrade {if conditional_writes}
-    late_writes::no_recipe_writes_under_a_recreated_entry {if conditional_writes}
+    guarded_writes::a_write_depends_on_a_lock
+    guarded_writes::a_late_holder_writes_nothing
+    guarded_writes::a_holder_can_write_during_a_shutdown
+    late_writes::a_writers_write_is_refused_after_a_downgrade
+    late_writes::no_recipe_writes_under_a_recreated_entry
     writing::a_lost_reply_is_indeterminate
     watching::watch_continues_across_cuts_restarts_and_lost_sessions
     writing::bad_names_and_values_are_refused

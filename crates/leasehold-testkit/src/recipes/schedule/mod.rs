@@ -21,32 +21,32 @@ mod occurrences;
 mod operating;
 
 super::table! {
-    occurrences::each_occurrence_runs_once_for_two_writes {if conditional_writes}
-    occurrences::a_long_run_delays_the_next {if conditional_writes}
-    occurrences::missed_occurrences_are_caught_up_or_skipped {if conditional_writes}
-    occurrences::a_late_occurrence_is_skipped {if conditional_writes}
-    occurrences::a_late_clock_repeats_nothing {if conditional_writes}
-    occurrences::a_wrong_clock_does_not_stop_the_schedule {if conditional_writes}
-    occurrences::a_changed_timetable_adds_no_run_and_keeps_due_runs {if conditional_writes}
-    occurrences::a_hundred_schedules_work_in_one_process {if conditional_writes}
-    occurrences::wrong_options_are_refused_by_name {if conditional_writes}
-    attempts::replicas_retry_in_turn_until_the_attempts_are_used_up {if conditional_writes}
-    attempts::a_lost_runner_spends_an_attempt {if conditional_writes}
-    attempts::a_stop_spends_no_attempt {if conditional_writes}
-    attempts::a_single_attempt_never_starts_again {if conditional_writes}
-    attempts::a_release_request_lets_a_long_run_finish {if conditional_writes}
-    attempts::a_timeout_stops_the_work_and_spends_an_attempt {if conditional_writes}
-    attempts::hung_work_is_dropped_after_its_timeout {if conditional_writes}
-    attempts::a_success_during_an_outage_is_recorded {if conditional_writes}
-    operating::the_listing_follows_a_job {if conditional_writes}
-    operating::a_replaced_occurrence_makes_the_job_failing {if conditional_writes}
-    operating::a_timetable_that_is_not_in_force_is_listed {if conditional_writes}
-    operating::run_now_waits_for_the_running_run {if conditional_writes}
-    operating::a_pause_lets_the_run_finish_and_resume_catches_up {if conditional_writes}
-    operating::no_command_is_lost_beside_the_runners_writes {if conditional_writes}
-    operating::only_a_job_without_replicas_can_be_deleted {if conditional_writes}
-    operating::an_unreadable_state_is_reported_and_kept {if conditional_writes}
-    calling_off::a_skip_drops_the_due_runs_and_a_stopped_run {if conditional_writes}
-    calling_off::a_skip_keeps_the_run_in_progress {if conditional_writes}
-    calling_off::a_skip_with_an_unreadable_timetable_keeps_the_pause {if conditional_writes}
+    occurrences::each_occurrence_runs_once_for_two_writes
+    occurrences::a_long_run_delays_the_next
+    occurrences::missed_occurrences_are_caught_up_or_skipped
+    occurrences::a_late_occurrence_is_skipped
+    occurrences::a_late_clock_repeats_nothing
+    occurrences::a_wrong_clock_does_not_stop_the_schedule
+    occurrences::a_changed_timetable_adds_no_run_and_keeps_due_runs
+    occurrences::a_hundred_schedules_work_in_one_process
+    occurrences::wrong_options_are_refused_by_name
+    attempts::replicas_retry_in_turn_until_the_attempts_are_used_up
+    attempts::a_lost_runner_spends_an_attempt
+    attempts::a_stop_spends_no_attempt
+    attempts::a_single_attempt_never_starts_again
+    attempts::a_release_request_lets_a_long_run_finish
+    attempts::a_timeout_stops_the_work_and_spends_an_attempt
+    attempts::hung_work_is_dropped_after_its_timeout
+    attempts::a_success_during_an_outage_is_recorded
+    operating::the_listing_follows_a_job
+    operating::a_replaced_occurrence_makes_the_job_failing
+    operating::a_timetable_that_is_not_in_force_is_listed
+    operating::run_now_waits_for_the_running_run
+    operating::a_pause_lets_the_run_finish_and_resume_catches_up
+    operating::no_command_is_lost_beside_the_runners_writes
+    operating::only_a_job_without_replicas_can_be_deleted
+    operating::an_unreadable_state_is_reported_and_kept
+    calling_off::a_skip_drops_the_due_runs_and_a_stopped_run
+    calling_off::a_skip_keeps_the_run_in_progress
+    calling_off::a_skip_with_an_unreadable_timetable_keeps_the_pause
 }

@@ -64,7 +64,7 @@ async fn deadline_is_safe_if_majorities_share_a_safe_member() {
 
         let promised = Contender::over(nodes).lock.capabilities();
         assert_eq!(promised.safe_deadline, is_safe, "{unsafe_members} of {members}");
-        assert!(!promised.durable_tokens && !promised.fifo && !promised.conditional_writes);
+        assert!(!promised.durable_tokens);
         assert_eq!(promised.min_ttl >= secs(1), unsafe_members > 0);
     }
 }

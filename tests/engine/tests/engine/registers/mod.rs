@@ -2,7 +2,6 @@
 //! without concurrent writers.
 
 mod bounds;
-mod capabilities;
 mod deleted_waits;
 mod deletions;
 mod late_writes;
