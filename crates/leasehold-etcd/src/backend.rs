@@ -8,8 +8,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use etcd_client::Client;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, ClientLayout, KeyKind, LockBackend, ServerReport, Session,
-    SessionOptions, check_format, read_only,
+    BackendError, BackendErrorKind, Capabilities, ClientLayout, Clock, KeyKind, LockBackend, ServerReport,
+    Session, SessionOptions, check_format, read_only,
 };
 use tokio::time::{Instant, timeout};
 
@@ -135,6 +135,10 @@ impl LockBackend for EtcdBackend {
         promised.client_layouts =
             &[(ClientLayout::EtcdV3, KeyKind::Mutex), (ClientLayout::EtcdV3, KeyKind::Election)];
         promised
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::system()
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

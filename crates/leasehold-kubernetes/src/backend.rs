@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, LockBackend, Scheme, ServerReport, ServiceUrl, Session,
-    SessionOptions, async_trait, read_only, store,
+    BackendError, BackendErrorKind, Capabilities, Clock, LockBackend, Scheme, ServerReport, ServiceUrl,
+    Session, SessionOptions, async_trait, read_only, store,
 };
 
 use crate::config::KubernetesConfig;
@@ -110,6 +110,10 @@ impl LockBackend for KubernetesBackend {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.max_concurrent_requests = MAX_CALLS;
         capabilities
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::system()
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

@@ -116,6 +116,10 @@ impl Queue for MemoryQueue {
         self.connection.call(call_context, read).await
     }
 
+    fn notified_entry(&self, _attempt: AttemptId) -> Option<Entry> {
+        None
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let session = self.session;
         let path = Arc::clone(&self.path);

@@ -20,9 +20,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, DeleteOutcome, KeyKind, KeyPath, LivenessCell, LossReason, Namespace,
-    OwnEntry, PollHook, Queue, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue, check_deletable,
+    BackendError, BackendErrorKind, DeleteOutcome, Finding, HeldEntry, HoldCondition, KeyKind, KeyPath,
+    LivenessCell, LossReason, Namespace, OwnEntry, PollHook, Queue, RegisterWrite, RegisterWriteOutcome,
+    Session, VersionedValue, check_deletable,
 };
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -94,6 +96,14 @@ impl Session for MemorySession {
         self.ttl
     }
 
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        None
+    }
+
+    fn is_polling(&self) -> bool {
+        false
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.liveness
     }
@@ -122,6 +132,10 @@ impl Session for MemorySession {
         self.reader.read(register).await
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.read(register).await
+    }
+
     async fn write(
         &self,
         register: &KeyPath,
@@ -133,6 +147,10 @@ impl Session for MemorySession {
 
         let apply = move |state: &mut ServiceState, _| state.write(session, &path, write);
         self.connection.call(CallContext::at(Operation::Write, register, attempt), apply).await
+    }
+
+    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
+        None
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
-    BackendError, Capabilities, LockBackend, ServerReport, Session, SessionOptions, read_only, store,
+    BackendError, Capabilities, Clock, LockBackend, ServerReport, Session, SessionOptions, read_only, store,
 };
 
 use crate::config::PostgresConfig;
@@ -82,6 +82,10 @@ impl LockBackend for PostgresBackend {
         capabilities.safe_deadline = false;
         capabilities.trusted_notifications = false;
         capabilities
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::system()
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

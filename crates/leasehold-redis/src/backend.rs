@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 use async_trait::async_trait;
 use leasehold_core::backend::store::open_session;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, LockBackend, MAX_SESSION_TIME, Namespace, ServerReport,
-    Session, SessionOptions, read_only,
+    BackendError, BackendErrorKind, Capabilities, Clock, LockBackend, MAX_SESSION_TIME, Namespace,
+    ServerReport, Session, SessionOptions, read_only,
 };
 use tokio::time::timeout;
 
@@ -94,6 +94,10 @@ impl LockBackend for RedisBackend {
         capabilities.safe_deadline = false;
         capabilities.trusted_notifications = false;
         capabilities
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::system()
     }
 
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, Finding, LockBackend, Scheme, ServerReport, ServiceUrl,
-    Session, SessionOptions, Severity, async_trait, read_only, store,
+    BackendError, BackendErrorKind, Capabilities, Clock, Finding, LockBackend, Scheme, ServerReport,
+    ServiceUrl, Session, SessionOptions, Severity, async_trait, read_only, store,
 };
 
 use crate::database::location;
@@ -68,6 +68,10 @@ impl LockBackend for SqliteBackend {
 
     fn capabilities(&self) -> Capabilities {
         Capabilities::full(MIN_TTL, MAX_VALUE_BYTES)
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::system()
     }
 
     async fn server_reports(&self, _limit: Duration) -> Result<Vec<ServerReport>, BackendError> {

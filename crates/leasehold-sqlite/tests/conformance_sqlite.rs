@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use leasehold_core::Coordinator;
 use leasehold_core::backend::{
-    BackendError, Capabilities, Clock, KeyPath, LockBackend, Namespace, Session, SessionOptions, async_trait,
-    store,
+    BackendError, Capabilities, Clock, KeyPath, LockBackend, Namespace, ServerReport, Session,
+    SessionOptions, async_trait, store,
 };
 use leasehold_sqlite::{SqliteBackend, SqliteStore};
 use leasehold_testkit::contract::{Access, TestService};
@@ -38,6 +38,7 @@ struct FaultyBackend {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods)]
 impl LockBackend for FaultyBackend {
     fn name(&self) -> &'static str {
         self.direct.name()
@@ -49,6 +50,14 @@ impl LockBackend for FaultyBackend {
 
     fn capabilities(&self) -> Capabilities {
         self.direct.capabilities()
+    }
+
+    fn clock(&self) -> Clock {
+        self.direct.clock()
+    }
+
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        self.direct.server_reports(limit).await
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -81,6 +81,7 @@ impl<A> fmt::Debug for HookedBackend<A> {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods)]
 impl<A: BackendHooks> LockBackend for HookedBackend<A> {
     fn name(&self) -> &'static str {
         self.backend.name()

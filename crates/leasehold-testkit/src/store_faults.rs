@@ -20,9 +20,9 @@ use leasehold_core::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Request, Store, UpdateReply,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, GrantConfirmation,
-    Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome,
-    SessionOptions, UpdateEntry, VersionedValue,
+    AttemptId, BackendError, BackendErrorKind, DeleteOutcome, EnqueueStatus, Entry, Finding,
+    GrantConfirmation, Idempotency, KeyKind, KeyPage, KeyPath, Mode, NewEntry, OwnEntry, RegisterWrite,
+    RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -128,6 +128,7 @@ macro_rules! forward {
     )*};
 }
 
+#[warn(clippy::missing_trait_methods)]
 impl<S: Store> Store for FaultyStore<S> {
     const NAME: &'static str = S::NAME;
 
@@ -169,6 +170,10 @@ impl<S: Store> Store for FaultyStore<S> {
 
     fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
         self.store.pending_expiry(queue, mode)
+    }
+
+    fn warnings(&self) -> Vec<Finding> {
+        self.store.warnings()
     }
 
     fn needs_polling(&self) -> bool {

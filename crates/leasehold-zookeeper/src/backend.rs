@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Capabilities, LivenessCell, LockBackend, ServerReport, Session,
+    BackendError, BackendErrorKind, Capabilities, Clock, LivenessCell, LockBackend, ServerReport, Session,
     SessionOptions, Severity, Timestamp, check_format, read_only,
 };
 use zookeeper_client::{Client, Error};
@@ -264,6 +264,10 @@ impl LockBackend for ZooKeeperBackend {
         capabilities.client_layouts = layout::SUPPORTED_LAYOUTS;
         capabilities.has_ambiguous_root = self.has_ambiguous_root;
         capabilities
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::system()
     }
 
     /// Returns no reports for the application's client, which does not expose its servers.

@@ -29,6 +29,12 @@ use crate::util::environment::{Clock, RandomSource};
 /// 4. `Debug` output and errors never contain a secret.
 /// 5. If different builds can reach the service, `open_session` ends with
 ///    [`check_format`](crate::backend::check_format).
+///
+/// # Wrapping a backend
+///
+/// `server_reports` and `open_read_only` have default implementations. A wrapper that forgets to
+/// forward them still compiles, but loses its diagnostics and read-only connections. To catch this,
+/// put `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
 #[async_trait]
 pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// Returns the backend's name for errors, such as `memory`, `etcd` or `zookeeper`.
@@ -40,10 +46,11 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// Returns the backend's guarantees and limits.
     fn capabilities(&self) -> Capabilities;
 
-    /// Returns the clock for local deadlines. Tests may use a different clock.
-    fn clock(&self) -> Clock {
-        Clock::system()
-    }
+    /// Returns the clock for local deadlines.
+    ///
+    /// A backend for a real service returns [`Clock::system`]. A wrapper must return the clock of
+    /// the backend it wraps, or a holder could miss its deadline in a test with paused time.
+    fn clock(&self) -> Clock;
 
     /// Queries the servers for diagnostic reports within `limit`. See
     /// [`Coordinator::server_reports`](crate::Coordinator::server_reports).
@@ -132,6 +139,7 @@ pub struct SessionOptions {
 }
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods)]
 impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
     fn name(&self) -> &'static str {
         (**self).name()
@@ -178,6 +186,8 @@ pub struct Capabilities {
     pub trusted_notifications: bool,
     /// `true` if a read of a register is as new as every earlier reply to any session. Otherwise
     /// the engine [confirms a read](Session::read_confirmed) before it skips a change.
+    ///
+    /// A backend built on a [`Store`](crate::backend::store::Store) must leave this set.
     pub fresh_reads: bool,
     /// The smallest TTL that the service grants, or zero if unknown in advance.
     pub min_ttl: Duration,

@@ -105,9 +105,9 @@ pub trait Queue: Send + Sync + 'static {
 
     /// Returns an entry as of the last view in [`QueueScope::Observed`] or later, if a notification
     /// has carried its value. This only saves an observer the read. Sends no request.
-    fn notified_entry(&self, _attempt: AttemptId) -> Option<Entry> {
-        None
-    }
+    ///
+    /// It is always safe to return `None`.
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry>;
 
     /// Reads all entries with their values, in order. May cost a request per entry, so it is meant
     /// for inspection and for recipes with values.

@@ -19,6 +19,8 @@ use crate::contract::session_deadline::LivenessCell;
 ///
 /// A session gives access to [`Queue`]s and to *registers*, which are versioned values.
 ///
+/// No method has a default implementation, so a wrapper can't forget to forward one.
+///
 /// # Contract
 ///
 /// 1. Every entry belongs to a session. When the session has ended, the entry is removed: by the
@@ -76,14 +78,12 @@ pub trait Session: Send + Sync + 'static {
 
     /// Returns the risks that the session finds in the setup, for
     /// [`Status::warnings`](crate::observability::Status::warnings). The list must stay short.
-    fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<Finding>>> {
-        None
-    }
+    /// Return `None` if the backend doesn't look for any.
+    fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<Finding>>>;
 
     /// Returns `true` if the session receives no notifications now, so none can mislead it.
-    fn is_polling(&self) -> bool {
-        false
-    }
+    /// It is always safe to return `false`.
+    fn is_polling(&self) -> bool;
 
     /// Returns the session's liveness cell.
     fn liveness(&self) -> &Arc<LivenessCell>;
@@ -116,11 +116,9 @@ pub trait Session: Send + Sync + 'static {
     /// Reads a register, at up to the cost of a write.
     ///
     /// The result is at least as new as every register or queue state that any session observed
-    /// earlier. Recipes rely on this when they decide to skip a change. A backend without
-    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) must implement this method.
-    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        self.read(register).await
-    }
+    /// earlier. Recipes rely on this when they decide to skip a change. A backend with
+    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) can simply call `read`.
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Writes a register, if the conditions are met.
     async fn write(
@@ -130,10 +128,8 @@ pub trait Session: Send + Sync + 'static {
     ) -> Result<RegisterWriteOutcome, BackendError>;
 
     /// Returns the condition `if_held` for an exclusive or shared entry of this session, if the
-    /// application's own transactions can check it. Sends no request.
-    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
-        None
-    }
+    /// application's own transactions can check it, and `None` otherwise. Sends no request.
+    fn hold_condition(&self, held: &HeldEntry) -> Option<HoldCondition>;
 
     /// Deletes a register, if it has `version`. An absent register never matches. The request is
     /// safe to repeat.

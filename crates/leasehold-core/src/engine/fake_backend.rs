@@ -14,13 +14,15 @@ use crate::contract::backend::{Capabilities, LockBackend, SessionOptions};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::client_layout::ClientLayout;
 use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
+use crate::contract::hold_condition::HoldCondition;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::{
     EnqueueOutcome, EnqueueStatus, Entry, GrantConfirmation, NewEntry, Queue, QueueScope, UpdateEntry,
     UpdateEntryOutcome, VisitContenders, WaitOutcome, WatchTarget, WithdrawOutcome,
 };
+use crate::contract::server_report::Finding;
 use crate::contract::session::{
-    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::environment::Clock;
@@ -188,6 +190,14 @@ impl Session for FakeSession {
         TTL
     }
 
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        None
+    }
+
+    fn is_polling(&self) -> bool {
+        false
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.liveness
     }
@@ -208,12 +218,20 @@ impl Session for FakeSession {
         unsupported()
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.read(register).await
+    }
+
     async fn write(
         &self,
         _register: &KeyPath,
         _write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         unsupported()
+    }
+
+    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
+        None
     }
 
     async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {
@@ -325,6 +343,10 @@ impl Queue for FakeBackend {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         Ok(self.inner.state.lock().entries.iter().find(|entry| entry.attempt == attempt).cloned())
+    }
+
+    fn notified_entry(&self, _attempt: AttemptId) -> Option<Entry> {
+        None
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {

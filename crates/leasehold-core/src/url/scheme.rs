@@ -33,6 +33,7 @@ use crate::url::service_url::ServiceUrl;
 /// #     fn capabilities(&self) -> Capabilities {
 /// #         Capabilities::full(std::time::Duration::ZERO, 0)
 /// #     }
+/// #     fn clock(&self) -> leasehold_core::backend::Clock { unimplemented!() }
 /// #     async fn open_session(
 /// #         &self,
 /// #         _: SessionOptions,

@@ -26,9 +26,10 @@ use async_trait::async_trait;
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::replica::{PathCache, WatchPacer};
 use leasehold_core::backend::{
-    BackendError, DeleteOutcome, HeldEntry, HoldCondition, KeyKind, KeyPath, LivenessCell, LossReason,
-    OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
+    BackendError, DeleteOutcome, Finding, HeldEntry, HoldCondition, KeyKind, KeyPath, LivenessCell,
+    LossReason, OwnEntry, Queue, RegisterWrite, RegisterWriteOutcome, Session, SessionTasks, VersionedValue,
 };
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub(crate) use self::context::SessionContext;
@@ -102,6 +103,14 @@ impl Session for EtcdSession {
         self.context.lease.ttl
     }
 
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        None
+    }
+
+    fn is_polling(&self) -> bool {
+        false
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.context.liveness
     }
@@ -133,6 +142,11 @@ impl Session for EtcdSession {
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         self.reader.read(register).await
+    }
+
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        // Every read is linearizable.
+        self.read(register).await
     }
 
     async fn write(

@@ -359,6 +359,10 @@ impl Queue for ZooKeeperQueue {
         Ok(self.record_versions(read).await?.pop())
     }
 
+    fn notified_entry(&self, _attempt: AttemptId) -> Option<Entry> {
+        None
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let request = self.connection.request("reading the queue")?;
         self.record_versions(request.run(self.entries_within(&request))).await

@@ -91,6 +91,10 @@ impl Session for ZooKeeperSession {
         Some(self.connection.warnings.subscribe())
     }
 
+    fn is_polling(&self) -> bool {
+        false
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.connection.liveness
     }

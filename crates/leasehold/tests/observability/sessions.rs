@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use leasehold::backend::{BackendError, Capabilities, LockBackend};
+use leasehold::backend::{BackendError, Capabilities, LockBackend, ServerReport};
 use leasehold::memory::{Fault, MemoryBackend, Operation};
 use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::{Clock, Session, SessionOptions};
@@ -99,6 +99,7 @@ async fn refused_session_is_traced_and_counted() {
 struct LimitedTtl(MemoryBackend);
 
 #[async_trait]
+#[warn(clippy::missing_trait_methods)]
 impl LockBackend for LimitedTtl {
     fn name(&self) -> &'static str {
         self.0.name()
@@ -114,6 +115,14 @@ impl LockBackend for LimitedTtl {
 
     fn clock(&self) -> Clock {
         self.0.clock()
+    }
+
+    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        self.0.server_reports(limit).await
+    }
+
+    async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
+        self.0.open_read_only(options).await
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

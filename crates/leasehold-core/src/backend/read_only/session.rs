@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::queue::{PolledQueue, QueuePoller};
@@ -21,13 +21,15 @@ use crate::backend::replica::{ReplicaTask, WatchPacer};
 use crate::contract::backend::{LockBackend, SessionOptions};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::format::compare_format;
+use crate::contract::hold_condition::HoldCondition;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::loss::LossReason;
 use crate::contract::path_cache::PathCache;
 use crate::contract::queue::Queue;
 use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
+use crate::contract::server_report::Finding;
 use crate::contract::session::{
-    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::{LivenessCell, SessionTasks};
 
@@ -122,6 +124,14 @@ impl Session for ReadOnlySession {
         self.ttl
     }
 
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        None
+    }
+
+    fn is_polling(&self) -> bool {
+        true
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.liveness
     }
@@ -149,8 +159,17 @@ impl Session for ReadOnlySession {
         self.reader.read(register).await
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        // Confirming a read can take a write, which this connection must not send.
+        self.read(register).await
+    }
+
     async fn write(&self, _: &KeyPath, _: RegisterWrite) -> Result<RegisterWriteOutcome, BackendError> {
         Err(BackendError::read_only("write of a register"))
+    }
+
+    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
+        None
     }
 
     async fn delete(&self, _: &KeyPath, _: u64) -> Result<DeleteOutcome, BackendError> {

@@ -48,6 +48,16 @@ impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 /// [`Session`](crate::backend::Session) or [`Queue`](crate::backend::Queue). Each change is atomic,
 /// and each request except `open` and `renew` ends after a request timeout without a reply.
 ///
+/// Reads must be [fresh](crate::backend::Capabilities::fresh_reads), so never serve them from an
+/// asynchronous replica.
+///
+/// # Wrapping a store
+///
+/// `warnings` and `needs_polling` have default implementations. A wrapper that forgets to forward
+/// them still compiles, but hides the store's warnings, and leaves the waiters of a polling store
+/// waiting for notifications that never come. To catch this, put
+/// `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
+///
 /// # Errors
 /// The general kinds. A change fails with [`BackendError::session_ended`] if the session has ended
 /// in the store. This error ends the session in this process too. A read may fail in the same way,

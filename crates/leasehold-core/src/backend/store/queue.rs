@@ -173,6 +173,10 @@ impl<S: Store> Queue for StoreQueue<S> {
         Ok(entry)
     }
 
+    fn notified_entry(&self, _attempt: AttemptId) -> Option<Entry> {
+        None
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let reply = self.session.store.entries(&self.path).await;
         let entries = self.session.note_end(reply)?;

@@ -25,6 +25,7 @@ use super::{Request, Store};
 use crate::contract::backend::{LockBackend, MAX_SESSION_TIME, SessionOptions, random_id};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::format::{check_deletable, check_format};
+use crate::contract::hold_condition::HoldCondition;
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 use crate::contract::loss::LossReason;
 use crate::contract::queue::Queue;
@@ -32,7 +33,7 @@ use crate::contract::register_scan::scan_registers;
 use crate::contract::renewal::{Renewal, keep_renewed, renewal_timeout};
 use crate::contract::server_report::Finding;
 use crate::contract::session::{
-    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::{LivenessCell, SessionTasks};
 use crate::util::environment::Backoff;
@@ -61,8 +62,11 @@ pub struct NewSession {
 /// the task also ends the renewals.
 ///
 /// # Errors
-/// `InvalidConfig` for a TTL below the backend's minimum or above a year, `Unavailable` after the
-/// connect timeout, and the errors of `connect`, [`Store::open`] and [`check_format`].
+/// - `Unsupported` if the backend clears
+///   [`fresh_reads`](crate::backend::Capabilities::fresh_reads).
+/// - `InvalidConfig` for a TTL below the backend's minimum or above a year.
+/// - `Unavailable` after the connect timeout.
+/// - The errors of `connect`, [`Store::open`] and [`check_format`].
 ///
 /// # Cancel safety
 /// Dropping the future leaves at most an empty session, which expires.
@@ -78,6 +82,14 @@ where
     F: Request<(S, T)>,
 {
     let capabilities = backend.capabilities();
+    if !capabilities.fresh_reads {
+        let message = format!(
+            "the {} backend clears `fresh_reads`, but a `Store` has no way to confirm a stale read",
+            backend.name()
+        );
+        return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+    }
+
     if !(capabilities.min_ttl..=MAX_SESSION_TIME).contains(&options.ttl) {
         let message =
             format!("a TTL of {:?} is not between {:?} and a year", options.ttl, capabilities.min_ttl);
@@ -248,6 +260,11 @@ impl<S: Store> Session for StoreSession<S> {
         self.state.note_end(reply)
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        // `open_session` has checked that the store declares fresh reads.
+        self.read(register).await
+    }
+
     async fn write(
         &self,
         register: &KeyPath,
@@ -257,6 +274,10 @@ impl<S: Store> Session for StoreSession<S> {
 
         let reply = self.state.store.write(register, write).await;
         self.state.note_end(reply)
+    }
+
+    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
+        None
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {

@@ -7,15 +7,17 @@ use BackendErrorKind as Failure;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::*;
 use crate::client::coordinator::Coordinator;
 use crate::contract::backend::{Capabilities, LockBackend, SessionOptions};
+use crate::contract::hold_condition::HoldCondition;
 use crate::contract::key_path::KeyKind;
 use crate::contract::queue::Queue;
+use crate::contract::server_report::Finding;
 use crate::contract::session::{
-    DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
+    DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::LivenessCell;
 use crate::util::acquire_timeout::AcquireTimeout;
@@ -129,6 +131,14 @@ impl Session for ScriptedSession {
         TTL
     }
 
+    fn warnings(&self) -> Option<watch::Receiver<Vec<Finding>>> {
+        None
+    }
+
+    fn is_polling(&self) -> bool {
+        false
+    }
+
     fn liveness(&self) -> &Arc<LivenessCell> {
         &self.liveness
     }
@@ -150,12 +160,20 @@ impl Session for ScriptedSession {
         Ok((version > 0).then_some(VersionedValue { value: Bytes::new(), version }))
     }
 
+    async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
+        self.read(register).await
+    }
+
     async fn write(
         &self,
         _register: &KeyPath,
         _write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
         self.script.call().await.map(|version| RegisterWriteOutcome::Written { version })
+    }
+
+    fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
+        None
     }
 
     async fn delete(&self, _register: &KeyPath, _version: u64) -> Result<DeleteOutcome, BackendError> {

@@ -87,6 +87,10 @@ impl Queue for SmallQueue {
         self.inner.entry(attempt).await
     }
 
+    fn notified_entry(&self, attempt: AttemptId) -> Option<Entry> {
+        self.inner.notified_entry(attempt)
+    }
+
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         self.inner.entries().await
     }
