@@ -11,6 +11,7 @@ use leasehold_fixtures::needs_linux as main;
 #[cfg(target_os = "linux")]
 fn main() -> std::process::ExitCode {
     use leasehold_fixtures::servers::PoolMode;
+    use leasehold_testkit::conformance::Limitation;
 
     fn pool_mode() -> PoolMode {
         match std::env::var("LEASEHOLD_POOL_MODE").as_deref() {
@@ -25,10 +26,7 @@ fn main() -> std::process::ExitCode {
     leasehold_testkit::conformance::main_ignored(
         &backend,
         || service::postgres(Some(pool_mode())),
-        &[(
-            "costs::a_contender_costs_the_waiters_of_a_mutex_nothing",
-            "behind a pooler, each waiter polls, with or without a further contender",
-        )],
+        &[Limitation::Polling],
         "takes minutes",
     )
 }

@@ -10,6 +10,7 @@ fn main() -> std::process::ExitCode {
     use leasehold_core::backend::LockBackend;
     use leasehold_fixtures::services::RedisTestService;
     use leasehold_redis::{RedisBackend, RedisConfig};
+    use leasehold_testkit::conformance::Limitation;
     use leasehold_testkit::contract::{Access, TestService};
 
     const ONE_HOST: &str = "a single server has one host; the cases of a cluster test lists";
@@ -27,11 +28,12 @@ fn main() -> std::process::ExitCode {
         Arc::new(RedisTestService::start(connect).await)
     }
 
-    let skipped = [
-        ("operators::a_silent_first_host_is_passed_over", ONE_HOST),
-        ("operators::a_frozen_first_host_is_passed_over", ONE_HOST),
-        ("operators::locks_outlive_a_frozen_host", ONE_HOST),
-        ("operators::many_unreachable_hosts_give_a_short_error", ONE_HOST),
+    let need_several_hosts = [
+        "operators::a_silent_first_host_is_passed_over",
+        "operators::a_frozen_first_host_is_passed_over",
+        "operators::locks_outlive_a_frozen_host",
+        "operators::many_unreachable_hosts_give_a_short_error",
     ];
-    leasehold_testkit::conformance::main_except(&connect(Access::new(["127.0.0.1:1"])), redis, &skipped)
+    let limitations = need_several_hosts.map(|case| Limitation::Other { case, reason: ONE_HOST });
+    leasehold_testkit::conformance::main_except(&connect(Access::new(["127.0.0.1:1"])), redis, &limitations)
 }

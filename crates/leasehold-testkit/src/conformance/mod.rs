@@ -26,9 +26,9 @@
 //! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
 //!   at most *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on
 //!   the memory backend, each mutex case runs with all recipes.
-//! * The backend states why an [operators' case](crate::operators) or a [cost case](crate::costs)
-//!   does not apply. The backends of this repository list such behaviours in `reasons.tsv`. Any
-//!   test file can name cases and reasons in [`main_except`].
+//! * The backend passes a [`Limitation`] to [`main_except`], for example because it polls. This can
+//!   only skip [operators' cases](crate::operators) and [cost cases](crate::costs), never a safety
+//!   case. For the built-in backends, `reasons.tsv` also skips such cases, by behaviour.
 //! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
 //! * The test file calls [`main_ignored`], so its cases run only with `LEASEHOLD_NIGHTLY=1`.
 //!
@@ -65,6 +65,7 @@
 mod case;
 mod document;
 mod foreign_layout;
+mod limitation;
 #[doc(hidden)]
 pub mod lines;
 mod plan;
@@ -84,8 +85,9 @@ use crate::contract::TestService;
 pub(crate) use case::{Case, body};
 #[doc(hidden)]
 pub use document::document;
+pub use limitation::Limitation;
 pub use plan::is_nightly;
-use plan::{PlannedCase, plan};
+use plan::{PlannedCase, plan, skip_limited_cases};
 pub use record::{
     BehaviourRecorder, CaseOutcome, CaseRun, RECORD_DIR_VAR, directory, read, record_behaviours,
 };
@@ -117,32 +119,32 @@ where
 /// Like [`main_except`], but as if each case had the attribute `#[ignore = reason]`.
 ///
 /// # Panics
-/// If a name in `skipped` is unknown.
+/// As [`main_except`].
 pub fn main_ignored<F>(
     backend: &dyn LockBackend,
     make_service: fn() -> F,
-    skipped: &[(&str, &str)],
+    limitations: &[Limitation],
     reason: &str,
 ) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    run_selected(backend, make_service, skipped, Some(reason))
+    run_selected(backend, make_service, limitations, Some(reason))
 }
 
-/// Like [`main`], but skips some cases. `skipped` has the full name and the reason of each.
+/// Like [`main`], but skips the cases that a backend with these `limitations` can't pass.
 ///
 /// # Panics
-/// If a name is unknown.
+/// If a [`Limitation::Other`] names a case that is unknown or mandatory.
 pub fn main_except<F>(
     backend: &dyn LockBackend,
     make_service: fn() -> F,
-    skipped: &[(&str, &str)],
+    limitations: &[Limitation],
 ) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
 {
-    run_selected(backend, make_service, skipped, None)
+    run_selected(backend, make_service, limitations, None)
 }
 
 /// Returns the filters in front of the options, and the rest. libtest-mimic takes a single filter.
@@ -158,7 +160,7 @@ fn command_line() -> (Vec<String>, Arguments) {
 fn run_selected<F>(
     backend: &dyn LockBackend,
     make_service: fn() -> F,
-    skipped: &[(&str, &str)],
+    limitations: &[Limitation],
     ignore_reason: Option<&str>,
 ) -> ExitCode
 where
@@ -169,11 +171,7 @@ where
     let everything = is_nightly() || arguments.ignored || arguments.include_ignored;
 
     let mut planned = plan(service, backend.capabilities(), everything);
-    for (name, reason) in skipped {
-        let case = planned.iter_mut().find(|case| case.run.case == *name);
-        case.unwrap_or_else(|| panic!("no case is named {name}")).run.outcome =
-            CaseOutcome::NotRun((*reason).to_owned());
-    }
+    skip_limited_cases(&mut planned, limitations);
 
     let matches =
         |name: &str, filter: &str| if arguments.exact { name == filter } else { name.contains(filter) };

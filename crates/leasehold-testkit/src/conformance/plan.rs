@@ -7,6 +7,7 @@ use leasehold_core::backend::Capabilities;
 use leasehold_core::interop::ClientLayout;
 
 use super::foreign_layout::ForeignLayoutService;
+use super::limitation::Limitation;
 use super::record::{CaseOutcome, CaseRun};
 use super::table::{Reason, reasons};
 use crate::contract::{self, TestService};
@@ -115,6 +116,23 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
         }
     }
     planned
+}
+
+/// Marks the cases that `limitations` affect as skipped.
+///
+/// # Panics
+/// If a limitation names a case that is unknown or mandatory.
+pub(super) fn skip_limited_cases(planned: &mut [PlannedCase], limitations: &[Limitation]) {
+    for limitation in limitations {
+        for name in limitation.cases() {
+            match planned.iter_mut().find(|case| case.run.case == *name) {
+                Some(case) => case.run.outcome = CaseOutcome::NotRun(limitation.reason().to_owned()),
+                // The optional suites only exist on Linux.
+                None if NETWORK_SUITES.is_empty() => {}
+                None => panic!("no case is named {name}"),
+            }
+        }
+    }
 }
 
 /// The cases that fail, or take minutes, if an overloaded server replies late.
@@ -396,6 +414,26 @@ mod tests {
 
         assert_eq!(skipped("new"), [""; 0]);
         assert_eq!(skipped("etcd"), ["etcd has no connection limit"]);
+    }
+
+    #[test]
+    fn a_limitation_skips_its_cases_with_its_reason() {
+        for limitation in [Limitation::NoReadOnly, Limitation::Polling] {
+            let mut planned = unskipped_cases("new", true);
+            skip_limited_cases(&mut planned, &[limitation]);
+
+            let reasons: Vec<_> = planned.iter().filter_map(PlannedCase::skip_reason).collect();
+            assert_eq!(reasons, vec![limitation.reason(); limitation.cases().len()]);
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "can't be skipped")]
+    fn a_safety_case_cannot_be_skipped() {
+        let case = "contract::withdrawal::withdrawn_is_final";
+        let limitation = Limitation::Other { case, reason: "the backend has no tombstones" };
+
+        skip_limited_cases(&mut unskipped_cases("new", true), &[limitation]);
     }
 
     #[test]

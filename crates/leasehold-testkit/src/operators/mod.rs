@@ -23,6 +23,7 @@ crate::recipes::table! {
     addresses::locks_outlive_a_frozen_address_of_a_name [83]
     addresses::many_unreachable_hosts_give_a_short_error [84]
     slow_dns::slow_lookups_only_delay_a_connection [107]
+    slow_dns::slow_lookups_only_delay_a_reader [107]
     slow_dns::an_explicit_timeout_includes_the_lookup_and_names_dns [107]
     slow_dns::locks_outlive_a_reconnection_without_dns [107]
     rotation::the_password_changes_on_the_server_first [85]

@@ -42,6 +42,8 @@ async fn assert_state(reader: &Coordinator, exists: bool) {
     );
     assert_eq!(reader.admin().names(Recipe::Mutex, NAME).await.expect("listed"), [NAME].repeat(count));
     assert!(reader.admin().names(Recipe::Mutex, "b").await.expect("listed").is_empty());
+    let chain = reader.admin().why(Recipe::Mutex, NAME).await.expect("read");
+    assert_eq!(chain.links.is_empty(), !exists, "{chain:?}");
     let leader = reader.election(NAME).leader().await.expect("read");
     assert_eq!(leader.map(|leader| leader.value() == "first"), exists.then_some(true));
     assert_eq!(reader.once(NAME).history().await.expect("listed").len(), count);

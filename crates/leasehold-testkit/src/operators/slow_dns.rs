@@ -29,8 +29,8 @@ fn named(address: &str, delay: impl Fn() -> Duration + Send + Sync + 'static) ->
     Access { resolver, ..Access::new([NAME]) }
 }
 
-pub(super) async fn slow_lookups_only_delay_a_connection(fixture: Fixture) {
-    let connect = async |is_read_only| loop {
+async fn connect_slowly(fixture: &Fixture, is_read_only: bool) -> Coordinator {
+    loop {
         let access = named(&fixture.service.address(), || DEFAULT_TIMEOUT + Duration::from_millis(100));
         let builder = Coordinator::builder(fixture.service.backend_with(access))
             .namespace(fixture.namespace.clone())
@@ -42,11 +42,17 @@ pub(super) async fn slow_lookups_only_delay_a_connection(fixture: Fixture) {
             Ok(coordinator) => return coordinator,
             Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}"),
         }
-    };
+    }
+}
 
-    let coordinator = soon("a session is opened", connect(false)).await;
+pub(super) async fn slow_lookups_only_delay_a_connection(fixture: Fixture) {
+    let coordinator = soon("a session is opened", connect_slowly(&fixture, false)).await;
     acquire_and_release("the coordinator locks", coordinator.mutex("free").lock()).await;
-    soon("a reader connects", connect(true)).await;
+}
+
+pub(super) async fn slow_lookups_only_delay_a_reader(fixture: Fixture) {
+    let reader = soon("a reader connects", connect_slowly(&fixture, true)).await;
+    assert_eq!(reader.register("absent").read().await.expect("read"), None);
 }
 
 pub(super) async fn an_explicit_timeout_includes_the_lookup_and_names_dns(fixture: Fixture) {

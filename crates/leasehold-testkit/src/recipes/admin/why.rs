@@ -20,7 +20,7 @@ fn summary(links: &[WaitLink]) -> Vec<String> {
 
 pub(super) async fn why_follows_a_chain_and_finds_its_cycle(fixture: Fixture) {
     let observer = fixture.observer().await;
-    let admin = fixture.connect(fixture.builder().read_only(true)).await.admin();
+    let admin = fixture.node().await.admin();
     let why = async |name| soon("the wait is explained", admin.why(Recipe::Mutex, name)).await.expect("read");
     assert!(why("a").await.links.is_empty());
     let one = process(&fixture, 1).await;
