@@ -68,18 +68,32 @@ async fn delete_attempt_nodes(
     attempt: AttemptId,
 ) -> Result<bool, Error> {
     CatchUp::Quorum.send(client, &directory.path).await?;
-    let children = match client.list_children(&directory.path).await {
-        Err(Error::NoNode) => return Ok(false),
-        children => children?,
-    };
 
     let mut any_existed = false;
-    for name in children.iter().filter_map(|child| directory.layout.parse_entry(child)) {
-        if name.attempt == attempt {
-            any_existed |= delete(client, directory, &name).await?;
+    let mut missed = Vec::new();
+    loop {
+        let children = match client.list_children(&directory.path).await {
+            Err(Error::NoNode) => return Ok(any_existed),
+            children => children?,
+        };
+
+        let missed_before = missed.len();
+        let names = children.iter().filter_map(|child| directory.layout.parse_entry(child));
+        for name in names.filter(|name| name.attempt == attempt) {
+            let existed = delete(client, directory, &name).await?;
+            if existed {
+                any_existed = true;
+            } else if !missed.contains(&name) {
+                missed.push(name);
+            }
+        }
+
+        // A node that vanished after the listing may have been replaced by a mode change, so look
+        // again. Each name counts only once, because a diverged server can list a node forever.
+        if missed.len() == missed_before {
+            return Ok(any_existed);
         }
     }
-    Ok(any_existed)
 }
 
 /// Deletes a node. Returns `true` if the node existed.
