@@ -82,6 +82,7 @@ use leasehold_core::backend::LockBackend;
 use libtest_mimic::{Arguments, Completion, Failed, Trial};
 
 use crate::contract::TestService;
+use crate::test_timeout::take_last_wait;
 pub(crate) use case::{Case, body};
 #[doc(hidden)]
 pub use document::document;
@@ -234,9 +235,12 @@ fn run<F: Future<Output = Arc<dyn TestService>>>(
         eprintln!("{} took {:?}", run.case, start.elapsed());
     }
     CaseRun { outcome, ..run.clone() }.write();
+
+    let last_wait = take_last_wait().unwrap_or_else(|| "the test service".to_owned());
     match ended {
-        Ok(ended) => {
-            ended.map_err(|_| Failed::from(format!("{} has not ended within {CASE_TIMEOUT:?}", run.case)))
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(_)) => {
+            Err(format!("timed out after {CASE_TIMEOUT:?}, having last waited for: {last_wait}").into())
         }
         Err(panic) => resume_unwind(panic),
     }

@@ -12,7 +12,9 @@ use leasehold_core::backend::{
 use tokio::time::{Instant, sleep};
 
 use super::TestService;
+use crate::fixture::LIST_KEYS_HINT;
 pub(super) use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, new_attempt, soon, wait_until};
+use crate::test_timeout::within_test_timeout;
 
 /// The time by which a busy machine may exceed a limit.
 pub(super) const SLACK: Duration = Duration::from_secs(10);
@@ -81,7 +83,10 @@ impl Fixture {
             if left.is_empty() {
                 return;
             }
-            assert!(Instant::now() < deadline, "keys left after {TEST_TIMEOUT:?}: {left:?}");
+            assert!(
+                Instant::now() < deadline,
+                "timed out after {TEST_TIMEOUT:?} waiting for {left:?} to be removed. {LIST_KEYS_HINT}"
+            );
             sleep(Duration::from_millis(20)).await;
         }
     }
@@ -149,7 +154,11 @@ impl QueueClient {
     pub(super) async fn try_contenders(&self) -> Result<Contenders, BackendError> {
         let mut looks = Vec::new();
         // The boxed `soon` is not `Send`, and spawned waiters call this method too.
-        crate::soon(self.queue.view(QueueScope::Whole, &mut |queue| looks.push(queue.clone()))).await?;
+        within_test_timeout(
+            "a view finishes",
+            self.queue.view(QueueScope::Whole, &mut |queue| looks.push(queue.clone())),
+        )
+        .await?;
         assert_eq!(looks.len(), 1, "a successful read calls the visitor exactly once");
         Ok(looks.remove(0))
     }
