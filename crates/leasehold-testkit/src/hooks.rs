@@ -32,6 +32,11 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
         Ok(())
     }
 
+    /// Returns the session to use in place of a newly opened one, such as a wrapper around it.
+    fn session(&self, opened: Arc<dyn Session>) -> Arc<dyn Session> {
+        opened
+    }
+
     /// Returns the session's queue at `path`.
     fn queue(&self, session: &Arc<dyn Session>, path: &KeyPath) -> Arc<dyn Queue> {
         session.queue(path)
@@ -105,13 +110,13 @@ impl<A: BackendHooks> LockBackend for HookedBackend<A> {
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let session = self.backend.open_read_only(options).await?;
-        Ok(Arc::new(HookedSession { session, hooks: self.hooks.clone() }))
+        Ok(Arc::new(HookedSession { session: self.hooks.session(session), hooks: self.hooks.clone() }))
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
         let session = self.backend.open_session(options).await?;
         self.hooks.on_session_opened(&session).await?;
-        Ok(Arc::new(HookedSession { session, hooks: self.hooks.clone() }))
+        Ok(Arc::new(HookedSession { session: self.hooks.session(session), hooks: self.hooks.clone() }))
     }
 }
 

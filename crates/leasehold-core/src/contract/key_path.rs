@@ -228,6 +228,9 @@ pub fn split_names(name: &str) -> Option<(String, &str)> {
 /// only ASCII letters, digits, `-_.~%!` and slashes between segments. It has no leading or trailing
 /// slash, and no segment is `.` or `..`.
 ///
+/// Escaping can triple the length of the namespace and the name, so a backend must be able to store
+/// paths of up to 1,600 bytes. It must compare them byte by byte, including their case.
+///
 /// These rules do not apply to a path with a [`ForeignQueueLayout`]. Such a path is taken verbatim
 /// from another client, lies outside the namespace, and always names a queue.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -480,6 +483,17 @@ mod tests {
         assert_eq!(KeyPath::from_listing(&namespace, KeyKind::Once, path.last_segment()), Some(path.clone()));
         assert_eq!(KeyPath::from_listing(&namespace, KeyKind::Mutex, path.last_segment()), None);
         assert_eq!(KeyPath::from_listing(&namespace, KeyKind::Once, "00000000!job%2F1%21"), None);
+    }
+
+    #[test]
+    fn no_path_is_longer_than_documented() {
+        let widest = "%".repeat(MAX_NAME_BYTES);
+        let namespace = Namespace::parse(&widest).unwrap();
+
+        for kind in KeyKind::QUEUES.into_iter().chain(KeyKind::REGISTERS) {
+            let path = KeyPath::new(&namespace, kind, &widest).unwrap();
+            assert!(path.as_str().len() <= 1600, "{kind:?}");
+        }
     }
 
     #[test]

@@ -20,7 +20,8 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 /// 1. `enqueue` appends an entry that belongs to the session: atomically and in a single round
 ///    trip, if the service allows. It is idempotent: repeating an attempt id returns the same
 ///    place. The entry's `order` is greater than 0 and greater than the order of every earlier
-///    entry of the queue. This includes removed entries, even of the same attempt.
+///    entry of the queue. This includes removed entries, even of the same attempt. Entries become
+///    visible in order: once `enqueue` has returned, no entry may appear ahead of the new one.
 /// 2. With `only_if_free`, `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no entry, unless
 ///    the existing contenders [admit](Contenders::admits) the mode. If the service can check this
 ///    in a transaction, nothing is written to a busy queue.

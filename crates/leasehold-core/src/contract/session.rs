@@ -37,7 +37,7 @@ use crate::contract::session_deadline::LivenessCell;
 ///    any number of queues and waiters.
 /// 4. When `close` returns, the service has removed the session and its entries. If the service was
 ///    unreachable, they expire after the TTL. A dropped session stops renewing and may end
-///    immediately.
+///    immediately. The liveness must end before the entries are removed.
 /// 5. An absent register has version 0. Each write gives a version above all earlier versions of
 ///    the register, also after a deletion. A `read_confirmed` is at least as new as everything
 ///    that any session observed before the call, and so is the reason for a `VersionDiffers`. With

@@ -19,7 +19,11 @@ use super::guarded_writes::{guarded, place};
 use super::queue_client::*;
 use super::registers::{apply, put, read, wait_for_new_version};
 
-async fn try_delete(session: &Arc<dyn Session>, register: &KeyPath, version: u64) -> DeleteOutcome {
+pub(super) async fn try_delete(
+    session: &Arc<dyn Session>,
+    register: &KeyPath,
+    version: u64,
+) -> DeleteOutcome {
     soon("a deletion ends", session.delete(register, version)).await.expect("the request succeeds")
 }
 

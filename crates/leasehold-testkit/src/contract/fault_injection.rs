@@ -1,11 +1,13 @@
 //! Cases with cuts, restarts and lost replies.
 
 use leasehold_core::backend::{
-    BackendErrorKind, EnqueueStatus, Mode, QueueScope, WatchTarget, WithdrawOutcome,
+    BackendErrorKind, EnqueueStatus, Mode, QueueScope, RegisterWriteOutcome, WatchTarget, WithdrawOutcome,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::queue_client::*;
+use super::registers::{apply, read_confirmed, wait_for_new_version};
+use crate::fixture::SHORT_TIMEOUT;
 
 pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     let fixture = fixture.with_cuts();
@@ -192,4 +194,104 @@ pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
     sleep(fixture.service.ttl()).await;
     let read = observer.read(&register).await.expect("read").expect("the entry exists");
     assert_eq!(read.value, "since then", "the write is not repeated");
+}
+
+/// Breaks all connections, but lets the backend reconnect at once, so that a retry would succeed.
+async fn break_connections(fixture: &Fixture) {
+    fixture.service.cut().await;
+    fixture.service.heal().await;
+}
+
+pub(super) async fn a_write_on_a_broken_connection_is_indeterminate(fixture: Fixture) {
+    let fixture = fixture.without_faults();
+    let observer = fixture.direct_session().await;
+
+    for is_conditional in [false, true] {
+        let session = fixture.session().await;
+        let register = fixture.register(&format!("conditional: {is_conditional}"));
+        let before = apply(&session, &register, write("before", None)).await;
+
+        fixture.service.cut_replies().await;
+        let once = write("once", is_conditional.then_some(before));
+        let (reply, applied) = futures::join!(soon("a write ends", session.write(&register, once)), async {
+            let arrival = wait_for_new_version(&observer, &register, before);
+            let applied = timeout(SHORT_TIMEOUT, arrival).await;
+
+            apply(&observer, &register, write("since then", None)).await;
+            break_connections(&fixture).await;
+            applied
+        });
+
+        // A backend that reads before it writes never got as far as the write.
+        let Ok(version) = applied else { continue };
+
+        let stored = read_confirmed(&observer, &register).await.expect("the register exists");
+        assert_eq!(stored.value, "since then", "the write was repeated on a new connection");
+
+        // A backend may reconnect to find out what happened.
+        let is_truthful = match &reply {
+            Ok(outcome) => *outcome == RegisterWriteOutcome::Written { version },
+            Err(error) => error.kind() == BackendErrorKind::Indeterminate,
+        };
+        assert!(is_truthful, "the write was applied, but the backend reported {reply:?}");
+    }
+}
+
+pub(super) async fn an_enqueue_on_a_broken_connection_is_indeterminate(fixture: Fixture) {
+    let fixture = fixture.without_faults();
+    let client = fixture.client().await;
+    let observer = fixture.direct_client().await;
+    let attempt = new_attempt();
+
+    // A backend may have to create the queue first.
+    let earlier = observer.enqueue_new().await;
+    observer.withdraw(earlier).await;
+
+    fixture.service.cut_replies().await;
+    let (reply, ()) = futures::join!(client.try_enqueue(entry(attempt, Mode::Exclusive)), async {
+        observer.wait_for_attempts("the request arrives", &[attempt]).await;
+        break_connections(&fixture).await;
+    });
+
+    // Unlike a write, an enqueue is idempotent, so the backend may repeat it.
+    let is_truthful = match &reply {
+        Ok(outcome) => order_of(outcome) == observer.entry(attempt).await.order,
+        Err(error) => error.kind() == BackendErrorKind::Indeterminate,
+    };
+    assert!(is_truthful, "the entry was created, but the backend reported {reply:?}");
+    assert_eq!(observer.entries().await.len(), 1, "the entry exists once");
+}
+
+pub(super) async fn reads_and_reloads_need_no_notifications(fixture: Fixture) {
+    let fixture = fixture.without_faults();
+    let client = fixture.client().await;
+    let other = fixture.direct_client().await;
+    let register = fixture.register("r");
+
+    // Fill whatever caches the session has.
+    let first = client.enqueue_new().await;
+    let second = client.enqueue_new().await;
+    let third = client.enqueue_new().await;
+    let version = apply(&other.session, &register, write("old", None)).await;
+    let read_first = async || soon("a read ends", client.queue.entry(first)).await.expect("read");
+    assert!(read_first().await.is_some());
+    assert_eq!(client.entries().await.len(), 3);
+    assert_eq!(client.attempts().await, [first, second, third]);
+    assert_eq!(wait_for_new_version(&client.session, &register, 0).await, version);
+
+    fixture.service.drop_notifications().await;
+    other.withdraw(first).await;
+    assert_eq!(read_first().await, None, "`entry` must ask the service");
+
+    other.withdraw(second).await;
+    assert_eq!(client.entries().await.len(), 1, "`entries` must ask the service");
+
+    other.withdraw(third).await;
+    soon("the queue is reloaded", client.queue.reload()).await;
+    assert_eq!(client.attempts().await, [], "`reload` must discard the cached view");
+
+    apply(&other.session, &register, write("new", None)).await;
+    soon("the register is reloaded", client.session.reload_register(&register)).await;
+    fixture.service.heal().await;
+    wait_for_new_version(&client.session, &register, version).await;
 }

@@ -15,14 +15,25 @@ use super::{Access, TestService};
 pub struct MemoryTestService {
     service: MemoryService,
     backend: MemoryBackend,
+    wrap: Box<dyn Fn(MemoryBackend) -> Arc<dyn LockBackend> + Send + Sync>,
     backup: Mutex<Option<Backup>>,
 }
 
 impl MemoryTestService {
     /// Creates an empty service that runs on real time.
     pub fn new() -> Self {
-        let service = MemoryService::new();
-        Self { backend: service.backend(), service, backup: Mutex::new(None) }
+        Self::wrapping(MemoryService::new(), |backend| backend)
+    }
+
+    /// Creates a test service that passes each backend of `service` through `wrap`.
+    ///
+    /// Use this to run the suites on a wrapper, such as one that records metrics.
+    pub fn wrapping<B: LockBackend>(
+        service: MemoryService,
+        wrap: impl Fn(MemoryBackend) -> B + Send + Sync + 'static,
+    ) -> Self {
+        let wrap = Box::new(move |backend| Arc::new(wrap(backend)) as Arc<dyn LockBackend>);
+        Self { backend: service.backend(), service, wrap, backup: Mutex::new(None) }
     }
 
     fn end_reply_delays(&self) {
@@ -44,11 +55,11 @@ impl TestService for MemoryTestService {
 
     /// Returns a clone. All clones share the network that `cut` affects.
     fn backend(&self) -> Arc<dyn LockBackend> {
-        Arc::new(self.backend.clone())
+        (self.wrap)(self.backend.clone())
     }
 
     fn direct_backend(&self) -> Arc<dyn LockBackend> {
-        Arc::new(self.service.backend())
+        (self.wrap)(self.service.backend())
     }
 
     fn ttl(&self) -> Duration {
@@ -67,7 +78,7 @@ impl TestService for MemoryTestService {
     async fn insert_foreign_data(&self, _path: &KeyPath) {}
 
     async fn list_keys(&self, prefix: &str) -> Vec<String> {
-        self.service.keys(prefix)
+        self.service.keys(prefix).iter().map(|key| key.replace("/tombstones/", "/!")).collect()
     }
 
     async fn dump(&self) -> Vec<String> {

@@ -7,12 +7,29 @@
 //! Cases wait for the writes of other sessions instead of relying on timing. They sleep only to
 //! give a forbidden event time to happen, or to get out of step with renewals.
 //!
-//! This suite does not test:
+//! The `races` cases run operations against each other wherever the contract promises atomicity or
+//! order. With `LEASEHOLD_NIGHTLY=1`, they run up to ten times as many rounds.
 //!
-//! * The number of round trips, connections and events (Queue 4, Session 3 and 10). Counting needs
-//!   tools specific to the service.
-//! * The withdrawal of an enqueue that is really still in flight (Queue 5). This needs a network
-//!   that holds requests back.
+//! The suite is itself tested against a table of deliberately broken backends, which you can find
+//! in this crate's `tests/broken_backends`.
+//!
+//! # What the suite can't test
+//!
+//! The cases see a single server from the outside, so your backend needs its own tests for the
+//! following clauses.
+//!
+//! | Clause | What is not tested | What your test needs |
+//! |---|---|---|
+//! | Queue 1, 2, 5, 6; Session 1, 6, 9 | Atomicity, if the gap is inside the server and shorter than a round trip, as with a missing SQL lock | A way to pause a transaction halfway, such as a trigger |
+//! | Session 1, 2 | A sweep spares a session that is renewed at the last moment | The same |
+//! | Session 2 | The deadline counts from before the renewal was sent, and survives a jump of the server's clock | Delayed renewal replies, and control of that clock |
+//! | Session 5, 10 | Reads are fresh on a lagging replica or a deposed leader | A cluster that can be partitioned |
+//! | Queue 10, 11 | Grants and orders survive a failover or a power loss | A replica to promote, or a disk that loses unflushed data |
+//! | Queue 5 | A withdrawal blocks an enqueue that arrives over an abandoned connection | A proxy that holds requests back |
+//! | Queue 12 | `pending_expiry` covers dead sessions | Short-lived sessions on a service without a clock |
+//! | Queue 4; Session 3, 10 | The number of round trips, connections and events | The server's own counters |
+//! | LockBackend 5 | `open_session` checks the format, which a `Store` gets for free | Data in another format |
+//! | `Session::hold_condition` | The condition matches `if_held` | A transaction sent with the service's own client |
 
 mod access;
 mod deletion;
@@ -24,6 +41,7 @@ mod memory_test_service;
 mod model_based;
 mod naming;
 mod queue_client;
+mod races;
 mod register_listing;
 mod registers;
 mod sessions;
@@ -36,6 +54,19 @@ pub use memory_test_service::MemoryTestService;
 pub use test_service::TestService;
 
 use crate::conformance::{Case, body};
+
+/// Runs a single case on the current runtime. This is only meant for testing the suite itself.
+///
+/// # Panics
+/// If the case fails, or if no case with this name cites `clause`.
+#[doc(hidden)]
+pub async fn run_case(name: &str, clause: &str, service: std::sync::Arc<dyn TestService>) {
+    let case = CASES.iter().find(|case| case.name == name);
+    let case = case.unwrap_or_else(|| panic!("no case is named {name}"));
+    assert!(case.clauses.split(", ").any(|cited| cited == clause), "{name} doesn't cite {clause}");
+
+    (case.run)(service).await;
+}
 
 macro_rules! table {
     ($($module:ident::$name:ident $clauses:literal)*) => {
@@ -50,6 +81,21 @@ macro_rules! table {
 }
 
 table! {
+    races::no_entry_appears_ahead_of_a_placed_entry "Queue 1, Queue 3, Queue 10"
+    races::a_stalled_enqueue_does_not_overtake "Queue 1"
+    races::enqueue_if_free_never_lands_behind_a_conflicting_entry "Queue 2"
+    races::a_waiter_is_only_first_if_it_reached_the_head "Queue 3, Queue 4"
+    races::a_withdrawal_cancels_a_concurrent_enqueue "Queue 5"
+    races::an_update_does_not_revive_a_withdrawn_entry "Queue 5, Queue 6"
+    races::an_entry_keeps_its_place_during_an_update "Queue 6"
+    races::a_closing_session_gains_no_entry "Session 1, Session 4"
+    races::a_closing_session_is_lost_before_its_entries_go "Session 4"
+    races::a_register_never_goes_back_in_time "Session 5"
+    races::only_one_change_to_a_version_succeeds "Session 6, Session 9"
+    races::no_guarded_write_lands_after_a_withdrawal "Session 6"
+    races::no_guarded_write_lands_after_a_downgrade "Session 6"
+    races::no_guarded_write_lands_after_the_session_ends "Session 1, Session 6"
+    races::a_stalled_guarded_write_does_not_land_late "Session 6"
     enqueueing::an_entry_goes_to_the_end "Queue 1"
     enqueueing::a_repeated_enqueue_returns_the_same_order "Queue 1"
     enqueueing::orders_grow_across_removals_and_session_ends "Queue 1"
@@ -79,6 +125,8 @@ table! {
     entry_updates::update_entry_fails_for_a_missing_entry "Queue 6"
     entry_updates::concurrent_entry_updates_do_not_overwrite_each_other "Queue 6"
     naming::hostile_names_are_kept_apart "Queue 7"
+    naming::the_longest_paths_are_kept_apart "Queue 7, Session 7, Session 10"
+    naming::the_test_service_lists_keys_as_documented ""
     naming::queues_lists_only_paths_with_contenders "Queue 7"
     naming::a_listing_of_several_pages_is_whole "Queue 7"
     naming::foreign_data_is_ignored "Queue 7"
@@ -100,6 +148,9 @@ table! {
     fault_injection::a_lost_reply_leaves_one_entry "Queue 1, LockBackend 3"
     fault_injection::a_lost_reply_of_a_withdrawal_can_be_repeated "Queue 5, LockBackend 3"
     fault_injection::a_write_is_never_repeated "Session 6, LockBackend 3"
+    fault_injection::a_write_on_a_broken_connection_is_indeterminate "Session 6, LockBackend 3"
+    fault_injection::an_enqueue_on_a_broken_connection_is_indeterminate "Queue 1, LockBackend 3"
+    fault_injection::reads_and_reloads_need_no_notifications "Queue 9, Session 8"
     registers::versions_begin_absent_and_grow "Session 5, Session 6"
     registers::one_of_many_writers_wins "Session 6"
     registers::register_changed_reports_each_version "Session 5"

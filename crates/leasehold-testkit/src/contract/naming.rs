@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use leasehold_core::backend::{EnqueueStatus, KeyKind, KeyPath, Mode};
-use leasehold_core::config::Namespace;
+use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, HeldEntry, KeyKind, KeyPath, Mode};
+use leasehold_core::config::{MAX_NAME_BYTES, Namespace};
 
+use super::guarded_writes::guarded;
 use super::queue_client::*;
+use super::registers::apply;
 
 const HOSTILE: [&str; 24] = [
     "a",
@@ -36,8 +38,8 @@ const HOSTILE: [&str; 24] = [
 ];
 
 pub(super) fn hostile_names() -> impl Iterator<Item = String> {
-    let longest = "x".repeat(leasehold_core::config::MAX_NAME_BYTES);
-    let widest = "锁".repeat(leasehold_core::config::MAX_NAME_BYTES / 3);
+    let longest = "x".repeat(MAX_NAME_BYTES);
+    let widest = "锁".repeat(MAX_NAME_BYTES / 3);
     HOSTILE.into_iter().map(str::to_owned).chain([longest, widest])
 }
 
@@ -67,6 +69,70 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
         expected.retain(|path| path.last_segment().starts_with(prefix));
         assert_eq!(other.queues(KeyKind::Mutex, prefix).await.expect("listed"), expected, "{prefix:?}");
     }
+}
+
+/// Returns a name of the maximum length that ends with `suffix`, and is padded with escaped bytes.
+fn widest_name(suffix: &str) -> String {
+    "%".repeat(MAX_NAME_BYTES - suffix.len()) + suffix
+}
+
+pub(super) async fn the_longest_paths_are_kept_apart(mut fixture: Fixture) {
+    // Spell a unique id with two characters that both need escaping.
+    let id = format!("{:b}", getrandom::u64().expect("randomness")).replace('0', "(").replace('1', ")");
+    fixture.namespace = Namespace::parse(&widest_name(&id)).expect("a valid namespace");
+    let session = fixture.direct_session().await;
+
+    // These kinds have the longest segments, and the paths differ only in their last byte.
+    let names = ["(", ")"].map(widest_name);
+    let queues = names.each_ref().map(|name| fixture.path_of(KeyKind::DoubleBarrier, name));
+    let registers = names.each_ref().map(|name| fixture.path_of(KeyKind::DoubleBarrierRound, name));
+
+    let mut holds = Vec::new();
+    for queue in &queues {
+        let client = QueueClient::new(Arc::clone(&session), queue);
+        let attempt = new_attempt();
+        let order = client.enqueue_if_free(attempt, Mode::Exclusive).await.expect("a long path is free");
+        assert_eq!(client.attempts().await, [attempt]);
+        holds.push(HeldEntry { queue: queue.clone(), attempt, order, mode: Mode::Exclusive });
+
+        let withdrawn = new_attempt();
+        client.withdraw_as(withdrawn, EnqueueStatus::Unknown).await;
+        assert_fails(
+            client.try_enqueue(entry(withdrawn, Mode::Exclusive)).await,
+            BackendErrorKind::Withdrawn,
+        );
+    }
+
+    for (register, held) in registers.iter().zip(&holds) {
+        apply(&session, register, guarded(held, Some(0))).await;
+    }
+
+    assert_eq!(session.queues(KeyKind::DoubleBarrier, "").await.expect("listed"), queues);
+    assert_eq!(session.registers(KeyKind::DoubleBarrierRound, "", "", 3).await.expect("listed"), registers);
+    assert_eq!(session.own_entries().await.expect("listed").len(), queues.len());
+}
+
+/// Many cases rely on these rules, but can't tell which of them is broken.
+pub(super) async fn the_test_service_lists_keys_as_documented(fixture: Fixture) {
+    let client = fixture.client().await;
+    let attempt = client.enqueue_new().await;
+    let withdrawn = new_attempt();
+    client.withdraw_as(withdrawn, EnqueueStatus::Unknown).await;
+
+    let keys = fixture.keys_of(attempt).await;
+    let parent = format!("{}/", fixture.path("q"));
+    assert!(
+        matches!(&keys[..], [key] if key.starts_with(&parent) && !key.contains('!')),
+        "`list_keys` must show an entry as one key below {parent}, with its attempt id and no `!`: {keys:?}"
+    );
+
+    for key in fixture.keys_of(withdrawn).await {
+        assert!(key.contains('!'), "`list_keys` must mark a tombstone with `!`: {key}");
+    }
+
+    fixture.service.expire_session(&client.session.id()).await;
+    fixture.wait_until_no_keys_of(attempt).await;
+    fixture.wait_until_no_keys_of(withdrawn).await;
 }
 
 pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {

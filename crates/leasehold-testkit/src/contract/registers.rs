@@ -14,6 +14,10 @@ pub(super) async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Opti
     soon("a read ends", session.read(register)).await.expect("the read succeeds")
 }
 
+pub(super) async fn read_confirmed(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
+    soon("a confirmed read finishes", session.read_confirmed(register)).await.expect("the read succeeds")
+}
+
 pub(super) async fn put(
     session: &Arc<dyn Session>,
     register: &KeyPath,

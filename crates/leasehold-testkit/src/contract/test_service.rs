@@ -12,7 +12,8 @@ use super::Access;
 /// A service under test, with methods to connect to it and to inject faults.
 ///
 /// Cases run concurrently, each in its own namespace. They cut the network and restart the server,
-/// so every case needs a new test service with its own network and server.
+/// so every case needs a new test service with its own network and server. Connect all of its
+/// backends to the same server, because the cases expect a read to see other sessions' changes.
 ///
 /// A method may panic if the backend has a [skip reason](crate::conformance#skipped-cases) for all
 /// cases that call the method.
@@ -21,7 +22,8 @@ use super::Access;
 /// The methods need not be cancel safe, because cases await them to completion.
 #[async_trait]
 pub trait TestService: Send + Sync {
-    /// Returns the name of the service, such as `memory` or `etcd`.
+    /// Returns the name of the service, such as `memory` or `etcd`. It should match
+    /// [`LockBackend::name`].
     fn name(&self) -> &'static str;
 
     /// Returns a new backend that connects over the network that this test service can cut.
@@ -44,8 +46,19 @@ pub trait TestService: Send + Sync {
     /// Inserts data in a foreign format, including binary values, next to the entries of a queue.
     async fn insert_foreign_data(&self, path: &KeyPath);
 
-    /// Returns all keys that begin with `prefix`, as read by an independent client. Includes
-    /// tombstones, but not the backend's bookkeeping for sessions.
+    /// Returns all keys that begin with `prefix`, as read by an independent client.
+    ///
+    /// Whatever the service really stores, present it like this, without a leading slash:
+    ///
+    /// | Object | Key |
+    /// |---|---|
+    /// | A register | Its path |
+    /// | An entry | `<queue path>/<name>`, where the name contains the attempt id and no `!` |
+    /// | A tombstone | Any key in the namespace with the attempt id and a `!`, such as `<queue path>/!<attempt id>` |
+    ///
+    /// Leave out the sessions themselves and any other bookkeeping. Unless the service removes them
+    /// by itself, also leave out the entries and tombstones of expired sessions, because a case may
+    /// have no session left to sweep them.
     async fn list_keys(&self, prefix: &str) -> Vec<String>;
 
     /// Returns a line for each key, node, row or lease of any namespace, including the backend's
@@ -59,6 +72,10 @@ pub trait TestService: Send + Sync {
     async fn heal(&self);
 
     /// Drops all replies until the network is healed. Requests still arrive.
+    ///
+    /// The cases expect three operations to take effect despite this fault: an enqueue into an
+    /// empty queue, a withdrawal, and an unconditional write. The backend must send each of them
+    /// without waiting for another reply, provided that the queue or register has been used before.
     async fn cut_replies(&self);
 
     /// Holds back the replies on existing connections until the network is healed, even across a
@@ -66,7 +83,7 @@ pub trait TestService: Send + Sync {
     async fn hold_replies(&self);
 
     /// Drops all notifications of changes until the network is healed, also on new connections.
-    /// Requests get their replies, and no connection breaks.
+    /// Requests get their replies, and no connection breaks. Does nothing if the backend polls.
     async fn drop_notifications(&self);
 
     /// Kills the service and restarts it with the same data.
@@ -101,8 +118,12 @@ pub trait TestService: Send + Sync {
     async fn change_password(&self, password: &str);
 
     /// Makes the service refuse new data for lack of space, or ends this state.
+    ///
+    /// The backend must report the refusal as `Unavailable`, with a
+    /// [remedy](leasehold_core::backend::BackendError::with_remedy).
     async fn set_storage_full(&self, full: bool);
 
-    /// Makes the service refuse new connections as at its limit, or ends this state.
+    /// Makes the service refuse new connections as at its limit, or ends this state. The backend
+    /// must report this like full storage.
     async fn set_connections_full(&self, full: bool);
 }

@@ -1,0 +1,296 @@
+//! Races between the sessions that share a queue.
+
+use std::cell::Cell;
+
+use futures::future::{join, join_all};
+use leasehold_core::backend::{
+    AttemptId, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry,
+    QueueScope, UpdateEntry, WaitOutcome, WithdrawOutcome,
+};
+use tokio::task::yield_now;
+use tokio::time::timeout;
+
+use super::{competitors, rounds, stagger, while_stalled};
+use crate::contract::queue_client::*;
+
+/// The most reads that a session makes while it waits for a competitor to finish.
+const MAX_READS_PER_ROUND: usize = 50;
+
+/// An entry, and what its session saw right after the enqueue.
+struct Placement {
+    attempt: AttemptId,
+    order: u64,
+    /// The attempts in the queue according to each way of reading it, with that way's name.
+    listings: Vec<(&'static str, Vec<AttemptId>)>,
+    is_first_in_own_scope: bool,
+}
+
+fn attempts_of(contenders: &Contenders) -> Vec<AttemptId> {
+    contenders.iter().map(|contender| contender.attempt).collect()
+}
+
+async fn is_first(client: &QueueClient, scope: QueueScope, attempt: AttemptId) -> bool {
+    let mut first = None;
+    let visit = &mut |contenders: &Contenders| first = contenders.first();
+    soon("a view finishes", client.queue.view(scope, visit)).await.expect("the view succeeds");
+
+    first.is_some_and(|first| first.attempt == attempt)
+}
+
+/// Enqueues an entry, and immediately reads the queue in every way that a grant can depend on.
+async fn enqueue_and_look(client: &QueueClient) -> Placement {
+    let attempt = new_attempt();
+    let enqueue = || client.queue.enqueue(entry(attempt, Mode::Exclusive));
+    let outcome = retry_transient("an enqueue succeeds", enqueue).await;
+
+    let (entries, viewed, is_first_in_own_scope) = futures::join!(
+        client.entries(),
+        client.attempts(),
+        is_first(client, QueueScope::Own(attempt), attempt)
+    );
+    let listed = entries.iter().map(|entry| entry.attempt).collect();
+    let mut listings = vec![("entries", listed), ("view", viewed)];
+
+    if let EnqueueOutcome::Placed { contenders: Some(contenders), .. } = &outcome {
+        listings.push(("enqueue", attempts_of(contenders)));
+    }
+    if let Some(confirmation) = client.queue.confirm_grant(attempt) {
+        let confirmed = soon("a confirmation finishes", confirmation).await.expect("confirmed");
+        listings.push(("confirm_grant", attempts_of(&confirmed)));
+    }
+
+    Placement { attempt, order: order_of(&outcome), listings, is_first_in_own_scope }
+}
+
+/// Asserts that each session saw exactly the entries with a lower order ahead of its own.
+fn assert_not_overtaken(mut placements: Vec<Placement>) {
+    placements.sort_by_key(|placement| placement.order);
+    assert!(placements.is_sorted_by(|a, b| a.order < b.order), "two entries have the same order");
+
+    let queue: Vec<_> = placements.iter().map(|placement| placement.attempt).collect();
+    for (index, placement) in placements.iter().enumerate() {
+        let expected = &queue[..=index];
+        for (method, seen) in &placement.listings {
+            assert!(
+                seen.starts_with(expected),
+                "entries became visible out of order: `{method}` showed {seen:?}, but the queue starts \
+                 with {expected:?}"
+            );
+        }
+        assert_eq!(placement.is_first_in_own_scope, index == 0, "only the head is first in its own scope");
+    }
+}
+
+pub(crate) async fn no_entry_appears_ahead_of_a_placed_entry(fixture: Fixture) {
+    let clients = competitors(&fixture, 8).await;
+
+    for round in rounds(30) {
+        let path = fixture.path(&round.to_string());
+        let enqueues = clients.iter().map(async |client| {
+            let client = QueueClient::new(client.session.clone(), &path);
+            enqueue_and_look(&client).await
+        });
+
+        assert_not_overtaken(join_all(enqueues).await);
+    }
+}
+
+pub(crate) async fn a_stalled_enqueue_does_not_overtake(fixture: Fixture) {
+    let fixture = fixture.without_faults();
+    let stalled = fixture.client().await;
+    let rival = fixture.direct_client().await;
+
+    // A backend may need extra requests to create the queue, so get those out of the way.
+    let head = enqueue_and_look(&stalled).await;
+    let (slow, fast) = while_stalled(&fixture, enqueue_and_look(&stalled), enqueue_and_look(&rival)).await;
+
+    assert_not_overtaken(vec![head, slow, fast]);
+}
+
+pub(crate) async fn enqueue_if_free_never_lands_behind_a_conflicting_entry(fixture: Fixture) {
+    let clients = competitors(&fixture, 4).await;
+    let permit = Mode::Permits { count: 1, limit: 2, granted: false };
+    let mode_pairs = [(Mode::Exclusive, Mode::Shared), (Mode::Shared, Mode::Exclusive), (permit, permit)];
+
+    for round in rounds(24) {
+        let path = fixture.path(&round.to_string());
+        let (trying_mode, waiting_mode) = mode_pairs[round % mode_pairs.len()];
+
+        // One session is willing to wait, and the others only try.
+        let enqueues = clients.iter().enumerate().map(async |(index, client)| {
+            let only_if_free = index != round % clients.len();
+            let mode = if only_if_free { trying_mode } else { waiting_mode };
+            let new = NewEntry { only_if_free, ..entry(new_attempt(), mode) };
+
+            let client = QueueClient::new(client.session.clone(), &path);
+            match client.try_enqueue(new.clone()).await.expect("an enqueue succeeds") {
+                EnqueueOutcome::Placed { order, .. } => Some((order, new)),
+                EnqueueOutcome::Busy => None,
+            }
+        });
+        let mut placed: Vec<_> = join_all(enqueues).await.into_iter().flatten().collect();
+        placed.sort_by_key(|(order, _)| *order);
+
+        let mut ahead = Contenders::default();
+        for (order, NewEntry { attempt, mode, only_if_free, .. }) in placed {
+            assert!(!only_if_free || ahead.admits(mode), "{mode:?} was admitted behind {ahead:?}");
+            ahead.insert(Contender { attempt, position: order, mode });
+        }
+    }
+}
+
+pub(crate) async fn a_withdrawal_cancels_a_concurrent_enqueue(fixture: Fixture) {
+    let client = fixture.direct_client().await;
+
+    for round in rounds(25) {
+        let attempt = new_attempt();
+        let new = NewEntry { only_if_free: round % 2 == 1, ..entry(attempt, Mode::Exclusive) };
+
+        let enqueue = stagger(round, client.try_enqueue(new));
+        let withdrawal = stagger(round / 5, client.withdraw_as(attempt, EnqueueStatus::Unknown));
+        let (enqueued, _) = join(enqueue, withdrawal).await;
+
+        if let Err(error) = enqueued {
+            assert_eq!(error.kind(), BackendErrorKind::Withdrawn, "{error:?}");
+        }
+        assert_eq!(client.entries().await, [], "round {round}: an entry survived its withdrawal");
+    }
+}
+
+pub(crate) async fn an_update_does_not_revive_a_withdrawn_entry(fixture: Fixture) {
+    let owner = fixture.direct_client().await;
+    let rival = fixture.direct_client().await;
+
+    for round in rounds(25) {
+        let attempt = new_attempt();
+        let order = owner.enqueue_exclusive(attempt).await;
+        let mode = if round % 2 == 0 { Mode::Shared } else { Mode::Exclusive };
+        let if_version = (round % 3 == 0).then_some(order);
+        let change = UpdateEntry { attempt, mode, value: "updated".into(), if_version };
+
+        let update = stagger(round, owner.try_update_entry(change));
+        let withdrawal = stagger(round / 5, rival.withdraw(attempt));
+        let (updated, withdrawn) = join(update, withdrawal).await;
+
+        if let Err(error) = updated {
+            assert_eq!(error.kind(), BackendErrorKind::NoEntry, "{error:?}");
+        }
+        assert_eq!(withdrawn, WithdrawOutcome::Removed, "round {round}: the withdrawal missed the entry");
+        assert_eq!(rival.entries().await, [], "round {round}: an entry survived its withdrawal");
+    }
+}
+
+/// Calls `check` repeatedly while `change` runs, and once more afterwards.
+async fn check_during(change: impl Future, check: impl AsyncFn()) {
+    let is_done = Cell::new(false);
+    let changing = async {
+        change.await;
+        is_done.set(true);
+    };
+    let checking = async {
+        for step in 0..MAX_READS_PER_ROUND {
+            if is_done.get() {
+                break;
+            }
+            stagger(step, check()).await;
+            yield_now().await;
+        }
+    };
+
+    join(changing, checking).await;
+    check().await;
+}
+
+pub(crate) async fn an_entry_keeps_its_place_during_an_update(fixture: Fixture) {
+    let holder = fixture.direct_client().await;
+    let waiter = fixture.direct_client().await;
+    let held = holder.enqueue_new().await;
+    let waiting = waiter.enqueue_new().await;
+
+    let check = async || {
+        assert_eq!(waiter.attempts().await, [held, waiting], "an entry lost its place during an update");
+
+        let is_granted = is_first(&waiter, QueueScope::Own(waiting), waiting).await;
+        assert!(!is_granted, "the waiter was first while the holder updated its entry");
+
+        let listed: Vec<_> = waiter.entries().await.iter().map(|entry| entry.attempt).collect();
+        assert_eq!(listed, [held, waiting], "`entries` missed an entry during its update");
+    };
+
+    for round in rounds(30) {
+        let mode = if round % 3 == 0 { Mode::Shared } else { Mode::Exclusive };
+        check_during(stagger(round, holder.update_entry(held, mode, "updated")), &check).await;
+    }
+}
+
+/// The waiter is removed before the holder in even rounds, and the holder stays in odd rounds.
+pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixture) {
+    let session = fixture.direct_session().await;
+    let other = fixture.direct_session().await;
+
+    for round in rounds(16) {
+        let path = fixture.path(&round.to_string());
+        let waiter = QueueClient::new(session.clone(), &path);
+        let rival = QueueClient::new(other.clone(), &path);
+
+        let is_evicted = round % 2 == 0;
+        let head = rival.enqueue_new().await;
+        let predecessor = if is_evicted { head } else { rival.enqueue_new().await };
+        let attempt = waiter.enqueue_new().await;
+
+        let scope = if round % 4 < 2 { QueueScope::Own(attempt) } else { QueueScope::Whole };
+        let check = async || {
+            let is_granted = is_first(&waiter, scope, attempt).await;
+            assert!(!is_granted, "round {round}: a view shows an entry first that never reached the head");
+        };
+        check().await;
+
+        // The wait need not finish, because the entry never becomes the first.
+        let waiting = async {
+            let outcome =
+                waiter.queue.wait(scope, deletion_of(predecessor)).await.expect("the wait succeeds");
+            assert_ne!(outcome, WaitOutcome::First, "round {round}: the entry never reached the head");
+        };
+        let removing = async {
+            if is_evicted {
+                rival.withdraw(attempt).await;
+            }
+            rival.withdraw(predecessor).await;
+        };
+
+        let _ = join(timeout(QUIET_PERIOD, waiting), stagger(round, removing)).await;
+        check().await;
+    }
+}
+
+pub(crate) async fn a_closing_session_gains_no_entry(fixture: Fixture) {
+    let observer = fixture.direct_client().await;
+
+    for round in rounds(10) {
+        let client = fixture.direct_client().await;
+        let enqueues =
+            (0..4).map(|step| stagger(step, client.try_enqueue(entry(new_attempt(), Mode::Shared))));
+        let closing = stagger(round, soon("the session closes", client.session.close()));
+
+        // Any reply is fine, or none at all, as long as no entry remains.
+        let _ = join(timeout(QUIET_PERIOD, join_all(enqueues)), closing).await;
+        let is_empty = async || observer.entries().await.is_empty();
+        wait_until("the entries of a closed session are gone", is_empty).await;
+    }
+}
+
+pub(crate) async fn a_closing_session_is_lost_before_its_entries_go(fixture: Fixture) {
+    let observer = fixture.direct_client().await;
+
+    for _ in rounds(5) {
+        let holder = fixture.direct_client().await;
+        let attempt = holder.enqueue_new().await;
+
+        let check = async || {
+            let is_queued = observer.entries().await.iter().any(|entry| entry.attempt == attempt);
+            let is_alive = holder.session.liveness().is_alive();
+            assert!(is_queued || !is_alive, "the lock is free while its holder's session is still alive");
+        };
+        check_during(soon("the session closes", holder.session.close()), check).await;
+    }
+}
