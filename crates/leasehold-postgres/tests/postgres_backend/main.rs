@@ -8,6 +8,7 @@
 mod service;
 
 mod advisory_lock;
+mod atomicity;
 mod cleanup;
 mod connection_limit;
 mod connector;
