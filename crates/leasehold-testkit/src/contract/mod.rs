@@ -18,18 +18,21 @@
 //! The cases see a single server from the outside, so your backend needs its own tests for the
 //! following clauses.
 //!
-//! | Clause | What is not tested | What your test needs |
-//! |---|---|---|
-//! | Queue 1, 2, 5, 6; Session 1, 6, 9 | Atomicity, if the gap is inside the server and shorter than a round trip, as with a missing SQL lock | A way to pause a transaction halfway, such as a trigger |
-//! | Session 1, 2 | A sweep spares a session that is renewed at the last moment | The same |
-//! | Session 2 | The deadline counts from before the renewal was sent, and survives a jump of the server's clock | Delayed renewal replies, and control of that clock |
-//! | Session 5, 10 | Reads are fresh on a lagging replica or a deposed leader | A cluster that can be partitioned |
-//! | Queue 10, 11 | Grants and orders survive a failover or a power loss | A replica to promote, or a disk that loses unflushed data |
-//! | Queue 5 | A withdrawal blocks an enqueue that arrives over an abandoned connection | A proxy that holds requests back |
-//! | Queue 12 | `pending_expiry` covers dead sessions | Short-lived sessions on a service without a clock |
-//! | Queue 4; Session 3, 10 | The number of round trips, connections and events | The server's own counters |
-//! | LockBackend 5 | `open_session` checks the format, which a `Store` gets for free | Data in another format |
-//! | `Session::hold_condition` | The condition matches `if_held` | A transaction sent with the service's own client |
+//! * **Very short races** (Queue 1, 2, 5 and 6; Session 1, 6 and 9). A missing SQL lock may leave
+//!   a gap of only microseconds. Pause a transaction halfway, for example with a trigger, and check
+//!   that a conflicting request waits.
+//! * **A sweep that races with a last-moment renewal** (Session 1 and 2). Test it in the same way.
+//! * **The exact deadline** (Session 2). It must count from before the renewal was sent, and with
+//!   `safe_deadline` it must survive a jump of the server's clock.
+//! * **Reads from a lagging replica or a deposed leader** (Session 5 and 10).
+//! * **Durability** (Queue 10 and 11). The cases kill the server, but they neither promote a
+//!   replica nor lose unflushed data.
+//! * **An enqueue that arrives over an abandoned connection** after its withdrawal (Queue 5). Use
+//!   a proxy that holds requests back.
+//! * **`pending_expiry`** (Queue 12), which only matters for a service without a clock.
+//! * **The number of round trips, connections and events** (Queue 4; Session 3 and 10).
+//! * **The format check** (LockBackend 5), which a `Store` gets for free.
+//! * **`Session::hold_condition`**, which only the service's own client can evaluate.
 
 mod access;
 mod deletion;

@@ -50,11 +50,10 @@ pub trait TestService: Send + Sync {
     ///
     /// Whatever the service really stores, present it like this, without a leading slash:
     ///
-    /// | Object | Key |
-    /// |---|---|
-    /// | A register | Its path |
-    /// | An entry | `<queue path>/<name>`, where the name contains the attempt id and no `!` |
-    /// | A tombstone | Any key in the namespace with the attempt id and a `!`, such as `<queue path>/!<attempt id>` |
+    /// * A register is its path.
+    /// * An entry is `<queue path>/<name>`, where the name contains the attempt id and no `!`.
+    /// * A tombstone is any key in the namespace that contains the attempt id and a `!`, such as
+    ///   `<queue path>/!<attempt id>`.
     ///
     /// Leave out the sessions themselves and any other bookkeeping. Unless the service removes them
     /// by itself, also leave out the entries and tombstones of expired sessions, because a case may
