@@ -5,6 +5,7 @@
 #![cfg(target_os = "linux")]
 
 mod bad_files;
+mod capabilities;
 mod disks;
 mod permissions;
 mod processes;
