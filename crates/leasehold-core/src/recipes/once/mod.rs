@@ -250,7 +250,6 @@ impl Once {
         R: JobResult,
     {
         const OPERATION: &str = "run";
-        self.record_path(OPERATION)?;
         if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Ok(done));
         }
@@ -306,7 +305,6 @@ impl Once {
         R: JobResult,
     {
         const OPERATION: &str = "try_run";
-        self.record_path(OPERATION)?;
         if let Some(done) = self.read_completion(OPERATION).await? {
             return Ok(Ok(done));
         }
