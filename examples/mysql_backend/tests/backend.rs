@@ -1,0 +1,123 @@
+//! Tests for what the conformance suite can't check from the outside.
+
+mod server;
+
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold::backend::{
+    AttemptIds, BackendError, BackendErrorKind, Clock, EnqueueOutcome, EnqueueStatus, HeldEntry, KeyKind,
+    KeyPath, Mode, Namespace, NewEntry, RegisterWrite, RegisterWriteOutcome, Scheme, ServiceUrl, Session,
+    SessionOptions,
+};
+use leasehold_mysql_example::MySqlScheme;
+use mysql_async::prelude::Queryable;
+use tokio::time::{sleep, timeout};
+
+use crate::server::Server;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[tokio::test]
+async fn the_demo_runs() {
+    let server = Server::start().await;
+    let demo = env!("CARGO_BIN_EXE_leasehold-mysql-example");
+
+    let status = Command::new(demo).arg(url(&server)).status().unwrap();
+    assert!(status.success());
+}
+
+#[tokio::test]
+async fn an_unsafe_server_is_rejected() {
+    let server = Server::start().await;
+    open_session(&server).await.unwrap().close().await;
+
+    let mistakes = [
+        ("SET GLOBAL innodb_flush_log_at_trx_commit = 2;", "innodb_flush_log_at_trx_commit"),
+        ("SET GLOBAL read_only = 1;", "read_only"),
+        ("ALTER TABLE lh_sequence ENGINE = MyISAM;", "InnoDB"),
+    ];
+    for (sql, cause) in mistakes {
+        server.restart(sql).await;
+
+        let Err(error) = open_session(&server).await else { panic!("connected despite {sql}") };
+        assert_eq!(error.kind(), BackendErrorKind::InvalidConfig, "{error}");
+        assert!(error.message().contains(cause), "{error}");
+    }
+}
+
+/// Forces the interleaving that the suite's races only hit by chance.
+#[tokio::test]
+async fn a_guarded_write_sees_an_eviction_that_commits_while_it_waits() {
+    let server = Server::start().await;
+    let session = open_session(&server).await.unwrap();
+    let held = acquire(&*session).await;
+
+    let mut evictor = server.connect().await.unwrap();
+    let evict = "START TRANSACTION; UPDATE lh_sequence SET revision = revision + 1; DELETE FROM lh_entries";
+    evictor.query_drop(evict).await.unwrap();
+
+    let register = KeyPath::new(&namespace(), KeyKind::Register, "total").unwrap();
+    let write = RegisterWrite { value: "stale".into(), if_version: None, if_held: Some(held) };
+    let writer = tokio::spawn(async move { session.write(&register, write).await });
+
+    let blocked = async {
+        let sql = "SHOW GLOBAL STATUS WHERE variable_name = 'Innodb_row_lock_current_waits' AND value > 0";
+        while evictor.query::<mysql_async::Row, _>(sql).await.unwrap().is_empty() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(MINUTE, blocked).await.expect("the write should wait for the eviction");
+    evictor.query_drop("COMMIT").await.unwrap();
+
+    assert_eq!(writer.await.unwrap().unwrap(), RegisterWriteOutcome::NotHeld);
+}
+
+#[tokio::test]
+async fn a_transaction_that_fails_after_sending_its_row_is_an_error() {
+    let server = Server::start().await;
+    let session = open_session(&server).await.unwrap();
+    let held = acquire(&*session).await;
+
+    let sql = "CREATE TRIGGER refuse BEFORE DELETE ON lh_entries FOR EACH ROW SIGNAL SQLSTATE 'HY000'";
+    server.execute(sql).await;
+
+    let queue = session.queue(&held.queue);
+    queue.withdraw(held.attempt, EnqueueStatus::Confirmed).await.unwrap_err();
+    assert!(queue.entry(held.attempt).await.unwrap().is_some());
+}
+
+fn url(server: &Server) -> String {
+    format!("mysql://root@{}/locks", server.address())
+}
+
+fn namespace() -> Namespace {
+    Namespace::parse("test").unwrap()
+}
+
+async fn open_session(server: &Server) -> Result<Arc<dyn Session>, BackendError> {
+    let mut url = ServiceUrl::parse(&url(server))?;
+    let backend = MySqlScheme.backend(&mut url)?;
+
+    let options = SessionOptions {
+        namespace: namespace(),
+        ttl: MINUTE,
+        connect_timeout: MINUTE,
+        request_timeout: MINUTE,
+        clock: Clock::system(),
+        include_children: false,
+    };
+    backend.open_session(options).await
+}
+
+async fn acquire(session: &dyn Session) -> HeldEntry {
+    let queue = KeyPath::new(&namespace(), KeyKind::Mutex, "report").unwrap();
+    let attempt = AttemptIds::new().unwrap().next();
+    let mode = Mode::Exclusive;
+
+    let entry = NewEntry { attempt, mode, value: "".into(), only_if_free: true };
+    let outcome = session.queue(&queue).enqueue(entry).await.unwrap();
+    let EnqueueOutcome::Placed { order, .. } = outcome else { panic!("the lock is busy") };
+    HeldEntry { queue, attempt, order, mode }
+}
