@@ -159,6 +159,7 @@ if [ "$level" = nightly ]; then
     need pgpool2 command -v "${LEASEHOLD_PGPOOL_BIN:-/usr/sbin/pgpool}"
     need nginx command -v "${LEASEHOLD_NGINX_BIN:-/usr/sbin/nginx}"
     need haproxy command -v "${LEASEHOLD_HAPROXY_BIN:-/usr/sbin/haproxy}"
+    need mariadb-server command -v mariadbd /usr/sbin/mariadbd
     need golang-go command -v "${LEASEHOLD_GO_BIN:-go}"
     need npm command -v npm
     need curl command -v curl

@@ -215,6 +215,7 @@ nightly unfit-servers 'etcd zookeeper postgres cli' unfit_servers
 nightly tools 'testkit fixtures history bench chaos' test_tools
 nightly examples 'leasehold memory postgres sqlite examples' ci/steps/examples.sh
 nightly application 'leasehold tls etcd zookeeper redis postgres kubernetes examples' application
+nightly mysql-example 'leasehold testkit examples' ci/steps/mysql-example.sh
 nightly monitoring 'examples' ci/steps/monitoring.sh
 nightly byte-sweep 'etcd zookeeper redis' byte_sweep
 nightly simulation 'core memory history testkit simulation' ci/simulation.sh 200000

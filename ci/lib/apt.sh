@@ -45,7 +45,7 @@ apt_install() (
 
     # The policy covers only the installation, so also disable the servers for the next boot.
     for service in etcd-server:etcd redis-server:redis-server postgresql:postgresql pgbouncer:pgbouncer \
-        prometheus:prometheus nginx:nginx haproxy:haproxy; do
+        prometheus:prometheus nginx:nginx haproxy:haproxy mariadb-server:mariadb; do
         if [[ " $* " == *" ${service%:*} "* ]] && command -v systemctl >/dev/null; then
             "${as_root[@]}" systemctl --quiet disable "${service#*:}.service" ||
                 echo "note: ${service#*:}.service may start at the next boot" >&2
