@@ -14,11 +14,13 @@ use tokio::time::{Instant, timeout_at};
 use crate::{MySqlBackend, Result, invalid_config};
 
 /// The settings that `store.rs` relies on, whatever the server's defaults are. Without strict mode,
-/// for example, the server would truncate data that doesn't fit instead of rejecting it.
+/// for example, the server would truncate data that doesn't fit instead of rejecting it, and a
+/// low `sql_select_limit` could hide a lock's holder.
 const SETTINGS: &str = "
     SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;
     SET sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', autocommit = 1,
-        completion_type = 'NO_CHAIN', foreign_key_checks = 1";
+        completion_type = 'NO_CHAIN', foreign_key_checks = 1, sql_safe_updates = 0,
+        sql_select_limit = 18446744073709551615";
 
 /// Lists the reasons, if any, why locks wouldn't be safe on this server.
 const FIND_PROBLEMS: &str = "

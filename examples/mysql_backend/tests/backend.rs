@@ -47,6 +47,20 @@ async fn an_unsafe_server_is_rejected() {
     }
 }
 
+#[tokio::test]
+async fn the_servers_defaults_cannot_hide_an_entry() {
+    let server = Server::start().await;
+    server.restart("SET GLOBAL sql_select_limit = 1, sql_safe_updates = 1;").await;
+    let session = open_session(&server).await.unwrap();
+
+    let queue = session.queue(&acquire(&*session).await.queue);
+    let attempt = AttemptIds::new().unwrap().next();
+    let waiter = NewEntry { attempt, mode: Mode::Exclusive, value: "".into(), only_if_free: false };
+    queue.enqueue(waiter).await.unwrap();
+
+    assert_eq!(queue.entries().await.unwrap().len(), 2);
+}
+
 /// Forces the interleaving that the suite's races only hit by chance.
 #[tokio::test]
 async fn a_guarded_write_sees_an_eviction_that_commits_while_it_waits() {
