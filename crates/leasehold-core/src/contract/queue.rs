@@ -41,7 +41,8 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 /// 6. `update_entry` changes the mode or value in place. Position and order stay the same. An
 ///    entry's version starts at its order and increases with every change. Any session can update
 ///    an entry's value while keeping the mode. A backend may refuse to change the mode of another
-///    session's entry (`Unsupported`).
+///    session's entry (`Unsupported`). The engine never returns an entry to an earlier mode, so an
+///    operation may miss an entry whose mode changes and changes back while the operation runs.
 /// 7. Keys or nodes that are not in leasehold's format are ignored. The exception is a path in
 ///    another client's [layout](crate::backend::ForeignQueueLayout):
 ///    - Everything the client counts as a contender is a contender. It gets a [derived attempt

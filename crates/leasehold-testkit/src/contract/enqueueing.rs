@@ -46,6 +46,13 @@ pub(super) async fn a_repeated_enqueue_returns_the_same_order(fixture: Fixture) 
         let again = NewEntry { only_if_free, ..entry(first, Mode::Exclusive) };
         assert_eq!(order_of(&client.try_enqueue(again).await.expect("placed")), order);
     }
+
+    let repeated = client.try_enqueue(entry(second, Mode::Exclusive)).await.expect("placed");
+    if let EnqueueOutcome::Placed { contenders: Some(contenders), .. } = repeated {
+        let head = contenders.first().map(|head| head.attempt);
+        assert_eq!(head, Some(first), "the reply to a repeated enqueue must include the holder");
+    }
+
     let racing = new_attempt();
     let orders = join_all((0..8).map(|_| client.enqueue_exclusive(racing))).await;
     assert!(orders.iter().all(|order| *order == orders[0]), "the orders are equal: {orders:?}");

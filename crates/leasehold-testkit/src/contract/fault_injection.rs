@@ -1,10 +1,15 @@
 //! Cases with cuts, restarts and lost replies.
 
+use std::sync::Arc;
+
+use futures::future::join4;
 use leasehold_core::backend::{
-    BackendErrorKind, EnqueueStatus, Mode, QueueScope, RegisterWriteOutcome, WatchTarget, WithdrawOutcome,
+    BackendError, BackendErrorKind, EnqueueStatus, KeyPath, Mode, QueueScope, RegisterWrite,
+    RegisterWriteOutcome, Session, UpdateEntry, WatchTarget, WithdrawOutcome,
 };
 use tokio::time::{sleep, timeout};
 
+use super::guarded_writes::{WriteKind, place};
 use super::queue_client::*;
 use super::registers::{apply, read_confirmed, wait_for_new_version};
 use crate::fixture::SHORT_TIMEOUT;
@@ -206,35 +211,112 @@ pub(super) async fn a_write_on_a_broken_connection_is_indeterminate(fixture: Fix
     let fixture = fixture.without_faults();
     let observer = fixture.direct_session().await;
 
-    for is_conditional in [false, true] {
-        let session = fixture.session().await;
-        let register = fixture.register(&format!("conditional: {is_conditional}"));
-        let before = apply(&session, &register, write("before", None)).await;
+    for is_guarded in [false, true] {
+        for kind in WriteKind::ALL {
+            let client = fixture.client().await;
+            let held = place(&fixture, &client, new_attempt(), Mode::Shared).await;
+            let existing = fixture.register(&held.attempt.to_string());
+            let version = apply(&client.session, &existing, write("before", None)).await;
 
-        fixture.service.cut_replies().await;
-        let once = write("once", is_conditional.then_some(before));
-        let (reply, applied) = futures::join!(soon("a write ends", session.write(&register, once)), async {
-            let arrival = wait_for_new_version(&observer, &register, before);
-            let applied = timeout(SHORT_TIMEOUT, arrival).await;
-
-            apply(&observer, &register, write("since then", None)).await;
-            break_connections(&fixture).await;
-            applied
-        });
-
-        // A backend that reads before it writes never got as far as the write.
-        let Ok(version) = applied else { continue };
-
-        let stored = read_confirmed(&observer, &register).await.expect("the register exists");
-        assert_eq!(stored.value, "since then", "the write was repeated on a new connection");
-
-        // A backend may reconnect to find out what happened.
-        let is_truthful = match &reply {
-            Ok(outcome) => *outcome == RegisterWriteOutcome::Written { version },
-            Err(error) => error.kind() == BackendErrorKind::Indeterminate,
-        };
-        assert!(is_truthful, "the write was applied, but the backend reported {reply:?}");
+            let (register, if_version) = kind.next(&fixture, &existing, version);
+            let once =
+                RegisterWrite { value: "once".into(), if_version, if_held: is_guarded.then_some(held) };
+            assert_written_at_most_once(&fixture, &client.session, &observer, &register, once).await;
+        }
     }
+}
+
+/// Breaks the connection of `session` after its write was applied, and checks what it reports.
+async fn assert_written_at_most_once(
+    fixture: &Fixture,
+    session: &Arc<dyn Session>,
+    observer: &Arc<dyn Session>,
+    register: &KeyPath,
+    once: RegisterWrite,
+) {
+    let before = read_confirmed(observer, register).await.map_or(0, |stored| stored.version);
+    let has_condition = once.if_version.is_some() || once.if_held.is_some();
+
+    let interfering = async {
+        // A backend that needs a read to prepare a condition never gets as far as the write.
+        let arrival = wait_for_new_version(observer, register, before);
+        let applied = if has_condition { timeout(SHORT_TIMEOUT, arrival).await } else { Ok(arrival.await) };
+
+        apply(observer, register, write("since then", None)).await;
+        break_connections(fixture).await;
+        applied
+    };
+
+    fixture.service.cut_replies().await;
+    let (reply, applied) = futures::join!(soon("a write ends", session.write(register, once)), interfering);
+    let Ok(version) = applied else { return };
+
+    let stored = read_confirmed(observer, register).await.expect("the register exists");
+    assert_eq!(stored.value, "since then", "the write was repeated on a new connection");
+
+    // A backend may reconnect to find out what happened.
+    let is_truthful = match &reply {
+        Ok(outcome) => *outcome == RegisterWriteOutcome::Written { version },
+        Err(error) => error.kind() == BackendErrorKind::Indeterminate,
+    };
+    assert!(is_truthful, "the write was applied, but the backend reported {reply:?}");
+}
+
+/// Breaks the connection once `change` was applied, and asserts that no error claims otherwise.
+async fn assert_not_denied<T>(
+    fixture: &Fixture,
+    change: impl Future<Output = Result<T, BackendError>>,
+    is_applied: impl AsyncFn() -> bool,
+) {
+    let interfering = async {
+        // A backend that reads first never gets as far as the change.
+        let arrival = timeout(SHORT_TIMEOUT, wait_until("the request arrives", is_applied)).await;
+        break_connections(fixture).await;
+        arrival.is_ok()
+    };
+
+    fixture.service.cut_replies().await;
+    let (reply, was_applied) = futures::join!(soon("a change ends", change), interfering);
+    if was_applied && let Err(error) = reply {
+        assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "the change was applied: {error:?}");
+    }
+}
+
+pub(super) async fn other_changes_on_a_broken_connection_are_indeterminate(fixture: Fixture) {
+    let fixture = fixture.without_faults();
+    let observer = fixture.direct_client().await;
+
+    let client = fixture.client().await;
+    let attempt = client.enqueue_new().await;
+    let change = UpdateEntry { attempt, mode: Mode::Exclusive, value: "updated".into(), if_version: None };
+    let is_updated = async || observer.entry(attempt).await.value == "updated";
+    assert_not_denied(&fixture, client.queue.update_entry(change), is_updated).await;
+
+    let session = fixture.session().await;
+    let register = fixture.register("r");
+    let version = apply(&session, &register, write("value", None)).await;
+    let is_deleted = async || read_confirmed(&observer.session, &register).await.is_none();
+    assert_not_denied(&fixture, session.delete(&register, version), is_deleted).await;
+}
+
+pub(super) async fn an_outage_is_not_mistaken_for_missing_data(fixture: Fixture) {
+    let fixture = fixture.with_cuts();
+    let client = fixture.client().await;
+    let other = fixture.direct_client().await;
+    let register = fixture.register("r");
+
+    fixture.service.cut().await;
+    let attempt = other.enqueue_new().await;
+    apply(&other.session, &register, write("value", None)).await;
+
+    let reads = join4(
+        client.session.read(&register),
+        client.session.read_confirmed(&register),
+        client.queue.entry(attempt),
+        client.queue.entries(),
+    );
+    let replies = soon("the reads end", reads).await;
+    assert!(matches!(replies, (Err(_), Err(_), Err(_), Err(_))), "a read needs the service: {replies:?}");
 }
 
 pub(super) async fn an_enqueue_on_a_broken_connection_is_indeterminate(fixture: Fixture) {
@@ -266,18 +348,15 @@ pub(super) async fn reads_and_reloads_need_no_notifications(fixture: Fixture) {
     let fixture = fixture.without_faults();
     let client = fixture.client().await;
     let other = fixture.direct_client().await;
-    let register = fixture.register("r");
 
     // Fill whatever caches the session has.
     let first = client.enqueue_new().await;
     let second = client.enqueue_new().await;
     let third = client.enqueue_new().await;
-    let version = apply(&other.session, &register, write("old", None)).await;
     let read_first = async || soon("a read ends", client.queue.entry(first)).await.expect("read");
     assert!(read_first().await.is_some());
     assert_eq!(client.entries().await.len(), 3);
     assert_eq!(client.attempts().await, [first, second, third]);
-    assert_eq!(wait_for_new_version(&client.session, &register, 0).await, version);
 
     fixture.service.drop_notifications().await;
     other.withdraw(first).await;
@@ -289,9 +368,4 @@ pub(super) async fn reads_and_reloads_need_no_notifications(fixture: Fixture) {
     other.withdraw(third).await;
     soon("the queue is reloaded", client.queue.reload()).await;
     assert_eq!(client.attempts().await, [], "`reload` must discard the cached view");
-
-    apply(&other.session, &register, write("new", None)).await;
-    soon("the register is reloaded", client.session.reload_register(&register)).await;
-    fixture.service.heal().await;
-    wait_for_new_version(&client.session, &register, version).await;
 }

@@ -1,12 +1,33 @@
 //! Cases for register writes with `if_held`.
 
 use leasehold_core::backend::{
-    AttemptId, HeldEntry, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry, UpdateEntryOutcome,
-    WithdrawOutcome,
+    AttemptId, HeldEntry, KeyPath, Mode, RegisterWrite, RegisterWriteOutcome, UpdateEntry,
+    UpdateEntryOutcome, WithdrawOutcome,
 };
 
 use super::queue_client::*;
 use super::registers::{apply, put, read};
+
+/// The kinds of register write, for each of which a backend may use a different request.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum WriteKind {
+    Overwrite,
+    CompareAndSet,
+    Create,
+}
+
+impl WriteKind {
+    pub(super) const ALL: [Self; 3] = [Self::Overwrite, Self::CompareAndSet, Self::Create];
+
+    /// Returns the register and the `if_version` of the write that follows one to `register`.
+    pub(super) fn next(self, fixture: &Fixture, register: &KeyPath, version: u64) -> (KeyPath, Option<u64>) {
+        match self {
+            Self::Overwrite => (register.clone(), None),
+            Self::CompareAndSet => (register.clone(), Some(version)),
+            Self::Create => (fixture.register(&new_attempt().to_string()), Some(0)),
+        }
+    }
+}
 
 /// Enqueues an entry in the queue `q`, and returns the condition that names the entry.
 pub(super) async fn place(

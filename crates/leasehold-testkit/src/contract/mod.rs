@@ -29,6 +29,8 @@
 //!   replica nor lose unflushed data.
 //! * **An enqueue that arrives over an abandoned connection** after its withdrawal (Queue 5). Use
 //!   a proxy that holds requests back.
+//! * **`reload_register`** (Session 8). A stale cache only causes early or late wake-ups, which
+//!   the engine's reconciliation hides.
 //! * **`pending_expiry`** (Queue 12), which only matters for a service without a clock.
 //! * **The number of round trips, connections and events** (Queue 4; Session 3 and 10).
 //! * **The format check** (LockBackend 5), which a `Store` gets for free.
@@ -91,6 +93,7 @@ table! {
     races::a_withdrawal_cancels_a_concurrent_enqueue "Queue 5"
     races::an_update_does_not_revive_a_withdrawn_entry "Queue 5, Queue 6"
     races::an_entry_keeps_its_place_during_an_update "Queue 6"
+    races::a_downgrade_does_not_overwrite_a_concurrent_update "Queue 6"
     races::a_closing_session_gains_no_entry "Session 1, Session 4"
     races::a_closing_session_is_lost_before_its_entries_go "Session 4"
     races::a_register_never_goes_back_in_time "Session 5"
@@ -153,7 +156,9 @@ table! {
     fault_injection::a_write_is_never_repeated "Session 6, LockBackend 3"
     fault_injection::a_write_on_a_broken_connection_is_indeterminate "Session 6, LockBackend 3"
     fault_injection::an_enqueue_on_a_broken_connection_is_indeterminate "Queue 1, LockBackend 3"
-    fault_injection::reads_and_reloads_need_no_notifications "Queue 9, Session 8"
+    fault_injection::reads_and_reloads_need_no_notifications "Queue 9"
+    fault_injection::other_changes_on_a_broken_connection_are_indeterminate "LockBackend 3"
+    fault_injection::an_outage_is_not_mistaken_for_missing_data "Queue 9, Session 5"
     registers::versions_begin_absent_and_grow "Session 5, Session 6"
     registers::one_of_many_writers_wins "Session 6"
     registers::register_changed_reports_each_version "Session 5"

@@ -139,10 +139,12 @@ pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
     other.wait_for_attempts("the entry exists", &[attempt]).await;
     let ttl = client.session.ttl();
     let QueueClient { session, queue } = client;
+    let liveness = session.liveness().clone();
     drop(session);
     // The handle of a queue does not keep the session alive.
     let dropped = Instant::now();
     other.wait_until_deleted(attempt).await;
+    assert!(!liveness.is_alive(), "the lock is free while its holder's session is still alive");
     // Services check for expiry periodically: etcd every 500 ms, ZooKeeper every tick.
     let limit = ttl + ttl / 2 + SLACK;
     assert!(dropped.elapsed() <= limit, "{:?} after it was dropped", dropped.elapsed());

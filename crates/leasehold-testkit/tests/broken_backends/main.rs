@@ -70,6 +70,8 @@ table! {
         "races::a_withdrawal_cancels_a_concurrent_enqueue", "survived its withdrawal";
     UpdateChecksThenWrites: "Queue 6",
         "entry_updates::concurrent_entry_updates_do_not_overwrite_each_other", "left == right";
+    DowngradeChecksThenWrites: "Queue 6",
+        "races::a_downgrade_does_not_overwrite_a_concurrent_update", "exactly one change";
     UpdateDeletesThenInserts: "Queue 6",
         "races::an_entry_keeps_its_place_during_an_update", "lost its place";
     UpdateRecreatesTheEntry: "Queue 6",
@@ -95,6 +97,8 @@ table! {
         "races::a_register_never_goes_back_in_time", "a stale read";
     ConfirmedReadIsCached: "Session 5",
         "races::a_register_never_goes_back_in_time", "a stale read";
+    FailedReadReturnsNone: "Session 5",
+        "fault_injection::an_outage_is_not_mistaken_for_missing_data", "a read needs the service";
     VersionsRestartAfterADeletion: "Session 5",
         "deletion::versions_rise_across_deletions", "1 after";
     WriteChecksTheVersionThenWrites: "Session 6",
@@ -116,6 +120,8 @@ table! {
 
     LostWriteIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::a_write_on_a_broken_connection_is_indeterminate", "the write was applied";
+    LostUpdateIsReportedAsUnavailable: "LockBackend 3",
+        "fault_injection::other_changes_on_a_broken_connection_are_indeterminate", "the change was applied";
     LostEnqueueIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::an_enqueue_on_a_broken_connection_is_indeterminate", "the entry was created";
 }

@@ -154,12 +154,16 @@ impl Queue for BrokenQueue {
         let UpdateEntry { attempt, mode, .. } = change;
 
         match self.breakage.bug {
-            Bug::UpdateChecksThenWrites => {
+            Bug::DowngradeChecksThenWrites if mode == Mode::Exclusive => {}
+            Bug::UpdateChecksThenWrites | Bug::DowngradeChecksThenWrites => {
                 let version = self.inner.entry(attempt).await?.map(|entry| entry.version);
                 if version == change.if_version {
                     round_trip().await;
                     change.if_version = None;
                 }
+            }
+            Bug::LostUpdateIsReportedAsUnavailable => {
+                return self.inner.update_entry(change).await.map_err(as_unavailable);
             }
             Bug::UpdateDeletesThenInserts => self.hide_for_a_round_trip(attempt).await,
             Bug::UpdateRecreatesTheEntry => {

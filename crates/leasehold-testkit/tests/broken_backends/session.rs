@@ -135,6 +135,7 @@ impl Session for BrokenSession {
 
     async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
         match self.breakage.bug {
+            Bug::FailedReadReturnsNone => Ok(self.inner.read_confirmed(register).await.unwrap_or(None)),
             Bug::ConfirmedReadIsCached => self.read_cached(register).await,
             _ => self.inner.read_confirmed(register).await,
         }

@@ -8,36 +8,21 @@ use std::sync::Arc;
 
 use futures::future::join;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, HeldEntry, KeyPath, Mode, RegisterWriteOutcome, Session,
+    BackendError, BackendErrorKind, HeldEntry, Mode, RegisterWriteOutcome, Session,
 };
 use tokio::task::yield_now;
 
-use super::{rounds, stagger, while_stalled};
-use crate::contract::guarded_writes::{guarded, place};
+use super::{PERMIT, rounds, stagger, while_stalled};
+use crate::contract::guarded_writes::{WriteKind, guarded, place};
 use crate::contract::queue_client::*;
 use crate::contract::registers::{apply, read_confirmed};
 
 const MAX_WRITES_PER_ROUND: usize = 50;
 
-/// A backend may use a different request for each of these.
-#[derive(Debug, Clone, Copy)]
-enum WriteKind {
-    Overwrite,
-    CompareAndSet,
-    Create,
-}
-
-impl WriteKind {
-    const ALL: [Self; 3] = [Self::Overwrite, Self::CompareAndSet, Self::Create];
-
-    /// Returns the register and the `if_version` of the write that follows one to `register`.
-    fn next(self, fixture: &Fixture, register: &KeyPath, version: u64) -> (KeyPath, Option<u64>) {
-        match self {
-            Self::Overwrite => (register.clone(), None),
-            Self::CompareAndSet => (register.clone(), Some(version)),
-            Self::Create => (fixture.register(&new_attempt().to_string()), Some(0)),
-        }
-    }
+/// Returns the mode of a round's hold, so that each mode meets each kind of write.
+fn mode_of(round: usize) -> Mode {
+    let modes = [Mode::Exclusive, Mode::Shared, PERMIT];
+    modes[round / WriteKind::ALL.len() % modes.len()]
 }
 
 /// Returns the version of a successful write, or `None` if the end of the hold got in its way.
@@ -105,7 +90,7 @@ pub(crate) async fn no_guarded_write_lands_after_a_withdrawal(fixture: Fixture) 
     let rival = fixture.direct_client().await;
 
     for round in rounds(30) {
-        let held = place(&fixture, &holder, new_attempt(), Mode::Exclusive).await;
+        let held = place(&fixture, &holder, new_attempt(), mode_of(round)).await;
         let writer = if round % 2 == 0 { &holder.session } else { &delegate };
         let remover = if round % 4 < 2 { &rival } else { &holder };
 
@@ -135,7 +120,7 @@ pub(crate) async fn no_guarded_write_lands_after_the_session_ends(fixture: Fixtu
 
     for round in rounds(12) {
         let holder = fixture.direct_client().await;
-        let held = place(&fixture, &holder, new_attempt(), Mode::Exclusive).await;
+        let held = place(&fixture, &holder, new_attempt(), mode_of(round)).await;
         let writer = if round % 2 == 0 { &holder.session } else { &delegate };
 
         let end_session = async {

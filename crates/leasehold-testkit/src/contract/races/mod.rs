@@ -17,12 +17,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{join, join_all, maybe_done};
+use leasehold_core::backend::Mode;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(super) use self::{guarded_writes::*, queues::*, registers::*};
 use super::queue_client::{Fixture, QUIET_PERIOD, QueueClient, soon};
 use crate::conformance::is_nightly;
 use crate::fixture::SHORT_TIMEOUT;
+
+const PERMIT: Mode = Mode::Permits { count: 1, limit: 2, granted: false };
 
 /// How many times more rounds a nightly run has.
 const NIGHTLY_FACTOR: usize = 10;

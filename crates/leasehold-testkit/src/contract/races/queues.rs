@@ -5,12 +5,12 @@ use std::cell::Cell;
 use futures::future::{join, join_all};
 use leasehold_core::backend::{
     AttemptId, BackendErrorKind, Contender, Contenders, EnqueueOutcome, EnqueueStatus, Mode, NewEntry,
-    QueueScope, UpdateEntry, WaitOutcome, WithdrawOutcome,
+    QueueScope, UpdateEntry, UpdateEntryOutcome, WaitOutcome, WithdrawOutcome,
 };
 use tokio::task::yield_now;
 use tokio::time::timeout;
 
-use super::{competitors, rounds, stagger, while_stalled};
+use super::{PERMIT, competitors, rounds, stagger, while_stalled};
 use crate::contract::queue_client::*;
 
 /// The most reads that a session makes while it waits for a competitor to finish.
@@ -22,7 +22,7 @@ struct Placement {
     order: u64,
     /// The attempts in the queue according to each way of reading it, with that way's name.
     listings: Vec<(&'static str, Vec<AttemptId>)>,
-    is_first_in_own_scope: bool,
+    saw_itself_first: bool,
 }
 
 fn attempts_of(contenders: &Contenders) -> Vec<AttemptId> {
@@ -38,20 +38,20 @@ async fn is_first(client: &QueueClient, scope: QueueScope, attempt: AttemptId) -
 }
 
 /// Enqueues an entry, and immediately reads the queue in every way that a grant can depend on.
-async fn enqueue_and_look(client: &QueueClient) -> Placement {
+/// Returns `None` if the queue was busy.
+async fn enqueue_and_look(client: &QueueClient, mode: Mode, only_if_free: bool) -> Option<Placement> {
     let attempt = new_attempt();
-    let enqueue = || client.queue.enqueue(entry(attempt, Mode::Exclusive));
+    let enqueue = || client.queue.enqueue(NewEntry { only_if_free, ..entry(attempt, mode) });
     let outcome = retry_transient("an enqueue succeeds", enqueue).await;
+    let EnqueueOutcome::Placed { order, contenders } = outcome else { return None };
 
-    let (entries, viewed, is_first_in_own_scope) = futures::join!(
-        client.entries(),
-        client.attempts(),
-        is_first(client, QueueScope::Own(attempt), attempt)
-    );
+    let scope = if mode == Mode::Exclusive { QueueScope::Own(attempt) } else { QueueScope::Whole };
+    let (entries, viewed, saw_itself_first) =
+        futures::join!(client.entries(), client.attempts(), is_first(client, scope, attempt));
     let listed = entries.iter().map(|entry| entry.attempt).collect();
     let mut listings = vec![("entries", listed), ("view", viewed)];
 
-    if let EnqueueOutcome::Placed { contenders: Some(contenders), .. } = &outcome {
+    if let Some(contenders) = &contenders {
         listings.push(("enqueue", attempts_of(contenders)));
     }
     if let Some(confirmation) = client.queue.confirm_grant(attempt) {
@@ -59,11 +59,14 @@ async fn enqueue_and_look(client: &QueueClient) -> Placement {
         listings.push(("confirm_grant", attempts_of(&confirmed)));
     }
 
-    Placement { attempt, order: order_of(&outcome), listings, is_first_in_own_scope }
+    Some(Placement { attempt, order, listings, saw_itself_first })
 }
 
-/// Asserts that each session saw exactly the entries with a lower order ahead of its own.
-fn assert_not_overtaken(mut placements: Vec<Placement>) {
+/// Asserts that each session saw all entries with a lower order ahead of its own.
+///
+/// It may also have seen the entry of a failed `only_if_free`, which some services create briefly.
+fn assert_not_overtaken(placements: Vec<Option<Placement>>) {
+    let mut placements: Vec<_> = placements.into_iter().flatten().collect();
     placements.sort_by_key(|placement| placement.order);
     assert!(placements.is_sorted_by(|a, b| a.order < b.order), "two entries have the same order");
 
@@ -72,23 +75,34 @@ fn assert_not_overtaken(mut placements: Vec<Placement>) {
         let expected = &queue[..=index];
         for (method, seen) in &placement.listings {
             assert!(
-                seen.starts_with(expected),
+                seen.iter().filter(|attempt| expected.contains(attempt)).eq(expected),
                 "entries became visible out of order: `{method}` showed {seen:?}, but the queue starts \
                  with {expected:?}"
             );
         }
-        assert_eq!(placement.is_first_in_own_scope, index == 0, "only the head is first in its own scope");
+        assert!(index == 0 || !placement.saw_itself_first, "an entry behind the head saw itself first");
     }
 }
 
 pub(crate) async fn no_entry_appears_ahead_of_a_placed_entry(fixture: Fixture) {
     let clients = competitors(&fixture, 8).await;
 
+    // The mode and `only_if_free` for each half of the sessions.
+    let mixes = [
+        [(Mode::Exclusive, false), (Mode::Exclusive, false)],
+        [(Mode::Exclusive, false), (Mode::Shared, false)],
+        [(PERMIT, false), (PERMIT, false)],
+        [(Mode::Exclusive, false), (Mode::Exclusive, true)],
+        [(Mode::Shared, false), (Mode::Shared, true)],
+    ];
+
     for round in rounds(30) {
         let path = fixture.path(&round.to_string());
-        let enqueues = clients.iter().map(async |client| {
+        let mix = mixes[round % mixes.len()];
+        let enqueues = clients.iter().enumerate().map(async |(index, client)| {
             let client = QueueClient::new(client.session.clone(), &path);
-            enqueue_and_look(&client).await
+            let (mode, only_if_free) = mix[(round + index) % mix.len()];
+            enqueue_and_look(&client, mode, only_if_free).await
         });
 
         assert_not_overtaken(join_all(enqueues).await);
@@ -99,18 +113,18 @@ pub(crate) async fn a_stalled_enqueue_does_not_overtake(fixture: Fixture) {
     let fixture = fixture.without_faults();
     let stalled = fixture.client().await;
     let rival = fixture.direct_client().await;
+    let enqueue = |client| enqueue_and_look(client, Mode::Exclusive, false);
 
     // A backend may need extra requests to create the queue, so get those out of the way.
-    let head = enqueue_and_look(&stalled).await;
-    let (slow, fast) = while_stalled(&fixture, enqueue_and_look(&stalled), enqueue_and_look(&rival)).await;
+    let head = enqueue(&stalled).await;
+    let (slow, fast) = while_stalled(&fixture, enqueue(&stalled), enqueue(&rival)).await;
 
     assert_not_overtaken(vec![head, slow, fast]);
 }
 
 pub(crate) async fn enqueue_if_free_never_lands_behind_a_conflicting_entry(fixture: Fixture) {
     let clients = competitors(&fixture, 4).await;
-    let permit = Mode::Permits { count: 1, limit: 2, granted: false };
-    let mode_pairs = [(Mode::Exclusive, Mode::Shared), (Mode::Shared, Mode::Exclusive), (permit, permit)];
+    let mode_pairs = [(Mode::Exclusive, Mode::Shared), (Mode::Shared, Mode::Exclusive), (PERMIT, PERMIT)];
 
     for round in rounds(24) {
         let path = fixture.path(&round.to_string());
@@ -180,6 +194,25 @@ pub(crate) async fn an_update_does_not_revive_a_withdrawn_entry(fixture: Fixture
     }
 }
 
+pub(crate) async fn a_downgrade_does_not_overwrite_a_concurrent_update(fixture: Fixture) {
+    let owner = fixture.direct_client().await;
+    let rival = fixture.direct_client().await;
+
+    for round in rounds(15) {
+        let attempt = new_attempt();
+        let order = owner.enqueue_exclusive(attempt).await;
+        let is_applied = async |client: &QueueClient, mode| {
+            let change = UpdateEntry { attempt, mode, value: "updated".into(), if_version: Some(order) };
+            client.try_update_entry(change).await.expect("answered") != UpdateEntryOutcome::VersionDiffers
+        };
+
+        let downgrade = stagger(round / 5, is_applied(&owner, Mode::Shared));
+        let update = stagger(round, is_applied(&rival, Mode::Exclusive));
+        let (is_downgraded, is_updated) = join(downgrade, update).await;
+        assert_ne!(is_downgraded, is_updated, "round {round}: exactly one change to a version must succeed");
+    }
+}
+
 /// Calls `check` repeatedly while `change` runs, and once more afterwards.
 async fn check_during(change: impl Future, check: impl AsyncFn()) {
     let is_done = Cell::new(false);
@@ -223,25 +256,35 @@ pub(crate) async fn an_entry_keeps_its_place_during_an_update(fixture: Fixture) 
     }
 }
 
-/// The waiter is removed before the holder in even rounds, and the holder stays in odd rounds.
+/// A change that wakes a waiter, but must not give it the lock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FalseAlarm {
+    /// The waiter is evicted just before the holder leaves.
+    Eviction,
+    /// The waiter's predecessor gives up, while the holder stays.
+    Cancellation,
+    /// The holder becomes a reader.
+    Downgrade,
+}
+
 pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixture) {
     let session = fixture.direct_session().await;
     let other = fixture.direct_session().await;
 
-    for round in rounds(16) {
+    for round in rounds(18) {
         let path = fixture.path(&round.to_string());
         let waiter = QueueClient::new(session.clone(), &path);
         let rival = QueueClient::new(other.clone(), &path);
 
-        let is_evicted = round % 2 == 0;
+        let alarm = [FalseAlarm::Eviction, FalseAlarm::Cancellation, FalseAlarm::Downgrade][round % 3];
         let head = rival.enqueue_new().await;
-        let predecessor = if is_evicted { head } else { rival.enqueue_new().await };
+        let predecessor = if alarm == FalseAlarm::Cancellation { rival.enqueue_new().await } else { head };
         let attempt = waiter.enqueue_new().await;
 
-        let scope = if round % 4 < 2 { QueueScope::Own(attempt) } else { QueueScope::Whole };
+        let scope = if round % 2 == 0 { QueueScope::Own(attempt) } else { QueueScope::Whole };
         let check = async || {
             let is_granted = is_first(&waiter, scope, attempt).await;
-            assert!(!is_granted, "round {round}: a view shows an entry first that never reached the head");
+            assert!(!is_granted, "{alarm:?}: a view shows an entry first that never reached the head");
         };
         check().await;
 
@@ -249,16 +292,24 @@ pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixtu
         let waiting = async {
             let outcome =
                 waiter.queue.wait(scope, deletion_of(predecessor)).await.expect("the wait succeeds");
-            assert_ne!(outcome, WaitOutcome::First, "round {round}: the entry never reached the head");
+            assert_ne!(outcome, WaitOutcome::First, "{alarm:?}: the entry never reached the head");
         };
-        let removing = async {
-            if is_evicted {
-                rival.withdraw(attempt).await;
+        let changing = async {
+            match alarm {
+                FalseAlarm::Eviction => {
+                    rival.withdraw(attempt).await;
+                    rival.withdraw(head).await;
+                }
+                FalseAlarm::Cancellation => {
+                    rival.withdraw(predecessor).await;
+                }
+                FalseAlarm::Downgrade => {
+                    rival.update_entry(head, Mode::Shared, "").await;
+                }
             }
-            rival.withdraw(predecessor).await;
         };
 
-        let _ = join(timeout(QUIET_PERIOD, waiting), stagger(round, removing)).await;
+        let _ = join(timeout(QUIET_PERIOD, waiting), stagger(round, changing)).await;
         check().await;
     }
 }
