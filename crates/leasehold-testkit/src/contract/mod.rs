@@ -132,7 +132,7 @@ table! {
     entry_updates::concurrent_entry_updates_do_not_overwrite_each_other "Queue 6"
     naming::hostile_names_are_kept_apart "Queue 7"
     naming::the_longest_paths_are_kept_apart "Queue 7, Session 7, Session 10"
-    naming::the_test_service_lists_keys_as_documented ""
+    naming::the_test_service_lists_keys_as_documented "Session 1"
     naming::queues_lists_only_paths_with_contenders "Queue 7"
     naming::a_listing_of_several_pages_is_whole "Queue 7"
     naming::foreign_data_is_ignored "Queue 7"
