@@ -196,7 +196,7 @@ mod tests {
         // Clause 1 of LockBackend binds the engine. Clause 4 covers secrets, which differ between
         // services. The reconciliation suite covers clause 8 of Session.
         let all: Vec<String> =
-            [("LockBackend", 2..=3), ("Session", 1..=7), ("Session", 9..=10), ("Queue", 1..=9)]
+            [("LockBackend", 2..=3), ("Session", 1..=7), ("Session", 9..=10), ("Queue", 1..=10)]
                 .into_iter()
                 .flat_map(|(of, numbers)| numbers.map(move |number| format!("{of} {number}")))
                 .collect();
