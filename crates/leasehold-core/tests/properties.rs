@@ -106,9 +106,9 @@ proptest! {
     }
 
     #[test]
-    fn modes_have_one_spelling(limit in 1..=u32::MAX, share in 0.0..1.0, granted: bool, text in "[pxsofg+0-9]{0,12}") {
+    fn modes_have_one_spelling(limit in 1..=u32::MAX, share in 0.0..1.0, marked: bool, text in "[pxsofg+0-9]{0,12}") {
         let count = ((f64::from(limit) * share) as u32).max(1);
-        let mode = Mode::Permits { count, limit, granted };
+        let mode = Mode::Permits { count, limit, marked };
         prop_assert_eq!(mode.to_string().parse(), Ok(mode));
         if let Ok(mode) = text.parse::<Mode>() {
             prop_assert_eq!(mode.to_string(), text);

@@ -68,7 +68,7 @@ impl EtcdConfig {
 
     /// Overrides the replica limit, so that a test can force either way of waiting.
     #[doc(hidden)]
-    pub fn copies_up_to(mut self, entries: usize) -> Self {
+    pub fn with_replica_limit(mut self, entries: usize) -> Self {
         self.replica_limit = entries;
         self
     }

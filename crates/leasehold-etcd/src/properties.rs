@@ -66,8 +66,8 @@ mod tests {
     use crate::queue::key_pool::KeySlot;
 
     fn modes() -> impl Strategy<Value = Mode> {
-        let permits = (1..=u32::MAX, any::<bool>()).prop_flat_map(|(limit, granted)| {
-            (1..=limit).prop_map(move |count| Mode::Permits { count, limit, granted })
+        let permits = (1..=u32::MAX, any::<bool>()).prop_flat_map(|(limit, marked)| {
+            (1..=limit).prop_map(move |count| Mode::Permits { count, limit, marked })
         });
         prop_oneof![Just(Mode::Exclusive), Just(Mode::Shared), permits]
     }

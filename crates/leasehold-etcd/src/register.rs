@@ -4,7 +4,7 @@
 //!
 //! 1. The transaction compares the entry's create revision, and the attempt and mode at the start
 //!    of its value. A refused transaction reads the entry instead.
-//! 2. The entry can match although the comparison failed. Its `granted` hint may differ. In a
+//! 2. The entry can match although the comparison failed. Its `marked` flag may differ. In a
 //!    foreign layout, its key may contain the lease of another session.
 //! 3. The write is then sent again for the entry that was found. The refusal changed nothing, so
 //!    the write is applied at most once.

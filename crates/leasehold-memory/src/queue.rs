@@ -50,7 +50,7 @@ impl Queue for MemoryQueue {
     }
 
     async fn view(&self, _scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        let call_context = self.call_context(Operation::Contenders, None);
+        let call_context = self.call_context(Operation::View, None);
 
         let view = |state: &mut ServiceState, _, staleness| {
             state.session(self.session)?;
@@ -73,7 +73,7 @@ impl Queue for MemoryQueue {
             WatchTarget::Queue { .. } => (None, Topic::Queue(path)),
         };
 
-        let call_context = self.call_context(Operation::Changed, attempt);
+        let call_context = self.call_context(Operation::Wait, attempt);
         let differs = |state: &ServiceState| differs(state, &self.path, target);
         self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await?;
 

@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn changes_are_parsed_and_foreign_lines_refused() {
         let attempt = AttemptIds::new().unwrap().next();
-        let mode = Mode::Permits { count: 1, limit: 2, granted: false };
+        let mode = Mode::Permits { count: 1, limit: 2, marked: false };
         let entry = ListedEntry { contender: Contender { attempt, position: 7, mode }, version: 12 };
         let predecessor = |ahead| EntryChange::Predecessor { of: attempt, ahead, revision: 13 };
 

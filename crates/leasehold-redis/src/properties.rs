@@ -126,9 +126,9 @@ mod tests {
         }
 
         #[test]
-        fn changes_read_back(id: u128, position: u64, version: u64, (limit, count) in permits(), granted: bool) {
+        fn changes_read_back(id: u128, position: u64, version: u64, (limit, count) in permits(), marked: bool) {
             let attempt: AttemptId = format!("{id:032x}").parse().unwrap();
-            for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count, limit, granted }] {
+            for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count, limit, marked }] {
                 let message = format!("+ {version:016} {attempt} {position:016} {mode}");
                 let row = ListedEntry { contender: Contender { attempt, position, mode }, version };
                 prop_assert_eq!(codec::parse_change(message.as_bytes()), Some(EntryChange::Put(row)));

@@ -168,7 +168,7 @@ pub(crate) async fn write(
 
     let held = write.if_held.map(|held| {
         let order = codec::encode_version(held.order);
-        let mode = held.mode.without_hint().to_string();
+        let mode = held.mode.unmarked().to_string();
         [keyspace.name(&held.queue).to_owned(), held.attempt.to_string(), order, mode]
     });
     let if_version = write.if_version.map(codec::encode_version).unwrap_or_default();

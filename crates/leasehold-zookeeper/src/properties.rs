@@ -105,11 +105,11 @@ mod tests {
         fn names_read_back(
             id: u128,
             limit in 1..=u32::MAX,
-            granted: bool,
+            marked: bool,
             sequence: i32,
             origin in option::of(0..=i64::MAX),
         ) {
-            for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit, granted }] {
+            for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit, marked }] {
                 let name = NodeName { attempt: attempt(id), mode, original_zxid: origin, sequence };
                 prop_assert_eq!(Layout::Native.parse_entry(&Layout::Native.format_name(&name)), Some(name));
             }
@@ -121,7 +121,7 @@ mod tests {
             for layout in LAYOUTS.into_iter().filter(|layout| *layout != Layout::Native) {
                 let shared = shared && matches!(layout, Layout::Curator(Recipe::RwLock) | Layout::Kazoo(Recipe::RwLock));
                 let mode = match layout {
-                    Layout::Curator(Recipe::Semaphore(limit)) => Mode::Permits { count: 1, limit, granted: false },
+                    Layout::Curator(Recipe::Semaphore(limit)) => Mode::Permits { count: 1, limit, marked: false },
                     _ if shared => Mode::Shared,
                     _ => Mode::Exclusive,
                 };

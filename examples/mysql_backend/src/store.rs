@@ -459,9 +459,9 @@ fn is_held(held: Option<&HeldEntry>) -> String {
     let Some(held) = held else { return "TRUE".to_owned() };
     let this_attempt = is_attempt(&held.queue, held.attempt);
     let order = held.order;
-    let mode = held.mode.without_hint();
+    let mode = held.mode.unmarked();
 
-    // A trailing `g` is the `granted` hint, which must not affect the comparison.
+    // A trailing `g` is the `marked` flag, which must not affect the comparison.
     format!(
         "EXISTS (SELECT 1 FROM lh_entries
              WHERE {this_attempt} AND entry_order = {order} AND mode IN ('{mode}', '{mode}g'))"

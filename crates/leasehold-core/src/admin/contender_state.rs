@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn contenders_granted_by_the_rule_are_holding() {
-        let permits = |count, limit| Mode::Permits { count, limit, granted: false };
+        let permits = |count, limit| Mode::Permits { count, limit, marked: false };
         let x = Mode::Exclusive;
         let s = Mode::Shared;
 

@@ -150,24 +150,24 @@ pub enum Mode {
         count: u32,
         /// The semaphore's total permits, as configured by this contender.
         limit: u32,
-        /// A flag that decides no grant. A party of a double barrier sets it when it leaves. A
-        /// semaphore never sets it, but its holders of version 0.1 do.
-        granted: bool,
+        /// A marker that has no effect on which entries are granted. A party to a double barrier
+        /// sets it when it leaves; semaphores never set it. It is stored as a trailing `g`.
+        marked: bool,
     },
 }
 
 impl Mode {
-    /// Returns the requested access: the mode without the `granted` hint.
-    pub fn without_hint(self) -> Mode {
+    /// Returns the requested access: the mode without the `marked` flag.
+    pub fn unmarked(self) -> Mode {
         match self {
-            Mode::Permits { count, limit, .. } => Mode::Permits { count, limit, granted: false },
+            Mode::Permits { count, limit, .. } => Mode::Permits { count, limit, marked: false },
             other => other,
         }
     }
 
-    /// Returns `true` if the modes are equal except for the `granted` flag.
+    /// Returns `true` if the modes are equal except for the `marked` flag.
     pub(crate) fn requests_same_as(self, other: Mode) -> bool {
-        self.without_hint() == other.without_hint()
+        self.unmarked() == other.unmarked()
     }
 }
 
@@ -198,8 +198,8 @@ impl fmt::Display for Mode {
         match self {
             Mode::Exclusive => f.write_str("x"),
             Mode::Shared => f.write_str("s"),
-            Mode::Permits { count, limit, granted } => {
-                write!(f, "p{count}of{limit}{}", if *granted { "g" } else { "" })
+            Mode::Permits { count, limit, marked } => {
+                write!(f, "p{count}of{limit}{}", if *marked { "g" } else { "" })
             }
         }
     }
@@ -224,7 +224,7 @@ impl FromStr for Mode {
 
 fn parse_permits(text: &str) -> Option<Mode> {
     let permits = text.strip_prefix('p')?;
-    let (permits, granted) = match permits.strip_suffix('g') {
+    let (permits, marked) = match permits.strip_suffix('g') {
         Some(permits) => (permits, true),
         None => (permits, false),
     };
@@ -237,7 +237,7 @@ fn parse_permits(text: &str) -> Option<Mode> {
     }
 
     // Only the canonical text counts: "p+1of8" and "p01of8" would be second spellings.
-    let mode = Mode::Permits { count, limit, granted };
+    let mode = Mode::Permits { count, limit, marked };
     if mode.to_string() == text { Some(mode) } else { None }
 }
 
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn text_reads_back_and_nothing_else_is_accepted() {
-        let permits = |granted| Mode::Permits { count: 3, limit: 8, granted };
+        let permits = |marked| Mode::Permits { count: 3, limit: 8, marked };
         for mode in [Mode::Exclusive, Mode::Shared, permits(false), permits(true)] {
             assert_eq!(mode.to_string().parse(), Ok(mode));
         }
@@ -402,7 +402,7 @@ mod tests {
 
     #[test]
     fn admission_by_mode() {
-        let permits = |count| Mode::Permits { count, limit: 3, granted: false };
+        let permits = |count| Mode::Permits { count, limit: 3, marked: false };
         assert!(queue(&[]).admits(Mode::Exclusive));
         assert!(!queue(&[Mode::Shared]).admits(Mode::Exclusive));
         assert!(queue(&[Mode::Shared, Mode::Shared]).admits(Mode::Shared));
@@ -411,7 +411,7 @@ mod tests {
         assert!(!queue(&[permits(1), permits(1)]).admits(permits(2)));
         assert!(!queue(&[Mode::Exclusive]).admits(permits(1)));
 
-        let other = Mode::Permits { count: 1, limit: 4, granted: false };
+        let other = Mode::Permits { count: 1, limit: 4, marked: false };
         assert!(queue(&[other]).admits(permits(2)));
         assert!(!queue(&[permits(3)]).admits(other), "the smallest limit applies");
     }

@@ -208,7 +208,7 @@ pub struct HeldEntry {
     pub attempt: AttemptId,
     /// The order of the granted entry.
     pub order: u64,
-    /// The entry's mode when the write began. The `granted` hint is not compared.
+    /// The entry's mode when the write began. The `marked` flag is not compared.
     pub mode: Mode,
 }
 

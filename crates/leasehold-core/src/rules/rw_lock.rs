@@ -55,7 +55,7 @@ mod tests {
     use super::*;
     use crate::rules::model_checker::{Model, queues_of};
 
-    const PERMITS: Mode = Mode::Permits { count: 1, limit: 2, granted: false };
+    const PERMITS: Mode = Mode::Permits { count: 1, limit: 2, marked: false };
 
     /// Returns `true` if entry `me` may hold. Written independently of the rule.
     fn entitled(modes: &[Mode], me: usize) -> bool {

@@ -58,7 +58,7 @@
 //!
 //! # Version 0.1
 //!
-//! A holder of 0.1 may add the flag `granted` to its mode, which the rule ignores. A waiter of 0.1
+//! A holder of 0.1 may add the `marked` flag to its mode, which the rule ignores. A waiter of 0.1
 //! may wait for this flag on its predecessor. This version never sets the flag, so such a waiter
 //! is granted at its next poll, within a third of its TTL.
 

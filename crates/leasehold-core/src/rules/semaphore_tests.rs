@@ -9,7 +9,7 @@ use crate::rules::{Decision, GrantRule};
 const MIXED: [Mode; 4] = [permits_of(1, 1), permits_of(1, 2), permits_of(1, 4), permits_of(3, 4)];
 
 const fn permits_of(count: u32, limit: u32) -> Mode {
-    Mode::Permits { count, limit, granted: false }
+    Mode::Permits { count, limit, marked: false }
 }
 
 const fn permits(count: u32) -> Mode {
@@ -60,7 +60,7 @@ fn every_history_with_mixed_limits_keeps_the_smallest_and_makes_progress() {
 
 #[test]
 fn the_flag_of_version_0_1_changes_no_decision() {
-    let flagged = |count| Mode::Permits { count, limit: 3, granted: true };
+    let flagged = |count| Mode::Permits { count, limit: 3, marked: true };
     for modes in queues_of(&[permits(1), permits(2), flagged(1), flagged(2)], 3) {
         model(2).explore(&modes);
     }

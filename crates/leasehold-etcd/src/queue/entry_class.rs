@@ -11,7 +11,7 @@
 //!
 //! 1. No key outside the tolerated range was added or changed. Deletions only make room.
 //! 2. No entry asks for more than its class allows. The engine changes a mode only to downgrade or
-//!    to set the flag `granted`.
+//!    to set the `marked` flag.
 //! 3. A reader tolerates any number of new readers.
 //! 4. A request for permits tolerates new requests with the same limit, up to a weight. Let `n`
 //!    such requests fit beside the listed entries and the try. Each revision adds at most one entry

@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn slots_read_back_and_nothing_else_does() {
-        let permits = Mode::Permits { count: 5, limit: 100, granted: false };
+        let permits = Mode::Permits { count: 5, limit: 100, marked: false };
         for (mode, text) in [(Mode::Exclusive, "7-1f"), (Mode::Shared, "s-7-1f"), (permits, "p100w03-7-1f")] {
             let slot = KeySlot { class: EntryClass::of(mode), session: 7, number: 0x1f };
             assert_eq!((slot.to_string(), text.parse()), (text.to_owned(), Ok(slot)));

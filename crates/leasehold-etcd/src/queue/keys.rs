@@ -323,7 +323,7 @@ mod tests {
     #[test]
     fn values_read_back() {
         let attempt = AttemptIds::new().unwrap().next();
-        let mode = Mode::Permits { count: 1, limit: 2, granted: true };
+        let mode = Mode::Permits { count: 1, limit: 2, marked: true };
         for value in [&b""[..], b"\n", b"x\ny\xff"] {
             assert_eq!(decode(&encode(attempt, mode, value)), Some((attempt, mode, value)));
         }

@@ -22,7 +22,7 @@ use crate::fixture::*;
 
 /// Returns a backend that uses head notification for queues of any length.
 fn head_notify_backend(endpoint: &str) -> EtcdBackend {
-    EtcdBackend::new(EtcdConfig::new([endpoint]).copies_up_to(0)).unwrap()
+    EtcdBackend::new(EtcdConfig::new([endpoint]).with_replica_limit(0)).unwrap()
 }
 
 async fn head_notify_session(endpoint: &str) -> Arc<dyn Session> {
@@ -442,7 +442,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
         let backend = match client % 3 {
             0 => backend(&server.endpoint()),
             1 => head_notify_backend(&server.endpoint()),
-            _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).copies_up_to(2)).unwrap(),
+            _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).with_replica_limit(2)).unwrap(),
         };
         let coordinator = patient_builder(backend).ttl(TTL).connect().await.unwrap();
         let inside = inside.clone();

@@ -74,7 +74,7 @@ async fn a_try_writes_only_an_entry_that_the_queue_admits() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL).await;
     let ids = AttemptIds::new().unwrap();
-    let permits = |count, limit| Mode::Permits { count, limit, granted: false };
+    let permits = |count, limit| Mode::Permits { count, limit, marked: false };
     let mixes = [
         vec![permits(1, 20)],
         vec![permits(1, 20), permits(7, 20), permits(2, 20), permits(3, 20)],

@@ -211,7 +211,7 @@ impl LeaseSession {
     async fn is_held(&self, call: &Call<'_>, staged: &StagedWrite) -> Result<bool> {
         let Some(lease) = self.get(call, &staged.entry).await? else { return Ok(false) };
         let Some(entry) = lease.contender() else { return Ok(false) };
-        Ok(entry.position == staged.order && entry.mode.without_hint() == staged.mode.without_hint())
+        Ok(entry.position == staged.order && entry.mode.unmarked() == staged.mode.unmarked())
     }
 }
 

@@ -20,9 +20,9 @@ pub enum Operation {
     /// `Queue::enqueue`.
     Enqueue,
     /// `Queue::view`.
-    Contenders,
+    View,
     /// `Queue::wait`.
-    Changed,
+    Wait,
     /// `Queue::withdraw`.
     Withdraw,
     /// `Queue::update_entry`.
@@ -52,8 +52,8 @@ impl fmt::Display for Operation {
             Operation::Renew => "renew",
             Operation::CloseSession => "close",
             Operation::Enqueue => "enqueue",
-            Operation::Contenders => "contenders",
-            Operation::Changed => "changed",
+            Operation::View => "view",
+            Operation::Wait => "wait",
             Operation::Withdraw => "withdraw",
             Operation::UpdateEntry => "publish",
             Operation::Entries => "entries",

@@ -53,7 +53,7 @@ async fn a_stale_read_hides_only_changes_of_other_sessions() {
     let others = other.queue(&path("q"));
     let [first] = attempts();
     let [second] = attempts();
-    service.on_call(fault_on_each(Operation::Contenders, Fault::Stale));
+    service.on_call(fault_on_each(Operation::View, Fault::Stale));
     let entries = async || snapshot(&mine).await.iter().count();
     enqueue(&mine, first).await.unwrap();
     assert_eq!((entries().await, service.stale_reads()), (1, 0), "the session's own change is visible");
@@ -127,9 +127,9 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
     let seen: Vec<_> = calls.iter().map(|call| (call.nth, call.operation)).collect();
     let expected = [
         (1, Operation::Enqueue),
-        (2, Operation::Contenders),
+        (2, Operation::View),
         (3, Operation::Withdraw),
-        (4, Operation::Changed),
+        (4, Operation::Wait),
         (5, Operation::CloseSession),
     ];
     assert_eq!(seen, expected);
@@ -251,12 +251,12 @@ async fn faults_of_waits_are_early_and_late_reports_and_refusals() {
     let (service, _session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
-    service.on_call(fault_on_each(Operation::Changed, Fault::Refuse));
+    service.on_call(fault_on_each(Operation::Wait, Fault::Refuse));
     queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();
-    service.on_call(fault_on_each(Operation::Changed, Fault::Deny));
+    service.on_call(fault_on_each(Operation::Wait, Fault::Deny));
     let denied = queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap_err();
     assert_eq!(denied.kind(), BackendErrorKind::PermissionDenied);
-    service.on_call(fault_on_each(Operation::Changed, Fault::Delay(SECOND)));
+    service.on_call(fault_on_each(Operation::Wait, Fault::Delay(SECOND)));
     withdraw(&queue, attempt).await;
     let start = Instant::now();
     queue.wait(QueueScope::Whole, until_deleted(attempt)).await.unwrap();

@@ -39,7 +39,7 @@ async fn a_cut_loses_delayed_replies_and_holds_delayed_events_back() {
         let [attempt, absent] = attempts();
 
         service.on_call(|call| match call.operation {
-            Operation::Changed => Fault::Delay(SECOND),
+            Operation::Wait => Fault::Delay(SECOND),
             _ => Fault::DelayReply(SECOND),
         });
         service.after(SECOND / 2, move |_| cut(&backend));

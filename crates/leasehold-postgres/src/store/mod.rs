@@ -454,7 +454,7 @@ impl Store for PostgresStore {
             held.map(|held| &held.queue),
             held.map(|held| held.attempt),
             held.map(|held| held.order),
-            held.map(|held| held.mode.without_hint())
+            held.map(|held| held.mode.unmarked())
         );
 
         let call = Call::write("write of a register", statement);

@@ -129,7 +129,7 @@ mod tests {
     fn changes_are_parsed_and_foreign_messages_ignored() {
         let attempt = AttemptIds::new().unwrap().next();
         let put = format!("+ 0000000000000012 {attempt} 0000000000000007 p1of2");
-        let mode = Mode::Permits { count: 1, limit: 2, granted: false };
+        let mode = Mode::Permits { count: 1, limit: 2, marked: false };
         let row = ListedEntry { contender: Contender { attempt, position: 7, mode }, version: 12 };
         assert_eq!(parse_change(put.as_bytes()), Some(EntryChange::Put(row)));
 

@@ -90,7 +90,7 @@ pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(fixture: Fixtu
     let held = new_attempt();
     let tried = new_attempt();
     assert!(holder.enqueue_if_free(held, Mode::Exclusive).await.is_some(), "an empty queue is free");
-    for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit: 3, granted: false }] {
+    for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 1, limit: 3, marked: false }] {
         for client in [&holder, &other] {
             assert_eq!(client.enqueue_if_free(tried, mode).await, None, "{mode}");
             assert_eq!(client.attempts().await, [held], "{mode}");
@@ -104,8 +104,8 @@ pub(super) async fn enqueue_if_free_leaves_a_busy_queue_unchanged(fixture: Fixtu
 
 pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixture) {
     let client = fixture.client().await;
-    let permits = |count| Mode::Permits { count, limit: 3, granted: false };
-    let of_ten = |count| Mode::Permits { count, limit: 10, granted: false };
+    let permits = |count| Mode::Permits { count, limit: 3, marked: false };
+    let of_ten = |count| Mode::Permits { count, limit: 10, marked: false };
 
     // Each row: the modes in the queue, the new mode, and whether the new mode is admitted.
     let rows = [
@@ -207,8 +207,8 @@ pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
     let rows: [(Mode, Bytes); 6] = [
         (Mode::Exclusive, Bytes::new()),
         (Mode::Shared, Bytes::from(every_byte)),
-        (Mode::Permits { count: 1, limit: 1, granted: false }, Bytes::from_static(b"\n\nx\n\0")),
-        (Mode::Permits { count: 3, limit: u32::MAX, granted: true }, Bytes::from(vec![0xff; 4096])),
+        (Mode::Permits { count: 1, limit: 1, marked: false }, Bytes::from_static(b"\n\nx\n\0")),
+        (Mode::Permits { count: 3, limit: u32::MAX, marked: true }, Bytes::from(vec![0xff; 4096])),
         (Mode::Exclusive, Bytes::from("锁 🔒")),
         (Mode::Shared, Bytes::from(vec![0; 10])),
     ];

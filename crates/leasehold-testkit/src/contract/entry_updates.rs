@@ -18,7 +18,7 @@ pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
     let changes = [
         (Mode::Shared, "shared"),
         (Mode::Shared, ""),
-        (Mode::Permits { count: 2, limit: 5, granted: true }, "permits"),
+        (Mode::Permits { count: 2, limit: 5, marked: true }, "permits"),
         (Mode::Exclusive, "exclusive again"),
     ];
 

@@ -87,7 +87,7 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
     let client = fixture.client().await;
     let other = fixture.client().await;
 
-    let permits = |count, limit, granted| Mode::Permits { count, limit, granted };
+    let permits = |count, limit, marked| Mode::Permits { count, limit, marked };
     // The text of one limit is a prefix of the text of another limit.
     let modes = [
         Mode::Exclusive,
@@ -103,7 +103,7 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
         client.update_entry(placed.attempt, stored, value).await;
         for mode in modes {
             let held = HeldEntry { mode, ..placed.clone() };
-            match mode.without_hint() == stored.without_hint() {
+            match mode.unmarked() == stored.unmarked() {
                 true => assert_held(&fixture, &[&client, &other], &held).await,
                 false => assert_not_held(&fixture, &[&client, &other], &held).await,
             }

@@ -52,7 +52,7 @@ impl Model {
 }
 
 fn random_mode(rng: &SeededRng) -> Mode {
-    let permits = |count, limit| Mode::Permits { count, limit, granted: false };
+    let permits = |count, limit| Mode::Permits { count, limit, marked: false };
     rng.pick(&[Mode::Exclusive, Mode::Shared, Mode::Shared, permits(1, 3), permits(2, 3), permits(1, 4)])
 }
 

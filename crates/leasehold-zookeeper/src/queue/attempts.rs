@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn the_path_budget_covers_the_longest_name() {
         let attempt = AttemptIds::new().unwrap().next();
-        let mode = Mode::Permits { count: u32::MAX, limit: u32::MAX, granted: true };
+        let mode = Mode::Permits { count: u32::MAX, limit: u32::MAX, marked: true };
         let name = NodeName { attempt, mode, original_zxid: Some(i64::MAX), sequence: i32::MIN };
         assert_eq!(size_of::<i32>() + "/".len() + Layout::Native.format_name(&name).len(), NAME_BYTES);
     }

@@ -180,7 +180,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
     assert_eq!(kind(refused), BackendErrorKind::Unsupported);
     let newer = updated(qb.update_entry(change(Mode::Shared, "u", Some(version))).await.unwrap());
 
-    let permits = Mode::Permits { count: 2, limit: 3, granted: false };
+    let permits = Mode::Permits { count: 2, limit: 3, marked: false };
     qa.update_entry(change(permits, "v", Some(newer))).await.unwrap();
     let entries = qb.entries().await.unwrap();
     assert_eq!(

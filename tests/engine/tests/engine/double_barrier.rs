@@ -29,7 +29,7 @@ fn inject_randomly(service: &MemoryService, random: SeededRng, rarity: u64) {
 fn random_fault(random: &SeededRng, call: &Call, rarity: u64) -> Fault {
     let is_wait = match call.operation {
         Operation::OpenSession | Operation::Renew | Operation::CloseSession => return Fault::None,
-        Operation::Changed | Operation::RegisterChanged => true,
+        Operation::Wait | Operation::RegisterChanged => true,
         _ => false,
     };
     match random.below(rarity) {

@@ -28,7 +28,7 @@ fn send_the_first_enqueue_late(service: &MemoryService, node: &Coordinator) {
     service.on_call(move |call| match call.operation {
         _ if call.session != session => Fault::None,
         Operation::Enqueue if enqueues.fetch_add(1, Ordering::SeqCst) == 0 => Fault::DeliverLate(secs(4)),
-        Operation::Changed => Fault::Delay(secs(1)),
+        Operation::Wait => Fault::Delay(secs(1)),
         _ => Fault::None,
     });
 }
@@ -124,7 +124,7 @@ async fn try_timeout_covers_the_holder_lookup() {
     let _held = node.semaphore("one", 1).acquire().await.unwrap();
     service.on_call(|call| match call.operation {
         Operation::Enqueue => Fault::DelayReply(millis(1500)),
-        Operation::Contenders => Fault::Delay(millis(1500)),
+        Operation::View => Fault::Delay(millis(1500)),
         _ => Fault::None,
     });
     let start = Instant::now();

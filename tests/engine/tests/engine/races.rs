@@ -44,7 +44,7 @@ async fn release_wakes_only_one_waiter() {
         tokio::spawn(async move { granted.send(mutex.lock().await.unwrap()).ok() });
     }
     sleep(millis(100)).await;
-    let looks = inject(&service, Operation::Contenders, Fault::None);
+    let looks = inject(&service, Operation::View, Fault::None);
     for handover in 1..=WAITERS {
         held.release().await.unwrap();
         held = grants.recv().await.unwrap();
@@ -102,7 +102,7 @@ async fn read_retries_share_one_timeout() {
 /// wait.
 #[tokio::test(start_paused = true)]
 async fn caller_cancelled_at_the_grant_holds_nothing() {
-    for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::Contenders)] {
+    for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::View)] {
         let (service, [holder, node]) = service_with_nodes().await;
         let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
 
@@ -187,7 +187,7 @@ async fn an_entry_of_a_dying_session_is_not_adopted() {
 /// A permanent error ends the wait and withdraws the entry.
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_is_refused_leaves_nothing() {
-    for refused in [Operation::Contenders, Operation::Changed] {
+    for refused in [Operation::View, Operation::Wait] {
         let (service, [holder, node]) = service_with_nodes().await;
         let held = holder.mutex("one").lock().await.unwrap();
         let session = session_of(&node);

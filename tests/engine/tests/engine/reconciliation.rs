@@ -31,7 +31,7 @@ async fn requests_in_a_ttl(service: &MemoryService) -> HashMap<Operation, u32> {
     let counts = Arc::new(Mutex::new(HashMap::new()));
     let counted = counts.clone();
     service.on_call(move |call| {
-        if !matches!(call.operation, Operation::Renew | Operation::Changed) {
+        if !matches!(call.operation, Operation::Renew | Operation::Wait) {
             *counted.lock().entry(call.operation).or_default() += 1;
         }
         Fault::None

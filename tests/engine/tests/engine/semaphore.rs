@@ -111,7 +111,7 @@ async fn only_the_follower_reads_while_nothing_changes() {
         waiters.push(spawn_waiter(&node).await);
     }
 
-    let views = inject(&service, Operation::Contenders, Fault::None);
+    let views = inject(&service, Operation::View, Fault::None);
     sleep(TTL * 10).await;
     let views = views.load(Ordering::SeqCst);
     assert!((29..=30).contains(&views), "a view per round of the reconciliation: {views}");
@@ -144,7 +144,7 @@ async fn the_next_waiter_takes_over_after_an_error() {
         let mut waiters = vec![spawn_waiter(&node).await, spawn_waiter(&node).await];
 
         // The next round of the reconciliation makes the follower take a view.
-        let views = inject_once(&service, Operation::Contenders, fault);
+        let views = inject_once(&service, Operation::View, fault);
         sleep(TTL / 2).await;
         assert!(views.load(Ordering::SeqCst) > 1);
 
@@ -203,7 +203,7 @@ async fn a_recreated_entry_blocks_no_waiter_ahead_of_it() {
     // The waiter sees neither the removal nor the late enqueue, only their sum.
     let attempt = service.entries(&queue())[1].attempt;
     service.on_call(|call| match call.operation {
-        Operation::Contenders => Fault::Delay(millis(600)),
+        Operation::View => Fault::Delay(millis(600)),
         _ => Fault::None,
     });
     assert!(service.remove_entry(&queue(), attempt));

@@ -89,7 +89,7 @@ async fn waiters_do_not_poll_and_look_up_concurrently() {
     let (service, nodes) = service_with_nodes::<3>().await;
     let cache = Cache::new(secs(1), secs(600));
     let start = Instant::now();
-    let reads = inject(&service, Operation::Contenders, Fault::None);
+    let reads = inject(&service, Operation::View, Fault::None);
     let values = join_all((0..300).map(|at| cache.get(&nodes[at % 3]))).await;
     assert!(values.into_iter().all(|value| value.unwrap() == 1));
     assert!(start.elapsed() < secs(607), "{:?}", start.elapsed());
@@ -125,7 +125,7 @@ async fn a_loader_waits_at_most_250_ms_for_its_release() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_notification_only_delays_the_waiters() {
     let (service, [first, second]) = service_with_nodes().await;
-    inject(&service, Operation::Changed, Fault::LoseEvent(secs(3600)));
+    inject(&service, Operation::Wait, Fault::LoseEvent(secs(3600)));
     let cache = Cache::new(millis(1), secs(1));
     let both = async { tokio::try_join!(cache.get(&first), cache.get(&second)) };
     assert_eq!(timeout(TTL, both).await.unwrap().unwrap(), (1, 1));

@@ -36,12 +36,12 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
     for (kind, operation, fault) in [
         ("lead", Operation::Enqueue, Fault::Deny),
         ("lead", Operation::Enqueue, Fault::Refuse),
-        ("lead", Operation::Changed, Fault::Deny),
+        ("lead", Operation::Wait, Fault::Deny),
         ("partition", Operation::Enqueue, Fault::Deny),
         ("partition", Operation::UpdateEntry, Fault::Deny),
         ("member", Operation::Enqueue, Fault::Refuse),
         ("member", Operation::UpdateEntry, Fault::Deny),
-        ("leaders", Operation::Contenders, Fault::Deny),
+        ("leaders", Operation::View, Fault::Deny),
         ("register", Operation::Read, Fault::Deny),
         ("register", Operation::RegisterChanged, Fault::Deny),
     ] {

@@ -43,7 +43,7 @@ fn overlapping_holders() {
         }),
         ("one permit too many", &[TwoHolders], |s| {
             s.lock_as("a", P, 1);
-            s.lock_as("b", Mode::Permits { count: 2, limit: 3, granted: false }, 2);
+            s.lock_as("b", Mode::Permits { count: 2, limit: 3, marked: false }, 2);
             s.lock_as("c", P, 3);
         }),
         ("the pause ended long ago", &[TwoHolders], |s| {
@@ -222,7 +222,7 @@ fn queues() {
             s.lock_as("c", S, 3);
         }),
         ("a small request overtakes a large one", &[Overtaken], |s| {
-            let all = Mode::Permits { count: 3, limit: 3, granted: false };
+            let all = Mode::Permits { count: 3, limit: 3, marked: false };
             s.entry(1, P).entry(2, all).entry(3, P);
             s.lock_as("a", P, 1);
             s.invoke_acquire("b", all);

@@ -13,7 +13,7 @@ pub(crate) const X: Mode = Mode::Exclusive;
 pub(crate) const S: Mode = Mode::Shared;
 
 /// One of three permits.
-pub(crate) const P: Mode = Mode::Permits { count: 1, limit: 3, granted: false };
+pub(crate) const P: Mode = Mode::Permits { count: 1, limit: 3, marked: false };
 
 const MS: u64 = 1_000_000;
 

@@ -192,7 +192,7 @@ fn queues() {
             s.release(c).entry_removed(3, RemovalCause::Withdrawn).quiescent(&[]);
         }),
         ("a small request that still fits", |s| {
-            let two = Mode::Permits { count: 2, limit: 3, granted: false };
+            let two = Mode::Permits { count: 2, limit: 3, marked: false };
             s.entry(1, two).entry(2, P).entry(3, P);
             s.lock_as("a", two, 1);
             s.lock_as("b", P, 2);

@@ -144,7 +144,8 @@ async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
     let endpoint = server.endpoint();
     let scheme = leasehold_etcd::EtcdScheme;
     let mut scenario = Scenario::start(scheme, &format!("etcd://{endpoint}"), &endpoint, 0).await;
-    let backend = EtcdBackend::new(EtcdConfig::new([scenario.proxy.endpoint()]).copies_up_to(0)).unwrap();
+    let backend =
+        EtcdBackend::new(EtcdConfig::new([scenario.proxy.endpoint()]).with_replica_limit(0)).unwrap();
     scenario.ours = Coordinator::builder(backend).ttl(TTL).connect().await.unwrap();
 
     let acquisitions = stream::iter(0..LOCKS).map(async |lock| {

@@ -54,14 +54,14 @@ impl CallFault {
     ];
 
     pub(crate) fn concerns(self, operation: Operation) -> bool {
-        let is_wait = matches!(operation, Operation::Changed | Operation::RegisterChanged);
+        let is_wait = matches!(operation, Operation::Wait | Operation::RegisterChanged);
         match self {
             Self::EventLate
             | Self::EventLost
             | Self::EventDuplicated
             | Self::WatchCancelled
             | Self::Compacted => is_wait,
-            Self::StaleRead => operation == Operation::Contenders,
+            Self::StaleRead => operation == Operation::View,
             // For a read, a ghost is the same as a lost request.
             Self::Ghost => matches!(
                 operation,

@@ -125,7 +125,7 @@ impl CallFaultInjector {
         }
 
         let mut state = self.state.lock();
-        if call.operation == Operation::Contenders
+        if call.operation == Operation::View
             && call.session.as_ref().is_some_and(|session| state.compacted.remove(session))
         {
             self.log.count("compacted_look");

@@ -96,7 +96,7 @@ impl Actor {
             Step::Permits { count, ask, hold } => {
                 let semaphore = coordinator.semaphore("s", LIMIT);
                 let count = *count;
-                let mode = Mode::Permits { count, limit: LIMIT, granted: false };
+                let mode = Mode::Permits { count, limit: LIMIT, marked: false };
                 let acquire =
                     acquiring!(semaphore.acquire_many(count), try_acquire_many, try_acquire_many_for);
                 self.use_lock(lock_target(KeyKind::Semaphore, "s", mode), *ask, hold, acquire).await;

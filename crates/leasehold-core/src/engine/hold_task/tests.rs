@@ -206,7 +206,7 @@ async fn release_succeeds_behind_a_stalled_change() {
 
 #[tokio::test(start_paused = true)]
 async fn entry_changed_to_another_mode_is_a_loss() {
-    let permits = |count, granted| Mode::Permits { count, limit: 5, granted };
+    let permits = |count, marked| Mode::Permits { count, limit: 5, marked };
     for (mode, written, lost) in [
         (Mode::Exclusive, Mode::Shared, true),
         (Mode::Shared, Mode::Exclusive, true),

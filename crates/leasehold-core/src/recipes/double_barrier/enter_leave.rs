@@ -25,12 +25,12 @@ pub(super) enum BarrierFailure {
 
 /// Returns the mode of a party before leaving.
 pub(super) fn entering_mode(parties: u32) -> Mode {
-    Mode::Permits { count: 1, limit: parties, granted: false }
+    Mode::Permits { count: 1, limit: parties, marked: false }
 }
 
-/// Returns the mode of a party after leaving. The `granted` flag means "left".
+/// Returns the mode of a party after leaving. The `marked` flag means "left".
 pub(super) fn leaving_mode(parties: u32) -> Mode {
-    Mode::Permits { count: 1, limit: parties, granted: true }
+    Mode::Permits { count: 1, limit: parties, marked: true }
 }
 
 /// A party's view of the barrier.

@@ -296,7 +296,7 @@ impl Semaphore {
             return invalid(&format!("{count} permits requested, but the limit is {limit}"));
         }
 
-        let mode = Mode::Permits { count, limit, granted: false };
+        let mode = Mode::Permits { count, limit, marked: false };
         Ok(AcquireOptions::new(operation, &SemaphoreRule, mode, timeout))
     }
 }

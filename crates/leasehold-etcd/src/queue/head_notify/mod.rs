@@ -6,7 +6,7 @@
 //!
 //! **Benefit.** On a machine with two cores, handoffs are 1.4 times as frequent as with replicas
 //! for 8 sessions, 3.4 times for 32, and 11 times for 128. Measured on 2026-12-23 with
-//! `leasehold-bench run etcd`, using `copies_up_to(1_000_000)` for the replicas.
+//! `leasehold-bench run etcd`, using `with_replica_limit(1_000_000)` for the replicas.
 //!
 //! # Implementation
 //!

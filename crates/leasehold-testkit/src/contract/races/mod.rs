@@ -25,7 +25,7 @@ use super::queue_client::{Fixture, QUIET_PERIOD, QueueClient, soon};
 use crate::conformance::is_nightly;
 use crate::fixture::SHORT_TIMEOUT;
 
-const PERMIT: Mode = Mode::Permits { count: 1, limit: 2, granted: false };
+const PERMIT: Mode = Mode::Permits { count: 1, limit: 2, marked: false };
 
 /// How many times more rounds a nightly run has.
 const NIGHTLY_FACTOR: usize = 10;

@@ -13,7 +13,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
     let lock = node.rw_lock("one");
 
     for announced in [false, true] {
-        let mode = Mode::Permits { count: 1, limit: 9, granted: announced };
+        let mode = Mode::Permits { count: 1, limit: 9, marked: announced };
         let foreign = ForeignEntry::enqueue(observer.queue_of(KeyKind::RwLock, "one"), mode).await;
         assert!(is_busy(lock.try_read().await));
         assert!(is_busy(lock.try_write().await));

@@ -221,7 +221,7 @@ pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     // Simulate a frozen process. Its flag is that of a holder of version 0.1.
-    let mode = Mode::Permits { count: 1, limit: 2, granted: true };
+    let mode = Mode::Permits { count: 1, limit: 2, marked: true };
     let frozen = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
     let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;

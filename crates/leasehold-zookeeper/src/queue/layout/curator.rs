@@ -83,7 +83,7 @@ mod tests {
     const LEASE: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lease-0000000003";
     const LATCH: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-latch--000000001";
 
-    const PERMIT: Mode = Mode::Permits { count: 1, limit: 5, granted: false };
+    const PERMIT: Mode = Mode::Permits { count: 1, limit: 5, marked: false };
 
     #[test]
     fn names_of_curator_read_back() {
@@ -129,8 +129,8 @@ mod tests {
         assert_eq!((&*entrance.path, entrance.layout), ("/a/b/locks", Layout::Curator(Recipe::Mutex)));
 
         let attempt = AttemptIds::new().unwrap().next();
-        let two = Mode::Permits { count: 2, limit: 5, granted: false };
-        let others = Mode::Permits { count: 1, limit: 4, granted: false };
+        let two = Mode::Permits { count: 2, limit: 5, marked: false };
+        let others = Mode::Permits { count: 1, limit: 4, marked: false };
         for (mode, is_there) in [(PERMIT, true), (two, false), (others, false), (Mode::Exclusive, false)] {
             assert_eq!(permits.layout.name_prefix(attempt, mode).is_ok(), is_there, "{mode}");
         }

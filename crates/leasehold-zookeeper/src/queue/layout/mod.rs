@@ -118,7 +118,7 @@ impl Recipe {
         let (main, other) = match self {
             Recipe::Mutex | Recipe::Election => (Mode::Exclusive, None),
             Recipe::RwLock => (Mode::Exclusive, Some(Mode::Shared)),
-            Recipe::Semaphore(limit) => (Mode::Permits { count: 1, limit, granted: false }, None),
+            Recipe::Semaphore(limit) => (Mode::Permits { count: 1, limit, marked: false }, None),
         };
         iter::once(main).chain(other)
     }

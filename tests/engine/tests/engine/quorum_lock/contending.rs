@@ -52,7 +52,7 @@ async fn contenders_that_see_different_members() {
         for (at, service) in members.0.iter().enumerate() {
             let cut_off = contenders[at].session(at);
             service.on_call(move |call| match call.operation {
-                Operation::Enqueue | Operation::Contenders if call.session.as_ref() == Some(&cut_off) => {
+                Operation::Enqueue | Operation::View if call.session.as_ref() == Some(&cut_off) => {
                     Fault::LoseRequest
                 }
                 _ => Fault::None,

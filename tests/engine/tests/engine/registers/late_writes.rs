@@ -28,7 +28,7 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
         Operation::Write if !written.swap(true, Ordering::SeqCst) => Fault::DeliverLate(SECOND),
         Operation::Write => Fault::Delay(SECOND * 3 / 10),
         // Keeps the holder from withdrawing the recreated entry.
-        Operation::Changed => Fault::Delay(2 * SECOND),
+        Operation::Wait => Fault::Delay(2 * SECOND),
         _ => Fault::None,
     });
 

@@ -65,7 +65,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
         let session = session_of(&mine);
         service.on_call(move |call| match call.operation {
             Operation::Write if call.session == session => Fault::Refuse,
-            Operation::Changed if call.session == session => Fault::Delay(Duration::from_secs(60)),
+            Operation::Wait if call.session == session => Fault::Delay(Duration::from_secs(60)),
             _ => Fault::None,
         });
 

@@ -31,7 +31,7 @@ async fn only_the_granted_entry_guards_a_write(scheme: impl Scheme, url: String)
         let layout = ForeignQueueLayout::new(client, kind);
         let queue = KeyPath::verbatim(&Namespace::default(), layout, &format!("/app/{number}")).unwrap();
         let mode = match kind {
-            KeyKind::Semaphore => Mode::Permits { count: 1, limit: 1, granted: false },
+            KeyKind::Semaphore => Mode::Permits { count: 1, limit: 1, marked: false },
             _ => Mode::Exclusive,
         };
 

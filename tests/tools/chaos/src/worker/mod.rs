@@ -132,7 +132,7 @@ fn connect(
         ServiceKind::Etcd => {
             // Every second session waits for direct notifications, even in a short queue.
             let config = EtcdConfig::new(&plan.endpoints);
-            let config = if session.is_multiple_of(2) { config.copies_up_to(0) } else { config };
+            let config = if session.is_multiple_of(2) { config.with_replica_limit(0) } else { config };
             Arc::new(EtcdBackend::new(config)?)
         }
         ServiceKind::ZooKeeper => {

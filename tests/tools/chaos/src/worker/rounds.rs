@@ -64,7 +64,7 @@ impl Actor {
             Recipe::Semaphore => {
                 let lock = self.coordinator.semaphore(&name, LIMIT);
                 let count = 1 + u32::from(self.rng.chance(300));
-                let mode = Mode::Permits { count, limit: LIMIT, granted: false };
+                let mode = Mode::Permits { count, limit: LIMIT, marked: false };
                 let acquire = acquiring!(lock.acquire_many(count), try_acquire_many, try_acquire_many_for);
                 self.use_lock(self.lock_target(KeyKind::Semaphore, &name, mode), style, acquire).await
             }

@@ -87,7 +87,7 @@ const INJECTED_FAULTS: [InjectedFault; 9] = {
         on(Operation::Withdraw, Fault::Refuse),
         on(Operation::UpdateEntry, Fault::DelayReply(SOME)),
         on(Operation::Write, Fault::LoseReply),
-        on(Operation::Contenders, Fault::Stale),
+        on(Operation::View, Fault::Stale),
     ]
 };
 
