@@ -285,7 +285,9 @@ async fn a_write_that_was_lost_with_its_session_is_not_waited_for() {
     let register = node.register("one");
     let begun = Instant::now();
     let (written, ()) = tokio::join!(register.write_held(&guard, "v"), async {
-        sleep(REQUEST_TIMEOUT / 2).await;
+        // Expire the session while the backoff is still short. Later on, a single jittered delay
+        // could last until the request timeout.
+        sleep(REQUEST_TIMEOUT / 10).await;
         service.clear_on_call();
         service.expire_session(&session);
     });
