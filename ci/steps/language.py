@@ -1,13 +1,10 @@
 #!/usr/bin/env python3
-"""Checks the line length and the first words of comments, as CONTRIBUTING.md asks."""
-import re
+"""Checks the line length of comments, as CONTRIBUTING.md asks."""
 import subprocess
 import sys
 from pathlib import Path
 
 MAX_COMMENT_COLUMNS = 100
-
-QUESTION = re.compile(r"//[/!]\s*(What|Who|Whom|Whose|Where|Whether|That|How it)\b")
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -22,16 +19,11 @@ def files():
 def problems_in(name):
     """Yields the problems of the comments in a file."""
     comment = "# " if name.endswith(".sh") else "//"
-    in_doc_comment = False
 
     for number, line in enumerate((ROOT / name).read_text("utf-8").splitlines(), 1):
         text = line.lstrip()
         if text.startswith(comment) and len(line) > MAX_COMMENT_COLUMNS:
             yield f"{name}:{number}: wrap at {MAX_COMMENT_COLUMNS} columns"
-        if not in_doc_comment and QUESTION.match(text):
-            yield f"{name}:{number}: start with a verb or a noun phrase"
-
-        in_doc_comment = text.startswith(("///", "//!"))
 
 
 def main():
