@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs the commands of the guide's page `walkthrough`. The leader is killed, paused beyond its TTL,
-# and terminated. Fails unless the waiter takes over each time and the database has each run once,
-# in order.
+# Runs the commands from the guide's walkthrough. The test kills the first leader, pauses the second
+# for longer than its TTL and sends SIGTERM to the third. It checks that the waiting process takes
+# over each time, and that the database records every run of the job once and in order.
 #
 #     cargo build --all-features --example fenced_job --package leasehold-examples
 #     tests/examples/walkthrough.sh target/debug/examples/fenced_job
@@ -13,7 +13,7 @@ for program in openssl sqlite3 curl "${LEASEHOLD_ETCD_BIN:-etcd}"; do
     command -v "$program" >/dev/null || { echo "there is no $program (Debian packages openssl, sqlite3, curl, etcd-server)" >&2; exit 1; }
 done
 
-# The timeout of each step, in seconds.
+# The timeout for each step, in seconds.
 readonly step_timeout=30
 dir=$(mktemp -d)
 cd "$dir"
@@ -43,20 +43,20 @@ wait_until() {
     done
 }
 
-# Free ports, to replace the ports of the page.
+# Find unused ports to replace the ones in the walkthrough.
 read -r client peer first second < <(python3 -c '
 import socket
 sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(4)]
 print(*(s.getsockname()[1] for s in sockets))')
 
-# commands HEADING N: prints the Nth command block below a heading, with a shorter TTL.
+# commands HEADING N: prints the Nth shell block under HEADING, edited to use a shorter TTL.
 commands() {
     local found
     found=$(awk -v heading="$1" -v wanted="$2" '
         !block && /^#/ { below = ($0 == heading) }
         block && /^```/ { block = 0 }
         block && below && seen == wanted
-        !block && /^```sh/ { block = 1; if (below) seen++ }' "$guide/walkthrough.md") # last, to skip the opening fence
+        !block && /^```sh/ { block = 1; if (below) seen++ }' "$guide/walkthrough.md") # this rule is last so the opening fence is skipped
     [ -n "$found" ] || fail "the page has no such commands: $1, $2"
     sed -e "s/12379/$client/g" -e "s/12380/$peer/g" -e "s/19001/$first/g" -e "s/19002/$second/g" -e 's/ttl=5s/ttl=2s/' \
         -e "s|target/debug/job|exec $job|" -e "s|^etcd |exec ${LEASEHOLD_ETCD_BIN:-etcd} |" <<<"$found"
@@ -110,7 +110,7 @@ kill -STOP "$b"
 wait_until leads one "$c"
 wait_until ran_since "$(count)"
 kill -CONT "$b"
-wait_until says two 'alert: the session on etcd is lost'
+wait_until says two 'alert: the session on etcd was lost'
 echo 'terminating the third leader'
 kill -TERM "$c"
 wait "$c" || fail 'the job failed after SIGTERM'

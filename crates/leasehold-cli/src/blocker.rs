@@ -63,7 +63,7 @@ impl Blocker {
 
         match timeout(READ_TIMEOUT, self.admin.contenders(self.recipe, &self.name)).await {
             Ok(contenders) => holders_text(&contenders.unwrap_or_default()),
-            Err(_) => "; the service does not answer at present".to_owned(),
+            Err(_) => "; the service is not responding".to_owned(),
         }
     }
 }

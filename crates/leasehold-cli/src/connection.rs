@@ -12,7 +12,7 @@ use crate::exit::CliError;
 /// Timeout for closing a session.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-const URL_FORMS: &str = "as in etcd://127.0.0.1:2379, or sqlite:///path/to/locks.db for this machine alone";
+const URL_FORMS: &str = "such as etcd://127.0.0.1:2379, or sqlite:///path/to/locks.db for a single machine";
 
 /// The prefix of every scheme.
 const ANY_SCHEME: &str = "";
@@ -37,7 +37,7 @@ fn parse_url(text: &str) -> Result<String, &'static str> {
     if text.is_empty() || text.contains(':') {
         Ok(text.to_owned())
     } else {
-        Err("--url, or LEASEHOLD_URL, takes a URL such as etcd://HOST:PORT or sqlite:///PATH")
+        Err("--url or LEASEHOLD_URL must be a URL such as etcd://HOST:PORT or sqlite:///PATH")
     }
 }
 
@@ -48,14 +48,14 @@ impl ConnectionArgs {
         if url.is_empty() {
             // A default file would let two machines run the same job.
             return Err(CliError::usage(format!(
-                "no service is named; give --url or set LEASEHOLD_URL, {URL_FORMS}"
+                "no service was specified; set --url or LEASEHOLD_URL to a URL {URL_FORMS}"
             )));
         }
 
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
         if scheme.eq_ignore_ascii_case("memory") {
             let problem = "memory:// exists in one process only, so its locks cannot be shared";
-            return Err(CliError::usage(format!("{problem}; name a service, {URL_FORMS}")));
+            return Err(CliError::usage(format!("{problem}; use a URL {URL_FORMS}")));
         }
 
         Ok(url)

@@ -39,7 +39,7 @@ pub(crate) const NOT_FOUND: u8 = 127;
 /// The exit statuses, for the help and the manual page.
 pub(crate) const EXIT_STATUS_HELP: &str = "\
 Exit status:
-  0    success; with a command to run: the command's exit status
+  0    success; if a command was run, its exit status is passed on
          once: also if another process has completed the job
   1    who, why, ask: the lock has no holder
          history, forget: the job has no such record
@@ -48,20 +48,20 @@ Exit status:
   2    schedule ls: a job is overdue or failing
   64   the command line, the URL or a name is invalid
   69   the service is unreachable
-  70   the service sent an invalid reply, or lacks a needed feature
+  70   the service sent an invalid reply or lacks a required feature
          once, history: also if the occurrence has a damaged record
   71   the operating system returned an error
-  74   the lock was lost, about to expire, or held for --max-hold:
-         the command was ended
-  75   the lock was not obtained in time
+  74   the lock was lost, about to expire, or held for --max-hold,
+         and the command was terminated
+  75   the lock was not acquired in time
          history, forget: the occurrence is running
-         schedule delete: the job has living replicas
+         schedule delete: the job has live replicas
   76   the server's certificate is not trusted
-  77   the service rejected the user, or denied permission
+  77   the service rejected the user or denied permission
   126  the command cannot be run
-  127  there is no such command
-  128+N  the command was ended by signal N; SIGHUP, SIGINT, SIGQUIT
-         and SIGTERM end leasehold too, which shells report as 128+N";
+  127  the command was not found
+  128+N  the command was killed by signal N; SIGHUP, SIGINT, SIGQUIT
+         and SIGTERM kill leasehold too, which shells report as 128+N";
 
 /// The result of a subcommand.
 pub(crate) type CliResult = Result<Exit, CliError>;

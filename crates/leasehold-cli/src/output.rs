@@ -60,7 +60,7 @@ pub(crate) fn write_bytes(bytes: &[u8]) -> Result<(), CliError> {
 fn write_error(error: io::Error) -> CliError {
     match error.kind() {
         io::ErrorKind::BrokenPipe => CliError::broken_pipe(),
-        _ => CliError::new(OS, format!("cannot write to the standard output: {error}")),
+        _ => CliError::new(OS, format!("cannot write to standard output: {error}")),
     }
 }
 

@@ -61,7 +61,7 @@ fn remarks(job: &ScheduleInfo) -> Vec<String> {
         && let Some(run) = &job.running
     {
         let start = format_timestamp(run.started_at);
-        remarks.push(format!("the run on {} seems to hang; it started at {start}", run.host));
+        remarks.push(format!("the run on {} appears to be hanging; it started at {start}", run.host));
     }
 
     if let Some(FinishedRun { due, attempt, host, error: Some(error), .. }) = &job.last_failure {

@@ -33,7 +33,7 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
     let lacks_url =
         arguments.windows(2).any(|pair| pair[0] == "--url" && cli.find_subcommand(&pair[1]).is_some());
     if lacks_url {
-        return "--url has no URL; a variable before the subcommand may be empty".into();
+        return "--url is missing its value; a variable before the subcommand may be empty".into();
     }
 
     let subcommand = match error.kind() {
@@ -54,7 +54,8 @@ fn one_line(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> S
     {
         if arguments.iter().any(|word| word == "--") {
             return format!(
-                "{word:?} is one word too many: only one NAME comes before --, and a value with spaces needs quotes (see {command} --help)"
+                "unexpected extra argument {word:?}; put only one NAME before --, and quote values \
+                 that contain spaces (see {command} --help)"
             );
         }
         return format!(

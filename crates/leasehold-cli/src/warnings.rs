@@ -15,7 +15,7 @@ pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
     let what = format!("the service grants a TTL of only {granted} instead of the requested {requested}");
 
     let limit = match status.backend {
-        "zookeeper" => "maxSessionTimeout (by default 20 ticks)",
+        "zookeeper" => "maxSessionTimeout (20 ticks by default)",
         _ => "the limit",
     };
     let remedy = format!("raise {limit} on the servers, or request at most {granted}");
@@ -59,7 +59,7 @@ pub(crate) fn print_problems(coordinator: &Coordinator) {
             if current.is_healthy() {
                 if printed.is_some() {
                     printed = None;
-                    output::note("the problem is over");
+                    output::note("the problem has cleared");
                 }
             } else if let Some(error) = &current.last_error
                 && printed != current.last_error

@@ -95,13 +95,14 @@ impl EtcdBackend {
         let keys = self.keyspace(options).own_key("");
         let endpoints = self.source.known_endpoints();
         let remedy = format!(
-            "the user needs to {rights} the keys that begin with {keys}; the URL's option root sets their start"
+            "the user needs permission to {rights} the keys that begin with {keys}; use the root \
+             URL option to change this prefix"
         );
         let error = error.with_remedy(BackendErrorKind::PermissionDenied, &remedy);
 
         let had_session = self.had_session.load(Ordering::Relaxed);
         let error = if had_session { error } else { refuse_first_session(error) };
-        self.source.diagnose_tls("opening of a session", &endpoints, error, options.connect_timeout).await
+        self.source.diagnose_tls("opening a session", &endpoints, error, options.connect_timeout).await
     }
 
     fn keyspace(&self, options: &SessionOptions) -> Keyspace {

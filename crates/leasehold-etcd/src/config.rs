@@ -109,7 +109,7 @@ impl EtcdConfig {
     pub(crate) fn validate(&self) -> Result<Endpoints, BackendError> {
         let invalid = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.endpoints.is_empty() {
-            return invalid("no endpoint of etcd is given".into());
+            return invalid("no etcd endpoint was specified".into());
         }
 
         let hosts = self.endpoints.iter().map(|endpoint| Host::parse("etcd", authority(endpoint)));
@@ -117,7 +117,7 @@ impl EtcdConfig {
 
         if cfg!(not(feature = "tls")) && self.has_secure_endpoint() {
             return invalid(
-                "an endpoint needs TLS, but this build has no TLS: enable the feature etcd-tls".into(),
+                "an endpoint needs TLS, which this build lacks; enable the etcd-tls feature".into(),
             );
         }
         #[cfg(feature = "tls")]
@@ -128,7 +128,7 @@ impl EtcdConfig {
         }
 
         if self.user.as_ref().is_some_and(|(name, _)| name.is_empty()) {
-            return invalid("the name of etcd's user is empty".into());
+            return invalid("the etcd user name is empty".into());
         }
 
         Ok(Endpoints::new(hosts, self.resolver.clone()))

@@ -13,7 +13,7 @@ use crate::connection::source::Settings;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 use crate::unfit_server::{self, FIRST_WITH_RANGES};
 
-const WHAT: &str = "check of the members";
+const WHAT: &str = "checking the members";
 
 /// The leader's ID in the status of a member that knows no leader.
 const NO_LEADER: u64 = 0;
@@ -41,8 +41,9 @@ pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Ve
             let Some((_, cluster)) = clusters.iter().find(|(at, _)| *at == report.endpoint) else { continue };
             report.findings.push(Finding::new(
                 Severity::Problem,
-                format!("the member belongs to cluster {cluster:x}, but not all servers of the URL do"),
-                "take the servers of other clusters out of the URL; if a member has lost its data, remove it from its cluster and add it again",
+                format!("the member belongs to cluster {cluster:x}, but not all servers in the URL do"),
+                "remove servers that belong to other clusters from the URL; if a member has lost \
+                 its data, remove it from its cluster and add it again",
             ));
         }
     }
@@ -69,11 +70,11 @@ async fn server_report(
             return (report, status.header().map(ResponseHeader::cluster_id));
         }
         Ok(Err(failed)) if failed.class == ErrorClass::Refused(BackendErrorKind::PermissionDenied) => {
-            let what = "the member answers, but tells its version and its alarms only to an administrator";
+            let what = "the member is up, but reports its version and alarms only to an administrator";
             report.findings.push(Finding::new(
                 Severity::Note,
                 what,
-                "to check these too, ask as a user with the role root",
+                "to check these too, connect as a user with the root role",
             ));
             return (report, cluster);
         }
@@ -131,14 +132,14 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     if status.leader() == NO_LEADER {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "the member knows no leader, so it cannot grant locks or renew sessions",
+            "the member has no leader, so it cannot grant locks or renew sessions",
             "restore a majority of the members and the network between them",
         ));
     }
     if status.is_learner() {
         report.findings.push(Finding::new(
             Severity::Warning,
-            "the member is a learner, which serves no locks",
+            "the member is a learner, so it cannot serve locks",
             "promote it, or take it out of the URL",
         ));
     }
@@ -208,7 +209,8 @@ const KNOWN_BUGS: [KnownBug; 4] = [
                 || ((3, 6, 0)..(3, 6, 9)).contains(&version)
         },
         severity: Severity::Warning,
-        description: "after a change of leaders a member may answer a linearizable read with old data (etcd issue 20418)",
+        description: "after a leader change, a member may answer a linearizable read with stale \
+         data (etcd issue 20418)",
         remedy: "update to 3.4.42, 3.5.28 or 3.6.9 or later",
     },
 ];

@@ -205,14 +205,16 @@ pub(crate) fn backend_error(
     let explained = BackendError::new(kind, format!("{what}: etcd at {endpoint}: {}", detail(&error)));
 
     let explained = match class {
-        ErrorClass::NoToken => explained.with_remedy(kind, "name a user: etcd://USER:PASSWORD@HOST"),
+        ErrorClass::NoToken => explained.with_remedy(kind, "specify a user: etcd://USER:PASSWORD@HOST"),
         ErrorClass::NoSpace => explained.with_remedy(
             kind,
             "delete keys or raise the quota, run etcdctl compact and defrag, then etcdctl alarm disarm",
         ),
-        ErrorClass::WrongServer => {
-            explained.with_remedy(kind, "check that a majority of the members runs and is connected, and that the leader's disk is fast enough")
-        }
+        ErrorClass::WrongServer => explained.with_remedy(
+            kind,
+            "check that a majority of the members are running and \
+             connected, and that the leader's disk is fast enough",
+        ),
         _ if ForeignReply::of(&error).is_some() => explained.with_remedy(kind, foreign_reply::REMEDY),
         _ => explained,
     };
@@ -221,7 +223,7 @@ pub(crate) fn backend_error(
 
 /// Returns the error for a reply that violates the protocol.
 pub(crate) fn corrupt(what: &str) -> BackendError {
-    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: etcd's answer is not of the expected form"))
+    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: unexpected response from etcd"))
 }
 
 /// Returns the text of the innermost error, which says more than "transport error".
@@ -435,12 +437,12 @@ mod tests {
         let refused =
             ConnectError(Box::new(io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused")));
         let error = backend_error(
-            "opening of a session",
+            "opening a session",
             "a:1",
             by_transport(Code::Unavailable, refused).into(),
             Idempotency::AtMostOnce,
         );
 
-        assert_eq!(error.to_string(), "opening of a session: etcd at a:1: connection refused");
+        assert_eq!(error.to_string(), "opening a session: etcd at a:1: connection refused");
     }
 }

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use crate::error::is_from_etcd;
 
-pub(crate) const REMEDY: &str = "check that the address leads to etcd, and check any proxy in between";
+pub(crate) const REMEDY: &str = "check that the address points to etcd, and check any proxy in between";
 
 /// The words before the HTTP status in tonic's errors, for a page with a body and an empty page.
 const BEFORE_HTTP_STATUS: [&str; 2] = ["response with status: ", "mapped from HTTP status code "];

@@ -21,7 +21,7 @@ impl Reader for EtcdReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let keyspace = &self.keyspace;
         let prefix = keyspace.prefix(kind) + prefix;
-        let listing = listing::list(&self.connection, "listing of queues", &prefix).await?;
+        let listing = listing::list(&self.connection, "listing queues", &prefix).await?;
 
         let mut paths: Vec<KeyPath> = Vec::new();
         for kv in &listing.kvs {
@@ -41,14 +41,14 @@ impl Reader for EtcdReader {
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
         let layout = Layout::of(&self.keyspace, queue);
-        let listing = listing::list(&self.connection, "listing of entries", layout.prefix()).await?;
+        let listing = listing::list(&self.connection, "listing entries", layout.prefix()).await?;
         Ok(layout.entries(&listing).into_iter().map(Entry::from).collect())
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         // A read-only connection reads the format version first, and then as its heartbeat.
         let is_format = *register == KeyPath::format_version(&self.keyspace.namespace);
-        let what = if is_format { "connection" } else { "read of a register" };
+        let what = if is_format { "connection" } else { "reading a register" };
         register::read(&self.connection, what, &self.keyspace.key(register)).await
     }
 

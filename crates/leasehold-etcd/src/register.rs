@@ -30,7 +30,7 @@ use crate::queue::keys::{self, Keyspace, Layout, MAX_VALUE_BYTES};
 use crate::queue::{EntryKey, find_entry, locate_entry, own_entry_key};
 use crate::session::SessionContext;
 
-const WRITE: &str = "write of a register";
+const WRITE: &str = "writing a register";
 
 /// The widths of the first ranges in a listing of records: 1/256 and 1/16 of all hashes.
 const HASH_RANGE_WIDTHS: [u32; 2] = [1 << 24, 1 << 28];
@@ -113,7 +113,7 @@ async fn write_if_held(
         }
 
         if since.elapsed() >= context.connection.request_timeout() {
-            let message = format!("{WRITE}: the lock's entry changed before each try");
+            let message = format!("{WRITE}: the lock's entry kept changing between retries");
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));
         }
         key = found.key().to_vec();
@@ -177,7 +177,7 @@ pub(crate) async fn delete(
     register: &KeyPath,
     version: u64,
 ) -> Result<DeleteOutcome, BackendError> {
-    const WHAT: &str = "deletion of a register";
+    const WHAT: &str = "deleting a register";
     check_deletable(register)?;
     context.liveness.check_alive(WHAT)?;
 
@@ -196,7 +196,7 @@ pub(crate) async fn read_keys(
     kind: KeyKind,
     page: KeyPage,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
-    const WHAT: &str = "listing of registers";
+    const WHAT: &str = "listing registers";
     let KeyPage { after, before, limit } = page;
     let prefix = keyspace.prefix(kind);
 

@@ -12,7 +12,8 @@ pub(crate) const FIRST_WITH_RANGES: (u32, u32, u32) = (3, 3, 0);
 /// every queue empty.
 pub(crate) fn ignores_ranges(server: &str) -> BackendError {
     let message = format!(
-        "{server} ignores the range of a comparison, as etcd does before 3.3, and would grant a held lock"
+        "{server} ignores ranges in comparisons, as etcd does before 3.3, and would grant a lock \
+         that is already held"
     );
     unsupported(message, "use etcd 3.4.23 or later")
 }

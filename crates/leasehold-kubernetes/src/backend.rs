@@ -81,7 +81,9 @@ fn check_namespace(name: &str) -> Result<(), BackendError> {
         return Ok(());
     }
 
-    Err(invalid("a Kubernetes namespace has 1 to 63 lower-case letters, digits and inner hyphens"))
+    Err(invalid(
+        "a Kubernetes namespace must consist of 1 to 63 lower-case letters, digits and inner hyphens",
+    ))
 }
 
 fn invalid(message: &str) -> BackendError {
@@ -151,7 +153,9 @@ impl Scheme for KubernetesScheme {
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
         let ([namespace], None, None) = (url.hosts(), url.user(), url.password()) else {
-            return Err(invalid("the URL must name a single Kubernetes namespace, and no user or password"));
+            return Err(invalid(
+                "the URL must specify a single Kubernetes namespace, with no user or password",
+            ));
         };
 
         let mut config = KubernetesConfig::new(namespace);

@@ -37,7 +37,7 @@ pub(crate) async fn report(api: &Api) -> ServerReport {
 
     let foreign = call.list(SELECT_FOREIGN, 1, "").await;
     if foreign.is_ok_and(|listing| !listing.objects.is_empty()) {
-        let what = "the rights on leases also cover the foreign Leases in this namespace";
+        let what = "the permissions on leases also cover other applications' Leases in this namespace";
         report.findings.push(Finding::new(Severity::Note, what, "prefer a separate namespace for the locks"));
     }
 
@@ -51,9 +51,9 @@ fn failed_probe(verb: &str, error: BackendError) -> Finding {
         return Finding::from_error(error);
     }
 
-    let remedy = format!("add the verb {verb} to the user's Role for leases in coordination.k8s.io");
+    let remedy = format!("add the {verb} verb to the user's Role for leases in coordination.k8s.io");
     let cause = error.message().rsplit("forbidden: ").next().unwrap_or_default();
-    Finding::new(Severity::Problem, format!("the right to {verb} is missing: {cause}"), remedy)
+    Finding::new(Severity::Problem, format!("missing permission to {verb} Leases: {cause}"), remedy)
 }
 
 fn minor_of(version: &str) -> Option<u32> {

@@ -16,7 +16,7 @@ pub(crate) fn unavailable(operation: Operation) -> BackendError {
 pub(crate) fn denied(operation: Operation) -> BackendError {
     BackendError::new(
         BackendErrorKind::PermissionDenied,
-        format!("{operation}: the memory service refuses the request"),
+        format!("{operation}: the memory service denied the request"),
     )
 }
 
@@ -29,5 +29,5 @@ pub(crate) fn indeterminate(operation: Operation) -> BackendError {
 }
 
 pub(crate) fn session_lost() -> BackendError {
-    BackendError::new(BackendErrorKind::SessionLost, "the session is over")
+    BackendError::new(BackendErrorKind::SessionLost, "the session has ended")
 }

@@ -18,7 +18,7 @@ impl Scheme for MemoryScheme {
 
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError> {
         if url.user().is_some() || url.password().is_some() {
-            return Err(invalid("memory:// takes no user"));
+            return Err(invalid("memory:// does not accept a user or password"));
         }
 
         let name = match url.hosts() {

@@ -146,7 +146,7 @@ fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>,
     if is_promised && !waits {
         findings.push(Finding::new(
             Severity::Problem,
-            "synchronous_replicas=true, but the server waits for no standby",
+            "synchronous_replicas=true, but the server has no synchronous standby configured",
             "set synchronous_standby_names, or remove the option",
         ));
     } else if waits && standbys == 0 {
@@ -158,7 +158,7 @@ fn durability_findings(state: &State, is_promised: bool) -> Result<Vec<Finding>,
     } else if asynchronous > 0 {
         findings.push(Finding::new(
             Severity::Warning,
-            "a standby is asynchronous: its promotion can give a lock two holders, and repeat tokens",
+            "a standby is asynchronous: promoting it can give a lock two holders and repeat tokens",
             "list the standby in synchronous_standby_names, or raise the epoch after a failover",
         ));
     }
@@ -180,7 +180,9 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
     if let Ok(pid) = state.get::<u32>("old_transaction") {
         findings.push(Finding::new(
             Severity::Warning,
-            format!("an old transaction of process {pid} keeps dead rows, so the tables of the locks grow"),
+            format!(
+                "an old transaction in process {pid} is retaining dead rows and bloating the lock tables"
+            ),
             format!("end the transaction, if necessary with SELECT pg_terminate_backend({pid})"),
         ));
     }
@@ -194,7 +196,8 @@ async fn sequence_finding(client: &Client) -> Option<Finding> {
 
     Some(Finding::new(
         Severity::Problem,
-        "the sequence leasehold.revision is behind the stored versions, as after logical replication",
+        "the leasehold.revision sequence is behind the stored versions, which can happen after \
+         logical replication",
         "run SELECT leasehold.advance_revision()",
     ))
 }

@@ -11,7 +11,7 @@ pub(crate) use leasehold_core::backend::Idempotency;
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::Error;
 
-const NOT_POSTGRES: &str = "check that PostgreSQL runs at this port, and accepts more connections";
+const NOT_POSTGRES: &str = "check that PostgreSQL is listening on this port and can accept more connections";
 
 /// The state of a request after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,11 +93,12 @@ fn remedy(state: &str) -> &'static str {
         "3F000" | "42P01" | "42883" => "run the SQL that `leasehold schema` prints in this database",
         "42501" => "have the schema's owner run the output of `leasehold schema --grant ROLE`",
         "LH005" => {
-            "put this role or a member of it in the URL; neither SET ROLE nor a new owner removes its code"
+            "connect as that role or one of its members; neither SET ROLE nor changing the owner \
+             removes its code"
         }
-        "25006" => "name the primary in the URL, and leave default_transaction_read_only off",
-        "53100" => "free space on the server's disk",
-        "53300" => "raise max_connections or the CONNECTION LIMIT, or close connections of other programs",
+        "25006" => "point the URL at the primary, and leave default_transaction_read_only off",
+        "53100" => "free up space on the server's disk",
+        "53300" => "raise max_connections or the CONNECTION LIMIT, or close other programs' connections",
         _ => "",
     }
 }
@@ -121,11 +122,11 @@ pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> Back
         ),
         _ if says(&["no more connections"]) => (Kind::Unavailable, "raise the pooler's max_client_conn"),
         _ if says(&["channel binding"]) => {
-            (Kind::Unauthenticated, "channel_binding=require needs TLS and the method scram-sha-256")
+            (Kind::Unauthenticated, "channel_binding=require needs TLS and scram-sha-256 authentication")
         }
         _ if says(&["password missing"]) => (
             Kind::Unauthenticated,
-            "set the password in the URL, in PGPASSWORD, or with the option password_file",
+            "set the password in the URL, in PGPASSWORD, or with the password_file option",
         ),
         _ if says(&["SSL required"]) => (Kind::Unauthenticated, "connect with TLS: set sslmode"),
         _ if says(&["password", "authentication", "no such user", "login rejected"]) => {
@@ -144,7 +145,7 @@ pub(crate) fn socket_error(what: &str, server: impl Display, error: io::Error) -
     let kind = BackendErrorKind::Unavailable;
     let remedy = match error.kind() {
         io::ErrorKind::NotFound => {
-            "check that the server runs, and has this unix_socket_directories and port"
+            "check that the server is running and that its unix_socket_directories and port match"
         }
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
             NOT_POSTGRES
@@ -178,7 +179,7 @@ fn detail(error: &Error) -> String {
 
 /// Returns the error for a reply that does not match the layout.
 pub(crate) fn corrupt(what: &str) -> BackendError {
-    let message = format!("{what}: PostgreSQL's answer is not of the expected form");
+    let message = format!("{what}: unexpected reply from PostgreSQL");
     BackendError::new(BackendErrorKind::Corrupt, message)
 }
 

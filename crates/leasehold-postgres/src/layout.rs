@@ -42,9 +42,9 @@ pub(crate) fn crash_warning(row: &SimpleQueryRow) -> Option<Finding> {
     Some(Finding::new(
         Severity::Warning,
         format!(
-            "with {off} off, a crash of the server's machine can give a lock two holders, and repeat tokens"
+            "with {off} off, a crash of the server's machine can give a lock two holders and repeat tokens"
         ),
-        format!("turn {off} on, unless the storage protects commits by itself or the data is for tests"),
+        format!("turn {off} on, unless the storage itself protects commits or this is only test data"),
     ))
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn ensure_layout(
     connection: &Connection,
     deadline: Instant,
 ) -> Result<Durability, BackendError> {
-    const WHAT: &str = "check of the server";
+    const WHAT: &str = "checking the server";
     let config = connection.destination.dialer.config();
     let endpoint = connection.destination.dialer.endpoint();
     let writes = !connection.destination.is_read_only;
@@ -64,8 +64,9 @@ pub(crate) async fn ensure_layout(
 
     let has_synchronous_standby = server.get(STANDBY_NAMES_COLUMN) != Some("");
     if writes && config.has_synchronous_replicas() && !has_synchronous_standby {
-        let problem =
-            format!("PostgreSQL at {endpoint} waits for no replica: synchronous_standby_names is empty");
+        let problem = format!(
+            "PostgreSQL at {endpoint} has no synchronous standby: synchronous_standby_names is empty"
+        );
         return Err(invalid_config(problem));
     }
     let durability = Durability { has_synchronous_standby, crash_warning: crash_warning(&server) };
@@ -88,26 +89,26 @@ async fn create_schema(
     let destination = &connection.destination;
     let endpoint = destination.dialer.endpoint();
     let missing = |reason: &str, remedy: &str| {
-        invalid_config(format!("PostgreSQL at {endpoint} has no tables of leasehold{reason}"))
+        invalid_config(format!("PostgreSQL at {endpoint} has no leasehold tables{reason}"))
             .with_remedy(BackendErrorKind::InvalidConfig, remedy)
     };
 
     if destination.is_read_only || !destination.dialer.config().creates_schema() {
         return Err(missing(
             "",
-            "check the database's name, or have its owner run the output of `leasehold schema --grant ROLE`",
+            "check the database name, or have its owner run the output of `leasehold schema --grant ROLE`",
         ));
     }
     if let Some(publication) = publication {
         return Err(missing(
-            &format!(", and new tables would stop the subscribers of the publication {publication}"),
+            &format!(", and creating them would stall the subscribers to publication {publication}"),
             "run the output of `leasehold schema` on the subscribers, then in this database, \
              and then refresh the subscriptions",
         ));
     }
 
     let remedy = "have the database's owner run the output of `leasehold schema --grant ROLE`";
-    let call = Call::read("creation of the schema", schema::creation_sql());
+    let call = Call::read("creating the schema", schema::creation_sql());
     let created = connection.run_until(deadline, &call).await;
     created.map_err(|error| error.with_remedy(BackendErrorKind::PermissionDenied, remedy))?;
     Ok(())
@@ -116,7 +117,7 @@ async fn create_schema(
 /// Rejects a layout of another version. Stores a missing version, unless the connection only reads.
 async fn check_version(connection: &Connection, deadline: Instant) -> Result<(), BackendError> {
     let query = schema::owner_check_sql() + "SELECT version FROM leasehold.layout";
-    let mut versions = connection.run_until(deadline, &Call::read("check of the layout", query)).await?;
+    let mut versions = connection.run_until(deadline, &Call::read("checking the layout", query)).await?;
 
     if versions.is_empty() {
         if connection.destination.is_read_only {
@@ -124,7 +125,7 @@ async fn check_version(connection: &Connection, deadline: Instant) -> Result<(),
         }
 
         let insert = "INSERT INTO leasehold.layout DEFAULT VALUES RETURNING version";
-        let call = Call::read("completion of the layout", insert.to_owned());
+        let call = Call::read("completing the layout", insert.to_owned());
         versions = connection.run_until(deadline, &call).await?;
     }
 
@@ -135,8 +136,8 @@ async fn check_version(connection: &Connection, deadline: Instant) -> Result<(),
 
     let endpoint = connection.destination.dialer.endpoint();
     let message =
-        format!("PostgreSQL at {endpoint} has layout version {version}, but this client knows {VERSION}");
-    let remedy = "use the same version of leasehold in all processes of this database";
+        format!("PostgreSQL at {endpoint} has layout version {version}, but this client requires {VERSION}");
+    let remedy = "use the same version of leasehold in all processes that share this database";
     Err(BackendError::new(BackendErrorKind::Unsupported, message)
         .with_remedy(BackendErrorKind::Unsupported, remedy))
 }

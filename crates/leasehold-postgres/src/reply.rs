@@ -30,10 +30,11 @@ impl Reply {
             "lost" => Err(BackendError::session_ended(what)),
             "behind" => {
                 let message = format!(
-                    "{what}: the sequence leasehold.revision is behind its rows, as after a move by logical \
-                     replication or a restore into a used database, so tokens would fall"
+                    "{what}: the leasehold.revision sequence is behind its rows, so tokens would decrease; \
+                     this can happen after logical replication or a restore into a previously used database"
                 );
-                let remedy = "repeat such a restore; otherwise have the schema's owner run SELECT leasehold.advance_revision()";
+                let remedy = "if this followed a restore, repeat the restore; otherwise have the \
+                              schema's owner run SELECT leasehold.advance_revision()";
                 let kind = BackendErrorKind::Corrupt;
                 Err(BackendError::new(kind, message).with_remedy(kind, remedy))
             }

@@ -126,8 +126,9 @@ END $schema$;
 
 fn grant(role: &str, rights: &[&str]) -> Result<String, BackendError> {
     if role.is_empty() || role.len() > MAX_ROLE_BYTES || role.contains(char::is_control) {
-        let message =
-            format!("{role:?} is not a role; give 1 to {MAX_ROLE_BYTES} bytes without control characters");
+        let message = format!(
+            "{role:?} is not a valid role; use 1 to {MAX_ROLE_BYTES} bytes without control characters"
+        );
         return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
     }
 

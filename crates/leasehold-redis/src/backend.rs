@@ -62,7 +62,7 @@ impl RedisBackend {
         let limit = limit.min(MAX_SESSION_TIME);
         let topology = Topology::of(self.dialer.config(), &Namespace::default());
 
-        let asking = topology.inspect(&self.dialer, "opening of a session", limit);
+        let asking = topology.inspect(&self.dialer, "opening a session", limit);
         timeout(limit, asking).await.unwrap_or_else(|_| {
             let message = format!("Redis at {} did not answer within {limit:?}", self.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))

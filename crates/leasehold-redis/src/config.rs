@@ -235,8 +235,8 @@ impl RedisConfig {
     pub(crate) fn hosts(&self) -> Result<Vec<Host>, BackendError> {
         let (service, hosts) = match &self.servers {
             Servers::Single(host) => ("Redis", std::slice::from_ref(host)),
-            Servers::Sentinel { sentinels, .. } => ("a sentinel", &sentinels[..]),
-            Servers::Cluster(nodes) => ("a node of Redis", &nodes[..]),
+            Servers::Sentinel { sentinels, .. } => ("Redis Sentinel", &sentinels[..]),
+            Servers::Cluster(nodes) => ("Redis Cluster", &nodes[..]),
         };
         hosts.iter().map(|host| Host::parse(service, host)).collect()
     }
@@ -251,14 +251,14 @@ impl RedisConfig {
     pub(crate) fn validate(&self) -> Result<(), BackendError> {
         let invalid = |why: &str| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
         if self.database > 0 && matches!(self.servers, Servers::Cluster(_)) {
-            return invalid("a Redis cluster has the database 0 only");
+            return invalid("a Redis cluster only supports database 0");
         }
         if matches!(&self.servers, Servers::Sentinel { master, .. } if master.is_empty()) {
-            return invalid("the name by which sentinels watch the primary is empty");
+            return invalid("the Sentinel master name is empty");
         }
 
         if self.hosts()?.is_empty() {
-            return invalid("there is no endpoint to ask where the primary is");
+            return invalid("no endpoint was specified for discovering the primary");
         }
         self.address_map()?;
 
@@ -268,7 +268,7 @@ impl RedisConfig {
         };
         let mut users = self.user.iter().chain(sentinel_user);
         if users.any(|user| user.name.as_deref() == Some("")) {
-            return invalid("the name of Redis's user is empty");
+            return invalid("the Redis user name is empty");
         }
 
         Ok(())

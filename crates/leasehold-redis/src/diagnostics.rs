@@ -32,7 +32,7 @@ pub(crate) fn server_report(
 
     if settings.may_evict() {
         let what = format!(
-            "the server may evict the keys of locks when it is short of memory (maxmemory-policy {})",
+            "the server may evict lock keys when it is short of memory (maxmemory-policy {})",
             settings.eviction_policy
         );
         find(Severity::Warning, &what, "set maxmemory-policy noeviction");
@@ -49,20 +49,24 @@ pub(crate) fn server_report(
                 find(Severity::Note, &what, "set appendfsync always, which costs a disk write each time");
             }
             None => {
-                let what = "this user cannot read the setting appendfsync";
-                find(Severity::Note, what, "check that it is always, or a machine crash loses writes");
+                let what = "this user cannot read the appendfsync setting";
+                find(
+                    Severity::Note,
+                    what,
+                    "check that it is set to always, or a machine crash can lose writes",
+                );
             }
         }
     }
 
     if settings.primary && settings.replicas < required_replicas {
         let what = format!(
-            "replicas={required_replicas}, but the server has {}: it grants no lock and confirms no write",
+            "replicas={required_replicas}, but the server has {}: it cannot grant locks or confirm writes",
             settings.replicas
         );
         // In a cluster, another primary may serve the namespace.
         let severity = if settings.cluster { Severity::Warning } else { Severity::Problem };
-        find(severity, &what, "bring its replicas back, or lower the option");
+        find(severity, &what, "bring its replicas back online, or lower the option");
     } else if settings.replicas > 0 && required_replicas == 0 {
         let what = "locks are granted before a replica has them, so a failover can give a lock two holders";
         find(

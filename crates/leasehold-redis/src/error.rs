@@ -199,9 +199,9 @@ fn without_script_position(message: &str) -> &str {
 /// Fragments of error messages, with their remedies.
 const REMEDIES: [(&str, &str); 12] = [
     ("OOM", "raise the server's maxmemory, or remove data from it"),
-    ("NOREPLICAS", "bring its replicas back, or see min-replicas-to-write"),
-    ("max number of clients", "raise the server's maxclients, or close connections of other programs"),
-    ("SCRIPT KILL", "a script of another program runs for too long: end it by SCRIPT KILL"),
+    ("NOREPLICAS", "bring its replicas back online, or see min-replicas-to-write"),
+    ("max number of clients", "raise the server's maxclients, or close other programs' connections"),
+    ("SCRIPT KILL", "another program's script is taking too long: stop it with SCRIPT KILL"),
     ("LOADING", "wait until it has loaded its data"),
     ("DENIED Redis is running in protected mode", "set a password for the server's default user"),
     ("MISCONF", "see the server's log: its disk may be full, or a fork may have failed"),
@@ -213,7 +213,7 @@ const REMEDIES: [(&str, &str); 12] = [
     ("'info' command", "give this user +info, after any -@dangerous"),
     ("holds no number", "delete this key, and raise the epoch of all clients"),
     // The `redis` crate reports this if the peer closes the connection.
-    ("broken pipe", "see which program answers at this port"),
+    ("broken pipe", "check which program is listening on this port"),
 ];
 
 /// Returns the server's or client's message without its technical suffix.
@@ -235,10 +235,7 @@ fn detail(error: &RedisError) -> String {
 
 /// Returns the error for a protocol violation, or for data not created by leasehold.
 pub(crate) fn corrupt(what: &str) -> BackendError {
-    BackendError::new(
-        BackendErrorKind::Corrupt,
-        format!("{what}: Redis's answer is not of the expected form"),
-    )
+    BackendError::new(BackendErrorKind::Corrupt, format!("{what}: unexpected reply from Redis"))
 }
 
 #[cfg(test)]

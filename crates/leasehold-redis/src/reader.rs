@@ -128,12 +128,12 @@ impl RedisReader {
 #[async_trait]
 impl Reader for RedisReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let headers = self.headers("listing of queues", &format!("{}/{prefix}", kind.segment())).await?;
+        let headers = self.headers("listing queues", &format!("{}/{prefix}", kind.segment())).await?;
         Ok(headers.iter().filter_map(|header| self.keyspace.parse_queue(&header.queue)).collect())
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        const WHAT: &str = "listing of entries";
+        const WHAT: &str = "listing entries";
         let prefix = format!("{}/", self.keyspace.name(queue));
         let headers = self.headers(WHAT, &prefix).await?;
 
@@ -157,7 +157,7 @@ impl Reader for RedisReader {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        const WHAT: &str = "read of a register";
+        const WHAT: &str = "reading a register";
         let key = self.keyspace.register_key(self.keyspace.name(register));
         let fields = self.connection.read_hash_fields(WHAT, &key, &["version", "value"]).await?;
 
@@ -177,8 +177,7 @@ impl Reader for RedisReader {
 
         let read_keys = |page: KeyPage| async move {
             let after = [of_kind.as_bytes(), &page.after].concat();
-            let members =
-                self.members("listing of registers", "registers", within, &after, page.limit).await?;
+            let members = self.members("listing registers", "registers", within, &after, page.limit).await?;
             let keys = members.iter().filter_map(|member| member.strip_prefix(of_kind.as_bytes()));
             Ok(keys.map(<[u8]>::to_vec).collect())
         };

@@ -35,7 +35,7 @@ pub(crate) async fn read(
     store: &RedisStore,
     register: &KeyPath,
 ) -> Result<Option<VersionedValue>, BackendError> {
-    const WHAT: &str = "read of a register";
+    const WHAT: &str = "reading a register";
     let name = store.keyspace.name(register);
     let key = store.keyspace.register_key(name);
     let connection = &store.connection;
@@ -155,7 +155,7 @@ pub(crate) async fn write(
     register: &KeyPath,
     write: RegisterWrite,
 ) -> Result<RegisterWriteOutcome, BackendError> {
-    const WHAT: &str = "write of a register";
+    const WHAT: &str = "writing a register";
     let keyspace = &store.keyspace;
     let name = keyspace.name(register);
     let key = keyspace.register_key(name);
@@ -205,7 +205,7 @@ pub(crate) async fn delete(
     register: &KeyPath,
     version: u64,
 ) -> Result<DeleteOutcome, BackendError> {
-    const WHAT: &str = "deletion of a register";
+    const WHAT: &str = "deleting a register";
     let keyspace = &store.keyspace;
     let name = keyspace.name(register);
     let version = codec::encode_version(version);
@@ -232,7 +232,7 @@ pub(crate) async fn delete(
 
 /// Loads the version for the core's local copy of a register.
 pub(crate) async fn load(store: &RedisStore, register: &KeyPath) -> Result<RegisterState, BackendError> {
-    const WHAT: &str = "wait for a register";
+    const WHAT: &str = "waiting for a register";
     let key = store.keyspace.register_key(store.keyspace.name(register));
     let keys = &[store.keyspace.script_keys(), vec![&key]].concat();
     let script = &scripts::VERSION;
@@ -252,7 +252,7 @@ pub(crate) async fn read_keys(
     kind: KeyKind,
     page: KeyPage,
 ) -> Result<Vec<Vec<u8>>, BackendError> {
-    const WHAT: &str = "listing of registers";
+    const WHAT: &str = "listing registers";
     let index = store.keyspace.register_index();
     let prefix = store.keyspace.register_key("");
     let script = &scripts::REGISTERS;

@@ -64,7 +64,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
     let accept_eviction = url.take_flag("accept_eviction")?.unwrap_or(false);
     let replicas = match url.take_option("replicas") {
         Some(count) => {
-            count.parse().map_err(|_| invalid("the URL's option replicas must be a number, such as 1"))?
+            count.parse().map_err(|_| invalid("the replicas URL option must be a number, such as 1"))?
         }
         None => 0,
     };
@@ -80,7 +80,7 @@ pub(crate) fn config(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> 
         let verification = url.take_option("ssl_cert_reqs");
         if !matches!(verification.as_deref(), None | Some("required" | "CERT_REQUIRED")) {
             return Err(invalid(
-                "ssl_cert_reqs must be required; for a self-signed server, name its certificate in tls_pin",
+                "ssl_cert_reqs must be set to required; to trust a self-signed certificate, use tls_pin",
             ));
         }
         config.tls(leasehold_tls::Tls::from_url(url)?)
@@ -96,7 +96,7 @@ fn sentinel(url: &mut ServiceUrl) -> Result<RedisConfig, BackendError> {
     let master = url.take_segment("name of the primary")?;
     if master.is_empty() {
         return Err(invalid(
-            "redis+sentinel:// takes the name by which the primary is watched: redis+sentinel://host/name/namespace",
+            "redis+sentinel:// requires the Sentinel master name: redis+sentinel://host/name/namespace",
         ));
     }
 

@@ -68,7 +68,7 @@ impl ServerSettings {
         if info.lines().any(|line| line.trim() == "redis_mode:sentinel") {
             let kind = BackendErrorKind::InvalidConfig;
             let message = format!("{what}: Redis at {endpoint} is a sentinel");
-            let remedy = "name the primary that it watches: redis+sentinel://HOST:PORT/PRIMARY/NAMESPACE";
+            let remedy = "specify the primary that it monitors: redis+sentinel://HOST:PORT/PRIMARY/NAMESPACE";
             return Err(BackendError::new(kind, message).with_remedy(kind, remedy));
         }
 
@@ -113,19 +113,20 @@ impl ServerSettings {
 
         self.check_version()?;
         if self.cluster && !in_cluster {
-            let why = "is a node of a cluster".into();
+            let why = "is a cluster node".into();
             return refuse(BackendErrorKind::Unsupported, why, "use redis+cluster:// in the URL");
         }
 
         if !self.primary {
             // Transient: the server may be promoted, or its name may resolve to the primary later.
-            let remedy = "name the primary, or its sentinels by redis+sentinel://";
+            let remedy = "connect to the primary, or to its sentinels with redis+sentinel://";
             return refuse(BackendErrorKind::Unavailable, "is a replica".into(), remedy);
         }
 
         if self.may_evict() && !accept_eviction {
-            let why = format!("may evict the keys of locks (maxmemory-policy {})", self.eviction_policy);
-            let remedy = "set the policy to noeviction, or set the option accept_eviction=true to accept that held locks can be lost";
+            let why = format!("may evict lock keys (maxmemory-policy {})", self.eviction_policy);
+            let remedy = "set the policy to noeviction, or set accept_eviction=true to accept that held \
+                          locks can be lost";
             return refuse(BackendErrorKind::InvalidConfig, why, remedy);
         }
 
@@ -142,9 +143,9 @@ impl ServerSettings {
         }
 
         let kind = BackendErrorKind::Unsupported;
-        let message = format!("Redis at {} is of version {}", self.endpoint, self.version);
+        let message = format!("Redis at {} is running version {}", self.endpoint, self.version);
         let (min_major, min_minor) = MIN_VERSION;
-        let remedy = format!("update it to {min_major}.{min_minor} or later");
+        let remedy = format!("upgrade to {min_major}.{min_minor} or later");
         Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
     }
 }

@@ -139,7 +139,7 @@ impl Store for RedisStore {
     const NAME: &'static str = "Redis";
 
     async fn open(&self) -> Result<(), BackendError> {
-        let what = "opening of a session";
+        let what = "opening a session";
         let ttl = self.ttl.as_millis().to_string();
         let keys = &self.keyspace.script_keys();
         let args = &self.args(&[ttl.as_bytes()]);
@@ -154,7 +154,7 @@ impl Store for RedisStore {
     }
 
     async fn renew(&self) -> Result<(), BackendError> {
-        let what = "renewal of the session";
+        let what = "renewing the session";
         let ttl = self.ttl.as_millis().to_string();
         let keys = &self.keyspace.script_keys();
         let args = &self.args(&[ttl.as_bytes()]);
@@ -165,12 +165,12 @@ impl Store for RedisStore {
     }
 
     async fn close(&self) -> Result<(), BackendError> {
-        self.run("end of the session", AtMostOnce, &scripts::CLOSE, &[]).await.map(drop)
+        self.run("closing the session", AtMostOnce, &scripts::CLOSE, &[]).await.map(drop)
     }
 
     async fn sweep(&self, is_awaited: bool) -> Result<Option<Duration>, BackendError> {
-        const WHAT: &str = "removal of expired sessions";
-        // Each renewal sweeps too, which is enough while no caller waits.
+        const WHAT: &str = "removing expired sessions";
+        // Each renewal also sweeps, which is enough as long as nobody is waiting.
         if !is_awaited {
             return Ok(None);
         }
@@ -187,7 +187,7 @@ impl Store for RedisStore {
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply, BackendError> {
-        const WHAT: &str = "creation of an entry";
+        const WHAT: &str = "creating an entry";
         let attempt = entry.attempt.to_string();
         let mode = entry.mode.to_string();
         let more =
@@ -203,7 +203,7 @@ impl Store for RedisStore {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>, BackendError> {
-        const WHAT: &str = "withdrawal of an entry";
+        const WHAT: &str = "removing an entry";
         let attempt = attempt.to_string();
         let more = [self.name(queue), attempt.as_bytes(), flag(enqueue_status == EnqueueStatus::Unknown)];
 
@@ -215,7 +215,7 @@ impl Store for RedisStore {
     }
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply, BackendError> {
-        const WHAT: &str = "change of an entry";
+        const WHAT: &str = "updating an entry";
         let attempt = change.attempt.to_string();
         let mode = change.mode.to_string();
         let version = change.if_version.map(codec::encode_version).unwrap_or_default();
@@ -232,7 +232,7 @@ impl Store for RedisStore {
     }
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        const WHAT: &str = "read of an entry";
+        const WHAT: &str = "reading an entry";
         let attempt = attempt.to_string();
         let more = [self.name(queue), attempt.as_bytes()];
 
@@ -242,7 +242,7 @@ impl Store for RedisStore {
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        const WHAT: &str = "listing of entries";
+        const WHAT: &str = "listing entries";
         let mut entries = Vec::new();
         let mut after = Vec::new();
 
@@ -260,7 +260,7 @@ impl Store for RedisStore {
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue, BackendError> {
-        const WHAT: &str = "listing of a queue";
+        const WHAT: &str = "listing a queue";
         let script = match scope {
             ReplicaScope::Whole => &scripts::LOAD,
             ReplicaScope::Own => &scripts::PREDECESSOR,
@@ -295,7 +295,7 @@ impl Store for RedisStore {
         }
 
         Some(Box::pin(async move {
-            let what = "confirmation of the grant";
+            let what = "confirming a grant";
             let attempt = attempt.to_string();
             let keys = &self.keyspace.script_keys();
             let args = &self.args(&[self.name(queue), attempt.as_bytes()]);
@@ -309,7 +309,7 @@ impl Store for RedisStore {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>, BackendError> {
-        const WHAT: &str = "listing of queues";
+        const WHAT: &str = "listing queues";
         let mut found = Vec::new();
         let mut cursor = Vec::new();
 
@@ -326,7 +326,7 @@ impl Store for RedisStore {
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
-        const WHAT: &str = "listing of the session's entries";
+        const WHAT: &str = "listing the session's entries";
         let parse = |member: &Vec<u8>| {
             let (name, attempt) = std::str::from_utf8(member).ok()?.rsplit_once('/')?;
             Some(OwnEntry { queue: self.keyspace.parse_queue(name)?, attempt: attempt.parse().ok()? })

@@ -48,7 +48,7 @@ impl SqliteBackend {
     pub fn new(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
         if path.as_ref() == Path::new(":memory:") {
-            return Err(invalid("processes cannot share :memory:; name a file, or use memory://".into()));
+            return Err(invalid("processes cannot share :memory:; specify a file, or use memory://".into()));
         }
 
         let path = std::path::absolute(path).map_err(|error| invalid(format!("invalid path: {error}")))?;
@@ -84,7 +84,7 @@ impl LockBackend for SqliteBackend {
         let has_wal_fix =
             matches!(rusqlite::version_number(), 3_044_006..3_045_000 | 3_050_007..3_051_000 | 3_051_003..);
         if !has_wal_fix {
-            let what = "this SQLite has a rare race between checkpoints, which can damage the file";
+            let what = "this SQLite version has a rare race between checkpoints, which can damage the file";
             add(Severity::Warning, what, "use SQLite 3.51.3 or later in all processes");
         }
 
@@ -93,12 +93,12 @@ impl LockBackend for SqliteBackend {
             add(Severity::Warning, what, "use a directory on a disk, such as /var/lib");
         }
         if self.path.parent().is_some_and(location::is_public) {
-            let what = "every user can place files beside the database, and so block or damage the locks";
-            add(Severity::Warning, what, "use a directory that only trusted users can write");
+            let what = "any user can block or damage the locks by placing files next to the database";
+            add(Severity::Warning, what, "use a directory that only trusted users can write to");
         }
 
-        let what = "a file excludes only the processes of this machine";
-        add(Severity::Note, what, "for several machines, use a service with a server");
+        let what = "an SQLite file only coordinates processes on this machine";
+        add(Severity::Note, what, "for several machines, use a server-based backend");
         Ok(vec![report])
     }
 

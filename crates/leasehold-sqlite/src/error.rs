@@ -21,11 +21,12 @@ pub(crate) enum Failure {
     SessionEnded,
 }
 
-const BUSY: &str = "look for a stopped process, or an open transaction of the sqlite3 shell";
-const DENIED: &str = "this user must be able to write the file and its directory";
-const FULL: &str = "check the disk's free space, and the limit of open files";
-const MISSING: &str = "name a file in an existing directory, as in sqlite:///ABSOLUTE/PATH?namespace=NAME";
-pub(crate) const DAMAGED: &str = "stop all its processes, delete the file with its -wal and -shm files, and restore a backup if you have one";
+const BUSY: &str = "look for a stopped process, or an open transaction in the sqlite3 shell";
+const DENIED: &str = "this user must be able to write to the file and its directory";
+const FULL: &str = "check the disk's free space and the limit on open files";
+const MISSING: &str = "specify a file in an existing directory, as in sqlite:///ABSOLUTE/PATH?namespace=NAME";
+pub(crate) const DAMAGED: &str = "stop all processes that use the file, delete it along with its -wal \
+                                  and -shm files, and restore a backup if you have one";
 
 impl From<rusqlite::Error> for Failure {
     fn from(error: rusqlite::Error) -> Self {
@@ -67,7 +68,7 @@ impl Failure {
         let (cause, (kind, remedy)) = match self {
             Self::SessionEnded => return BackendError::session_ended(what),
             Self::Refused(kind, cause, remedy) => (cause, (kind, remedy)),
-            Self::Busy => ("another connection keeps the file locked".into(), (Unavailable, BUSY)),
+            Self::Busy => ("another connection is keeping the file locked".into(), (Unavailable, BUSY)),
             // These errors come from outside SQLite, and precede the commit.
             Self::Io(error) => {
                 use io::ErrorKind as Io;

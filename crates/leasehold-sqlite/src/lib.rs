@@ -10,7 +10,7 @@
 //! ```
 
 #[cfg(not(unix))]
-compile_error!("the SQLite backend of leasehold needs Unix");
+compile_error!("leasehold's SQLite backend requires Unix");
 
 mod backend;
 mod database;

@@ -67,7 +67,7 @@ impl SqliteReader {
 impl Reader for SqliteReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let namespace = &self.options.namespace;
-        let names = self.select("listing of queues", queries::queue_names(namespace, kind, prefix)).await?;
+        let names = self.select("listing queues", queries::queue_names(namespace, kind, prefix)).await?;
         Ok(names.iter().filter_map(|name| KeyPath::from_listing(namespace, kind, name)).collect())
     }
 
@@ -84,11 +84,11 @@ impl Reader for SqliteReader {
             Ok(entries)
         };
 
-        self.select("listing of entries", read).await
+        self.select("listing entries", read).await
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        self.select("read of a register", queries::register(register.clone())).await
+        self.select("reading a register", queries::register(register.clone())).await
     }
 
     async fn registers(
@@ -100,7 +100,7 @@ impl Reader for SqliteReader {
     ) -> Result<Vec<KeyPath>, BackendError> {
         let namespace = &self.options.namespace;
         let read_keys =
-            |page| self.select("listing of registers", queries::register_keys(namespace, kind, page));
+            |page| self.select("listing registers", queries::register_keys(namespace, kind, page));
         scan_registers(namespace, kind, prefix, after, count, read_keys).await
     }
 }

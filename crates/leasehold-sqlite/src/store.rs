@@ -67,7 +67,7 @@ impl SqliteStore {
         options: &SessionOptions,
         NewSession { id, ttl, renew_now, .. }: NewSession,
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
-        const WHAT: &str = "opening of a session";
+        const WHAT: &str = "opening a session";
         let failed = |failure: Failure| failure.describe(WHAT, &backend.path, Idempotency::ReadOnly);
 
         let database = Arc::new(Database::start(&backend.path, id, options.request_timeout).map_err(failed)?);
@@ -111,7 +111,7 @@ impl SqliteStore {
 
     /// Removes the sessions that are over, if a sample contains one.
     async fn remove_dead_sessions(&self) -> Result<()> {
-        const WHAT: &str = "removal of sessions";
+        const WHAT: &str = "removing sessions";
         // Every session sweeps, so a sample suffices.
         let check_sample = |tx: &Transaction<'_>| {
             let sample = tx.texts("SELECT id FROM sessions ORDER BY random() LIMIT 8", [])?;
@@ -212,12 +212,12 @@ impl Store for SqliteStore {
 
     async fn renew(&self) -> Result<()> {
         self.database
-            .run_within(self.ttl, "renewal of the session", Access::Renewal, |tx| tx.renew_session())
+            .run_within(self.ttl, "renewing the session", Access::Renewal, |tx| tx.renew_session())
             .await
     }
 
     async fn close(&self) -> Result<()> {
-        self.database.run("end of the session", Access::Last, |tx| tx.close_session()).await
+        self.database.run("closing the session", Access::Last, |tx| tx.close_session()).await
     }
 
     /// Returns no time, because the watches probe the awaited sessions.
@@ -233,7 +233,7 @@ impl Store for SqliteStore {
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
         let queue = queue.clone();
         let entry = entry.clone();
-        self.change("creation of an entry", Access::Durable, move |tx| enqueue(tx, &queue, &entry)).await
+        self.change("creating an entry", Access::Durable, move |tx| enqueue(tx, &queue, &entry)).await
     }
 
     async fn withdraw(
@@ -254,7 +254,7 @@ impl Store for SqliteStore {
             Ok(Some(EntryRevision { revision: tx.revision()?, is_own: row.session == tx.session }))
         };
 
-        self.change("removal of an entry", Access::Write, withdraw).await
+        self.change("removing an entry", Access::Write, withdraw).await
     }
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
@@ -277,7 +277,7 @@ impl Store for SqliteStore {
             }))
         };
 
-        self.change("change of an entry", Access::Write, update).await
+        self.change("updating an entry", Access::Write, update).await
     }
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
@@ -286,7 +286,7 @@ impl Store for SqliteStore {
             let Some(row) = find(tx, &queue, attempt)? else { return Ok(None) };
             with_value(tx, row).map(Some)
         };
-        self.select("read of an entry", read).await
+        self.select("reading an entry", read).await
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
@@ -296,7 +296,7 @@ impl Store for SqliteStore {
         let read = move |tx: &Transaction<'_>| {
             queue_rows(tx, &queue)?.into_iter().map(|row| with_value(tx, row)).collect()
         };
-        self.select("listing of entries", read).await
+        self.select("listing entries", read).await
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue> {
@@ -316,7 +316,7 @@ impl Store for SqliteStore {
             Ok(QueueSnapshot { revision: tx.revision()?, entries: entries.collect() })
         };
 
-        let snapshot = self.select("listing of a queue", load).await?;
+        let snapshot = self.select("listing a queue", load).await?;
         Ok(LoadedQueue { snapshot, next_expiry: None, entries_ahead: 0 })
     }
 
@@ -344,12 +344,12 @@ impl Store for SqliteStore {
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
         self.remove_dead_sessions().await?;
-        self.select("listing of queues", queries::queue_names(&self.namespace, kind, prefix)).await
+        self.select("listing queues", queries::queue_names(&self.namespace, kind, prefix)).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
         let sql = "SELECT queue, attempt FROM entries WHERE session = ?";
-        let rows = self.select("listing of the session's entries", |tx| tx.rows(sql, [tx.session])).await?;
+        let rows = self.select("listing the session's entries", |tx| tx.rows(sql, [tx.session])).await?;
 
         let parse = |(queue, attempt): (String, String)| {
             Some(OwnEntry {
@@ -361,7 +361,7 @@ impl Store for SqliteStore {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        self.select("read of a register", queries::register(register.clone())).await
+        self.select("reading a register", queries::register(register.clone())).await
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
@@ -385,7 +385,7 @@ impl Store for SqliteStore {
             Ok(RegisterWriteOutcome::Written { version: register_version(tx, &register)? })
         };
 
-        self.change("write of a register", Access::Durable, write).await
+        self.change("writing a register", Access::Durable, write).await
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
@@ -404,11 +404,11 @@ impl Store for SqliteStore {
             Ok(DeleteOutcome::Deleted)
         };
 
-        self.change("deletion of a register", Access::Durable, delete).await
+        self.change("deleting a register", Access::Durable, delete).await
     }
 
     async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>> {
-        self.select("listing of registers", queries::register_keys(&self.namespace, kind, page)).await
+        self.select("listing registers", queries::register_keys(&self.namespace, kind, page)).await
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState> {
@@ -416,7 +416,7 @@ impl Store for SqliteStore {
         let load = move |tx: &Transaction<'_>| {
             Ok(RegisterState { version: register_version(tx, &register)?, revision: tx.revision()? })
         };
-        self.select("wait for a register", load).await
+        self.select("waiting for a register", load).await
     }
 
     fn watch_register(

@@ -153,7 +153,7 @@ impl Watches {
             }
             Ok(())
         };
-        database.run("change of the watches", Access::Write, update).await?;
+        database.run("updating the watches", Access::Write, update).await?;
 
         let mut all = self.all.lock();
         for (key, is_open) in updates.iter() {
@@ -202,7 +202,7 @@ impl Watches {
             Ok((changed, now, is_any_over))
         };
 
-        let (changed, now, is_any_over) = database.run("check of the watches", Access::Read, read).await?;
+        let (changed, now, is_any_over) = database.run("checking the watches", Access::Read, read).await?;
         *seen = now;
 
         let is_restored = before.schema_version != 0 && before.schema_version != now.schema_version;
@@ -220,9 +220,7 @@ impl Watches {
         }
 
         if is_any_over {
-            database
-                .run("removal of sessions", Access::Write, |tx| tx.remove_sessions_that_are_over())
-                .await?;
+            database.run("removing sessions", Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
         }
         Ok(())
     }

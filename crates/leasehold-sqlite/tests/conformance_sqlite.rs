@@ -237,6 +237,6 @@ impl TestService for SqliteTestService {
     }
 
     async fn set_connections_full(&self, _full: bool) {
-        unreachable!("a file has no limit of connections")
+        unreachable!("a file has no connection limit")
     }
 }

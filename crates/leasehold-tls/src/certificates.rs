@@ -33,7 +33,7 @@ impl Certificates {
         verification: Option<Verification>,
     ) -> Result<Self, BackendError> {
         let authorities = match &contents.authorities {
-            Some(pem) => certificates("the authorities' certificates", pem)?,
+            Some(pem) => certificates("the CA certificates", pem)?,
             None => system.to_vec(),
         };
         let authorities_pem = pem::encode_certificates(&authorities);
@@ -41,7 +41,7 @@ impl Certificates {
         let mut trusted = RootCertStore::empty();
         trusted.add_parsable_certificates(authorities.iter().cloned());
         if trusted.is_empty() && verification != Some(Verification::None) {
-            let message = "there is no authority to trust: the system has none, and none were given";
+            let message = "no trusted CA certificates: the system has none, and none were specified";
             return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         }
 
@@ -66,7 +66,7 @@ impl Certificates {
             }
             Some([chain, key]) => {
                 let key = PrivateKeyDer::from_pem_slice(key)
-                    .map_err(|error| invalid("the client key is not a private key in PEM", error))?;
+                    .map_err(|error| invalid("the client key is not a PEM private key", error))?;
                 let chain = certificates("the client certificate", chain)?;
                 let identity = certified_key(chain, key, &provider)
                     .map_err(|error| invalid("the client certificate and key cannot be used", error))?;
@@ -131,7 +131,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, 
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match read {
         Ok(read) if read.is_empty() => {
-            let message = format!("{what}: no certificate in PEM was found");
+            let message = format!("{what}: no PEM certificate was found");
             Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
         }
         Ok(read) => Ok(read),

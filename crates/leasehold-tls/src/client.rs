@@ -180,14 +180,14 @@ impl TlsClient {
         match kind {
             TlsErrorKind::UntrustedIssuer if self.tls.is_pinned() => error.with_remedy(
                 kind.backend_kind(),
-                "if the server has a new certificate, add it to the file tls_pin",
+                "if the server has a new certificate, add it to the tls_pin file",
             ),
             TlsErrorKind::ClientCertificateRequired => {
-                error.with_remedy(kind.backend_kind(), "set the URL's options tls_cert and tls_key")
+                error.with_remedy(kind.backend_kind(), "set the tls_cert and tls_key URL options")
             }
             TlsErrorKind::HandshakeRefused if !self.tls.has_identity() => error.with_remedy(
                 kind.backend_kind(),
-                "if the server asks for a certificate, set the URL's options tls_cert and tls_key",
+                "if the server requires a certificate, set the tls_cert and tls_key URL options",
             ),
             _ => error,
         }

@@ -49,13 +49,16 @@ impl CertificateFlaw {
     pub fn remedy(self) -> &'static str {
         match self {
             Self::Version1 => {
-                "issue it again with an extension: add `-extfile <(echo subjectAltName=DNS:NAME)` to `openssl x509 -req`"
+                "reissue it with an extension: add `-extfile <(echo subjectAltName=DNS:NAME)` to \
+                 `openssl x509 -req`"
             }
             Self::NoAlternativeName => {
-                "issue it again: add `-ext san=dns:HOST` to `keytool`, or `-extfile <(echo subjectAltName=DNS:HOST)` to `openssl x509 -req`"
+                "reissue it: add `-ext san=dns:HOST` to `keytool`, or `-extfile <(echo \
+                 subjectAltName=DNS:HOST)` to `openssl x509 -req`"
             }
             Self::Authority => {
-                "issue it again: add `-addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:HOST` to `openssl req -x509`"
+                "reissue it: add `-addext basicConstraints=CA:FALSE -addext \
+                 subjectAltName=DNS:HOST` to `openssl req -x509`"
             }
         }
     }
@@ -64,9 +67,9 @@ impl CertificateFlaw {
 impl fmt::Display for CertificateFlaw {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Version1 => "has X.509 version 1",
-            Self::NoAlternativeName => "has only a common name, and no subjectAltName",
-            Self::Authority => "is an authority's (CA:TRUE)",
+            Self::Version1 => "uses X.509 version 1",
+            Self::NoAlternativeName => "has a common name but no subjectAltName",
+            Self::Authority => "is a CA certificate (CA:TRUE)",
         })
     }
 }

@@ -25,8 +25,8 @@ pub(crate) fn provider() -> Result<Arc<CryptoProvider>, BackendError> {
 
     let kind = BackendErrorKind::InvalidConfig;
     let remedy =
-        "enable the feature ring or aws-lc-rs of leasehold, or first call CryptoProvider::install_default";
-    Err(BackendError::new(kind, "TLS needs a crypto provider of rustls").with_remedy(kind, remedy))
+        "enable leasehold's ring or aws-lc-rs feature, or call CryptoProvider::install_default first";
+    Err(BackendError::new(kind, "TLS requires a rustls crypto provider").with_remedy(kind, remedy))
 }
 
 /// Installs the provider of the feature `ring` or `aws-lc-rs` for the process, unless a provider is

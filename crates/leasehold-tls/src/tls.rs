@@ -146,7 +146,7 @@ impl Tls {
             (Some(authorities), None) => Self::new().authorities_file(authorities)?,
             (None, Some(certificates)) => Self::new().pinned_file(certificates)?,
             (Some(_), Some(_)) => {
-                let message = "the URL's options tls_ca and tls_pin exclude each other";
+                let message = "the tls_ca and tls_pin URL options are mutually exclusive";
                 return Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
             }
         };
@@ -159,7 +159,7 @@ impl Tls {
             (Some(certificate), Some(key)) => tls.identity_files(certificate, key),
             (None, None) => Ok(tls),
             _ => {
-                let message = "the URL's options tls_cert and tls_key must be set together";
+                let message = "the tls_cert and tls_key URL options must be set together";
                 Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
             }
         }

@@ -201,7 +201,7 @@ impl ZooKeeperBackend {
     fn unavailable(&self) -> BackendError {
         BackendError::new(
             BackendErrorKind::Unavailable,
-            format!("no ZooKeeper server answers at {}, or none is in touch with a quorum", self.endpoint()),
+            format!("no ZooKeeper server responded at {}, or none can reach a quorum", self.endpoint()),
         )
     }
 }
@@ -304,7 +304,7 @@ impl ZooKeeperBackend {
             return Ok(tick);
         }
 
-        let message = format!("with a tick of {tick:?} nothing is left of the granted TTL of {ttl:?}");
+        let message = format!("a tick of {tick:?} is too long for the granted TTL of {ttl:?}");
         Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
     }
 
@@ -347,7 +347,7 @@ fn no_session_error(reports: &[ServerReport]) -> BackendError {
     for server in reports {
         let cause = match problem_of(server) {
             Some(problem) => problem.description,
-            None => "it answers, but opens no session".into(),
+            None => "it responds but does not open a session".into(),
         };
         servers_by_cause.entry(cause).or_default().push(&server.endpoint);
     }
@@ -355,7 +355,7 @@ fn no_session_error(reports: &[ServerReport]) -> BackendError {
         servers_by_cause.iter().map(|(cause, servers)| format!("{}: {cause}", servers.join(","))).collect();
 
     let kind = BackendErrorKind::Unavailable;
-    let message = format!("no ZooKeeper server opens a session. {}", causes.join(", "));
+    let message = format!("no ZooKeeper server could open a session. {}", causes.join(", "));
     let remedy = reports.iter().find_map(problem_of).map(|problem| problem.remedy).unwrap_or_default();
     BackendError::new(kind, message).with_remedy(kind, &remedy)
 }

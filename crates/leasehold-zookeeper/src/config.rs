@@ -180,7 +180,7 @@ impl ZooKeeperConfig {
             && !is_valid_root(root)
         {
             return bad(format!(
-                "{root:?} is not a root: expected an absolute path like /apps, without a final slash"
+                "{root:?} is not a valid root: expected an absolute path like /apps, with no trailing slash"
             ));
         }
 

@@ -69,30 +69,31 @@ pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) 
     let message = match kind {
         BackendErrorKind::InvalidConfig if error == Error::InvalidAcl => {
             format!(
-                "{what}: ZooKeeper rejects the ACL: the session is not authenticated, or a shared user has an unknown scheme; a server without SASL ignores auth=sasl"
+                "{what}: ZooKeeper rejected the ACL: the session is not authenticated, or a shared \
+                 user has an unknown scheme; a server without SASL ignores auth=sasl"
             )
         }
         BackendErrorKind::InvalidConfig if error == Error::UnexpectedErrorCode(LOCAL_SESSION) => {
-            let message = format!("{what}: ZooKeeper gives local sessions, which cannot hold locks");
+            let message = format!("{what}: ZooKeeper is using local sessions, which cannot hold locks");
             let remedy = "set localSessionsUpgradingEnabled=true on its servers";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
         BackendErrorKind::Unavailable if error == Error::QuotaExceeded => {
-            let message = format!("{what}: a hard quota of ZooKeeper is reached");
+            let message = format!("{what}: a ZooKeeper hard quota has been reached");
             let remedy = "delete nodes, or raise the quota with setquota";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
-        BackendErrorKind::Unavailable => format!("{what}: no ZooKeeper server took the request"),
+        BackendErrorKind::Unavailable => format!("{what}: no ZooKeeper server accepted the request"),
         BackendErrorKind::Indeterminate => format!("{what}: the reply was lost"),
-        BackendErrorKind::SessionLost => format!("{what}: the ZooKeeper session is over"),
+        BackendErrorKind::SessionLost => format!("{what}: the ZooKeeper session has ended"),
         BackendErrorKind::Unauthenticated => {
-            let message = format!("{what}: ZooKeeper does not accept the credentials");
+            let message = format!("{what}: ZooKeeper rejected the credentials");
             let remedy = "check the user and the password; a server that requires SASL needs auth=sasl in the URL, \
                           and from version 3.9 such a server must run with -Dzookeeper.fips-mode=false";
             return BackendError::new(kind, message).with_remedy(kind, remedy).with_source(error);
         }
-        BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper does not permit it"),
-        _ => format!("{what}: ZooKeeper answered with an error: {error}"),
+        BackendErrorKind::PermissionDenied => format!("{what}: ZooKeeper denied permission"),
+        _ => format!("{what}: ZooKeeper returned an error: {error}"),
     };
 
     BackendError::new(kind, message).with_source(error)

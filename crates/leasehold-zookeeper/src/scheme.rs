@@ -36,7 +36,7 @@ impl Scheme for ZooKeeperScheme {
         config = match (auth.as_deref(), user) {
             (None, None) => config,
             (Some(_), None) => {
-                return Err(invalid("the URL's option auth needs a user before the hosts".into()));
+                return Err(invalid("the auth URL option needs a user before the hosts".into()));
             }
             (None | Some("digest"), Some((user, password))) => config.digest(user, password),
             #[cfg(feature = "sasl")]
@@ -44,17 +44,17 @@ impl Scheme for ZooKeeperScheme {
             #[cfg(not(feature = "sasl"))]
             (Some("sasl"), Some(_)) => {
                 return Err(invalid(
-                    "auth=sasl needs the feature zookeeper-sasl, which is not enabled".into(),
+                    "auth=sasl requires the zookeeper-sasl feature, which is not enabled".into(),
                 ));
             }
-            (Some(_), Some(_)) => return Err(invalid("the URL's option auth must be digest or sasl".into())),
+            (Some(_), Some(_)) => return Err(invalid("the auth URL option must be digest or sasl".into())),
         };
 
         while let Some(share) = url.take_option("share") {
             config = match share.split_once(':') {
                 Some((scheme, id)) => config.share_with(scheme, id),
                 None if share == "everybody" => config.share_with_everybody(),
-                None => return Err(invalid("the URL's option share must be everybody or SCHEME:ID".into())),
+                None => return Err(invalid("the share URL option must be everybody or SCHEME:ID".into())),
             };
         }
 

@@ -127,7 +127,7 @@ impl Connector {
 
             let previous = self.schemes.insert(name, scheme.clone());
             if let Some(other) = previous {
-                let detail = format!("{name}:// is taken by {other:?}, so {scheme:?} cannot have it");
+                let detail = format!("{name}:// is taken by {other:?}, so {scheme:?} cannot use it");
                 return Err(Error::new(ErrorKind::SchemeTaken, "scheme", detail));
             }
         }
@@ -198,9 +198,8 @@ impl Connector {
     fn no_backend_error(&self, scheme: &str) -> Error {
         let disabled = DISABLED_SCHEMES.iter().find(|(absent, _)| *absent == scheme);
         if let Some((_, feature)) = disabled {
-            let detail = format!(
-                "{scheme}:// needs the feature {feature:?} of the crate leasehold, which is not enabled"
-            );
+            let detail =
+                format!("{scheme}:// requires leasehold's {feature:?} feature, which is not enabled");
             return Error::new(ErrorKind::FeatureNotEnabled, "connect", detail);
         }
 
@@ -211,7 +210,7 @@ impl Connector {
             None => String::new(),
         };
 
-        let detail = format!("no backend has the scheme {scheme:?}{hint}; known here: {known}");
+        let detail = format!("unknown URL scheme {scheme:?}{hint}; known schemes: {known}");
         Error::new(ErrorKind::UnknownScheme, "connect", detail)
     }
 

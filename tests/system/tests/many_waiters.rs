@@ -44,7 +44,7 @@ async fn a_thousand_wait(url: &str) -> JoinSet<()> {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
@@ -55,7 +55,7 @@ async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_thousand_tasks_share_one_connection_to_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
@@ -103,14 +103,14 @@ async fn check_a_task_per_item(scheme: &str, endpoint: &str) {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_task_per_item_costs_a_bounded_traffic_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_a_task_per_item("etcd", &server.endpoint()).await;
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_task_per_item_costs_a_bounded_traffic_and_fills_no_session_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
     check_a_task_per_item("zookeeper", &server.endpoint()).await;
@@ -141,7 +141,7 @@ async fn check_a_backlog_of_reads(url: &str, names: &[&str], other_locks: usize)
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_backlog_of_reads_does_not_fill_a_zookeeper_session() {
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
     let url = format!("zookeeper://{}?connect_timeout=60s&request_timeout=60s", server.endpoint());

@@ -37,7 +37,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     lock_target.check_recipe(arguments.recipe)?;
     if lock_target.is_single_key() {
         let message =
-            "the holder of a redis-py key cannot be asked; leasehold force-release takes the lock from it";
+            "the holder of a redis-py key cannot be asked to release it; use leasehold force-release";
         return Err(CliError::usage(message));
     }
 

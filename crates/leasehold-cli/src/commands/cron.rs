@@ -114,12 +114,12 @@ leasehold cron <NAME> --schedule <EXPRESSION> --zone <ZONE> -- <CMD>...
        leasehold cron <NAME> --every <TIME> -- <CMD>...
        leasehold cron --schedule <EXPRESSION> --zone <ZONE> --next <N>";
 
-const TIMEOUT_HELP: &str = "Terminate the command after this time, which spends an attempt";
+const TIMEOUT_HELP: &str = "Terminate the command after this long, which uses up an attempt";
 
 pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> CliResult {
     let timetable = arguments.timetable()?;
     if timetable.counts_seconds() {
-        note("warning: the expression has six fields, so its first field counts seconds");
+        note("warning: the expression has six fields, so the first is interpreted as seconds");
     }
 
     if let Some(count) = arguments.next {
@@ -150,7 +150,7 @@ impl Arguments {
         }
 
         let (Some(expression), Some(zone)) = (&self.schedule, &self.zone) else {
-            return Err(CliError::usage("give --schedule with --zone, or --every"));
+            return Err(CliError::usage("specify either --schedule with --zone, or --every"));
         };
         Ok(Timetable::cron(expression, zone)?)
     }
@@ -194,7 +194,7 @@ impl Arguments {
 fn print_alerts(timetable: Timetable) -> Alerts {
     Alerts::new(move |alert| match alert {
         Alert::OccurrenceFailed { name, due, .. } => {
-            note(&format!("error: {name:?}: gave up the occurrence of {}", timetable.format_time(due)));
+            note(&format!("error: {name:?}: gave up on the run for {}", timetable.format_time(due)));
         }
         Alert::ScheduleLate { name, due, .. } => {
             note(&format!("warning: {name:?}: the run for {} is late", timetable.format_time(due)));
@@ -220,7 +220,7 @@ fn report_start(schedule: &Schedule, arguments: &Arguments) {
     if let Some(program) = program
         && find_executable(program).is_none()
     {
-        note(&format!("warning: {name:?}: cannot find the program {program:?}, or it is not executable"));
+        note(&format!("warning: {name:?}: the program {program:?} was not found or is not executable"));
     }
 }
 
@@ -281,14 +281,14 @@ async fn run_and_report(
     let due = schedule.timetable().format_time(run.due());
     let report = |what: &str| note(&format!("{name:?}: attempt {} for {due} {what}", run.attempt()));
     if !arguments.quiet {
-        report("starts");
+        report("started");
     }
 
     let result = run_command(&run, &due, arguments, signals).await;
     match &result {
         Ok(()) if arguments.quiet => {}
-        Ok(()) => report("has succeeded"),
-        Err(error) => report(&format!("has not succeeded: {error}")),
+        Ok(()) => report("succeeded"),
+        Err(error) => report(&format!("did not succeed: {error}")),
     }
     result
 }

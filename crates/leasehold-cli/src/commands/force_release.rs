@@ -46,7 +46,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
     if !arguments.yes && !can_ask {
         return Err(CliError::usage(
-            "there is no terminal to ask on; give --yes to release without a confirmation",
+            "cannot prompt without a terminal; pass --yes to release without confirmation",
         ));
     }
 
@@ -127,7 +127,7 @@ fn print_outcome(name: &str, outcome: Released, format: Format) -> CliResult {
 }
 
 fn prompt_for_confirmation(holders: &str) -> Result<bool, CliError> {
-    let refused = |error| CliError::os("cannot ask on the terminal", error);
+    let refused = |error| CliError::os("cannot prompt for confirmation", error);
     let mut terminal = io::stderr().lock();
     write!(terminal, "{holders}Release it? [y/N] ").map_err(refused)?;
     terminal.flush().map_err(refused)?;

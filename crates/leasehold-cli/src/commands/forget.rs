@@ -35,7 +35,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     if !deleted? {
         let remedy = match occurrence {
             Some(_) => "leasehold history lists the records",
-            None => "for the record of an occurrence, give --occurrence",
+            None => "to delete an occurrence's record, pass --occurrence",
         };
         return Err(CliError::new(NO_RECORD, format!("{subject} has no record; {remedy}")));
     }

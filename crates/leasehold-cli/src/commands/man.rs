@@ -11,13 +11,13 @@ use crate::exit::{CliError, CliResult, EXIT_STATUS_HELP, Exit};
 use crate::output;
 
 const ENVIRONMENT: &str = "\
-LEASEHOLD_URL         the service, if --url is not given
+LEASEHOLD_URL         the service to use if --url is not given
 LEASEHOLD_NAME        set for the command: the name of the lock
 LEASEHOLD_TOKEN       set for the command: the fencing token
-LEASEHOLD_JOB         set for the command: the ids that why follows
-LEASEHOLD_OCCURRENCE  set for the command of once: the occurrence
-LEASEHOLD_DUE         set for the command of cron: the due time
-LEASEHOLD_ATTEMPT     set for the command of cron: the attempt, from 1";
+LEASEHOLD_JOB         set for the command: ids used by leasehold why
+LEASEHOLD_OCCURRENCE  set by once: the occurrence
+LEASEHOLD_DUE         set by cron: the due time
+LEASEHOLD_ATTEMPT     set by cron: the attempt number, starting at 1";
 
 const EXAMPLES: &str = "\
 export LEASEHOLD_URL=etcd://127.0.0.1:2379/prod

@@ -262,7 +262,7 @@ async fn wait_for_record<T>(
     };
     let recorded = tokio::select! {
         recorded = completion => recorded.map_err(CliError::from),
-        () = given_up => Err(CliError::new(LOST, "a signal has ended the wait for the service")),
+        () = given_up => Err(CliError::new(LOST, "interrupted by a signal while waiting for the service")),
     };
 
     if let Err(CliError { status, message }) = recorded {

@@ -174,5 +174,5 @@ impl Target {
 }
 
 fn no_schedule(name: &str) -> CliError {
-    CliError::new(NO_SCHEDULE, format!("there is no schedule {name:?}; leasehold schedule ls lists all"))
+    CliError::new(NO_SCHEDULE, format!("there is no schedule {name:?}; leasehold schedule ls lists them all"))
 }

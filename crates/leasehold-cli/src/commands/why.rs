@@ -102,9 +102,10 @@ fn draw_link(link: &WaitLink) -> String {
 fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
     let (Some(first), Some(remedy)) = (chain.deadlock.first(), remedy) else {
         let hint = if chain.links.iter().any(is_own_wait) {
-            "a process waits for its own lock: its tasks take turns, or a task has locked twice"
+            "a process is waiting for its own lock: either its tasks are taking turns, or one task \
+             has locked twice"
         } else {
-            "the last holder of a chain works, hangs, or has died within its TTL"
+            "the last holder in each chain is still working, is hanging, or died less than a TTL ago"
         };
         return format!("no deadlock found; {hint}\n");
     };
@@ -112,7 +113,7 @@ fn verdict(chain: &WaitChain, remedy: Option<String>) -> String {
     let cycle: Vec<_> = chain.deadlock.iter().chain([first]).map(lock_name).collect();
     format!(
         "possible deadlock, unchanged for 2s: {}\n\
-         unless the holders and waiters are independent tasks, end it with the same URL:\n  {remedy}\n",
+         unless the holders and waiters are independent tasks, break it (using the same URL):\n  {remedy}\n",
         cycle.join(" → ")
     )
 }

@@ -71,7 +71,7 @@ impl AcquireTimeout {
 
         let message = match self {
             Self::After(wait) => {
-                format!("{name:?} was not obtained within {}", humantime::format_duration(wait.limit))
+                format!("{name:?} was not acquired within {}", humantime::format_duration(wait.limit))
             }
             Self::Immediate | Self::Never => format!("{name:?} is taken"),
         };

@@ -191,11 +191,11 @@ impl LockTarget {
         let target = self.name_or_path();
         let message = if held.iter().all(|lock| lock.kind == RecipeArg::Once) {
             let names: Vec<_> = held.iter().map(|lock| format!("{:?}", lock.name)).collect();
-            format!("{target:?} runs as {}; give one of these names", names.join(" and as "))
+            format!("{target:?} is running as {}; specify one of these names", names.join(" and as "))
         } else {
             let mut kinds: Vec<_> = held.iter().map(|lock| lock.kind.cli_name()).collect();
             kinds.dedup();
-            format!("{target:?} is held as {}; choose with --recipe", kinds.join(" and as "))
+            format!("{target:?} is held as {}; choose one with --recipe", kinds.join(" and as "))
         };
         Err(CliError::usage(message))
     }

@@ -164,9 +164,9 @@ impl Job {
                     return Err(cannot_start(io::Error::from_raw_os_error(errno)));
                 }
                 Some(Report::Expired) => {
-                    return Err(CliError::new(LOST, "the lock was lost before the command had started"));
+                    return Err(CliError::new(LOST, "the lock was lost before the command started"));
                 }
-                None => return Err(cannot_start(io::Error::other("the watchdog process has died"))),
+                None => return Err(cannot_start(io::Error::other("the watchdog process died"))),
                 signalled => early_reports.push(signalled),
             }
         };

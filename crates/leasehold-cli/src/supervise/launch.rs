@@ -57,7 +57,7 @@ pub(super) fn command(command: &[OsString]) -> io::Result<Command> {
 /// Runs the launcher. The arguments are the parent's process id, followed by the command.
 pub(crate) fn launch(mut arguments: impl Iterator<Item = OsString>) -> CliResult {
     let parent = arguments.next().and_then(|id| id.to_str()?.parse().ok());
-    let program = arguments.next().ok_or_else(|| CliError::usage("no command is given"))?;
+    let program = arguments.next().ok_or_else(|| CliError::usage("no command was specified"))?;
 
     let is_parent_alive = exit_with_parent(parent)?;
     if !is_parent_alive {
@@ -92,20 +92,20 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
 
         let line = script.split(|byte| *byte == b'\n').next().unwrap_or_default();
         return format!(
-            "the interpreter of its first line cannot be run: {:?}",
+            "the interpreter on its first line cannot be run: {:?}",
             String::from_utf8_lossy(line)
         );
     }
 
     if path.is_file() {
-        return format!("no command has this name; the file here is ./{text}");
+        return format!("command not found; to run the file in this directory, use ./{text}");
     }
 
     // A file name with spaces looks like a command line, so the hint has a condition.
     if text.contains(' ') {
         let quoted = text.replace('\'', r"'\''");
         return format!(
-            "{error}; if this is a command line and not one file name, a shell runs it: sh -c '{quoted}'"
+            "{error}; if this is a command line rather than a file name, run it in a shell: sh -c '{quoted}'"
         );
     }
 

@@ -66,7 +66,7 @@ impl Signals {
     /// Installs handlers, which replace the default actions of the signals. A full stderr must not
     /// delay the reaction to a signal, so later notes are printed by a separate thread.
     pub(crate) fn listen() -> Result<Self, CliError> {
-        Self::install().map_err(|error| CliError::os("cannot listen to signals", error))
+        Self::install().map_err(|error| CliError::os("cannot listen for signals", error))
     }
 
     fn install() -> std::io::Result<Self> {

@@ -75,7 +75,7 @@ pub(crate) async fn run(
     {
         tokio::select! {
             () = sleep(rest) => {}
-            reason = guard.lost() => note(&format!("{name:?} was lost before the end of --min-hold: {reason}")),
+            reason = guard.lost() => note(&format!("{name:?} was lost before --min-hold elapsed: {reason}")),
             _ = guard.asked_to_release(), if limits.on_asked == OnAsked::Term => {}
             signal = signals.next_terminating(|| ()) => {
                 // The job has ended, so a scheduler that sends SIGTERM still gets its status.
@@ -89,7 +89,7 @@ pub(crate) async fn run(
     match guard.release().await {
         Ok(()) => outcome,
         Err(error) if error.kind() == ErrorKind::Lost && was_lost && outcome.is_ok() => {
-            let message = format!("{name:?} was lost before the command had ended: {}", error.detail());
+            let message = format!("{name:?} was lost before the command finished: {}", error.detail());
             Err(CliError::new(LOST, message))
         }
         // The outcome already reports the loss, or the loss does not matter.
@@ -115,7 +115,7 @@ pub(crate) async fn supervise(
 ) -> Result<Outcome, CliError> {
     if policy.needs_lock() && !guard.is_held() {
         let loss = guard.lost().await;
-        return Err(CliError::new(LOST, format!("{name:?} was lost before the command had started: {loss}")));
+        return Err(CliError::new(LOST, format!("{name:?} was lost before the command started: {loss}")));
     }
 
     let mut environment = vec![
@@ -203,9 +203,10 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             JobEvent::Gone => return ControlFlow::Break(()),
             JobEvent::Stopped { requested } => self.handle_stop(requested, signals),
             JobEvent::OutOfReach => note(
-                "a process of the command runs as another user and cannot be killed; waiting for its exit",
+                "one of the command's processes belongs to another user and cannot be killed; waiting \
+                 for it to exit",
             ),
-            JobEvent::WatchdogDied => self.record(OS, "the watchdog process has died".to_owned()),
+            JobEvent::WatchdogDied => self.record(OS, "the watchdog process died".to_owned()),
         }
         ControlFlow::Continue(())
     }
@@ -303,7 +304,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
 
         let limit = humantime::format_duration(self.policy.limits.max_hold.unwrap_or_default());
         let option = self.policy.max_hold_option;
-        self.record(LOST, format!("{:?} was held for {limit}, the limit of {option}", self.name));
+        self.record(LOST, format!("{:?} was held for {limit}, the limit set by {option}", self.name));
     }
 
     fn handle_request(&mut self, asker: &str) {
@@ -312,11 +313,11 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         let action = match self.policy.limits.on_asked {
             OnAsked::Term => {
                 self.job.interrupt(Signal::TERM);
-                "the command is sent SIGTERM"
+                "sending SIGTERM to the command"
             }
             OnAsked::Ignore => "the command continues",
         };
-        note(&format!("{:?} is asked for by {}; {action}", self.name, asker.escape_debug()));
+        note(&format!("{:?}: release requested by {}; {action}", self.name, asker.escape_debug()));
     }
 
     fn handle_signal(&mut self, signal: Signal) {
@@ -330,7 +331,8 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         if self.job.may_finish() {
             let time = humantime::format_duration(self.policy.finish_time);
             note(&format!(
-                "{:?}: no further run here; waiting up to {time} for the command to finish, or for a second signal",
+                "{:?}: not starting any more runs; waiting up to {time} for the command to finish, or \
+                 for a second signal",
                 self.name
             ));
         }
@@ -346,7 +348,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
 
     /// Reports the reason why the job is being terminated. The first reason decides the exit.
     fn record(&mut self, status: u8, why: String) {
-        note(&format!("{why}; ending the command"));
+        note(&format!("{why}; terminating the command"));
         self.cause.get_or_insert(CliError::new(status, why));
     }
 
@@ -382,8 +384,8 @@ fn has_crashed(exit: Exit, by_signal: bool, job: &Job) -> bool {
 /// Returns the reason for a kill by the watchdog.
 async fn explain_expiry(name: &str, guard: &impl Hold) -> CliError {
     let why = if guard.is_held() {
-        "this process did not run in time to pass a renewal to its watchdog; look for a suspension, \
-         swapping or CPU throttling, or raise the TTL"
+        "this process did not run in time to pass a renewal to its watchdog; look for a suspended \
+         process, swapping or CPU throttling, or raise the TTL"
             .to_owned()
     } else {
         guard.lost().await.to_string()
@@ -393,12 +395,12 @@ async fn explain_expiry(name: &str, guard: &impl Hold) -> CliError {
 
 fn describe_end(end: &JobEnd) -> &'static str {
     if end.is_out_of_reach {
-        "a process of the command could not be killed, and ran to its end"
+        "one of the command's processes could not be killed and ran until it exited"
     } else if end.is_expired {
         // Don't name the watchdog: it shares its deadline with this process, so it often gets there
         // first even in an ordinary outage.
         "the command was killed"
     } else {
-        "the command was ended"
+        "the command was terminated"
     }
 }

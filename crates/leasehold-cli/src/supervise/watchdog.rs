@@ -58,7 +58,7 @@ use crate::exit::{CliError, CliResult, Exit};
 /// leasehold's lock file in the recovery directory.
 pub(crate) fn run_watchdog(record: Option<OsString>) -> CliResult {
     let socket = io::stdin().as_fd().try_clone_to_owned();
-    let socket = socket.map_err(|error| CliError::os("cannot read the standard input", error))?;
+    let socket = socket.map_err(|error| CliError::os("cannot read standard input", error))?;
     let socket = Arc::new(UnixStream::from(socket));
 
     // Without a record, the lock is free after the TTL.

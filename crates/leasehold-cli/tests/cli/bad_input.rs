@@ -15,7 +15,7 @@ async fn assert_no_panic(url: &str, arguments: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn extreme_durations_cause_no_panic() {
     let server = RedisServer::start(ServerOptions::default()).await;
     for (round, time) in DURATIONS.into_iter().enumerate() {

@@ -67,7 +67,7 @@ async fn next_prints_the_local_times_without_a_service() {
 async fn a_wrong_timetable_fails_at_once_and_names_the_field() {
     for (options, expected) in [
         (&["--schedule", "0 24 * * *", "--zone", "UTC"][..], "the hour \"24\""),
-        (&["--schedule", "0 0 31 4 *", "--zone", "UTC"], "a date that never comes"),
+        (&["--schedule", "0 0 31 4 *", "--zone", "UTC"], "never matches any date"),
         (&["--schedule", "0 0 * * *", "--zone", "Berlin"], "the zone \"Berlin\""),
         (&["--schedule", "0 0 * * *"], "--zone"),
         (&["--every", "0s"], "the period"),
@@ -161,7 +161,7 @@ async fn a_kill_and_a_timeout_each_spend_an_attempt() {
 
     let job = wait_for_job(url, |job| job["failures"] == 2).await;
     let error = job["last_failure"]["error"].as_str().unwrap();
-    assert!(error.contains("the limit of --timeout"), "{error}");
+    assert!(error.contains("the limit set by --timeout"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -173,7 +173,7 @@ async fn an_ignored_release_request_excuses_no_failure() {
     replica.expect("in").await;
 
     check(url, "ask job", 0).await;
-    replica.expect("leasehold: \"job\" is asked for").await;
+    replica.expect("leasehold: \"job\": release requested").await;
     replica.send("").await;
     wait_for_job(url, |job| job["failures"] == 1).await;
 }
@@ -203,7 +203,7 @@ async fn only_a_known_job_without_replicas_is_deleted() {
         assert!(check(url, &format!("schedule {action} other"), 1).await.contains("no schedule \"other\""));
     }
 
-    assert!(check(url, "schedule delete job", 75).await.contains("living replicas"));
+    assert!(check(url, "schedule delete job", 75).await.contains("live replicas"));
     stop(replica).await;
     assert_eq!(
         check(url, "schedule delete job --json", 0).await,

@@ -25,7 +25,7 @@ async fn start_run(url: &str, replica: &mut Worker) -> u32 {
 
 async fn ask_to_finish(replica: &mut Worker) {
     replica.terminate();
-    replica.expect("leasehold: \"job\": no further run here").await;
+    replica.expect("leasehold: \"job\": not starting any more runs").await;
 }
 
 /// Waits until the only replica has exited, and returns the listing.
@@ -204,7 +204,7 @@ async fn a_job_can_override_the_finish_time_of_the_template_unit() {
     start_run(url, &mut replica).await;
 
     replica.terminate();
-    replica.expect("leasehold: \"job\": no further run here; waiting up to 1h").await;
+    replica.expect("leasehold: \"job\": not starting any more runs; waiting up to 1h").await;
     replica.send("exit 0").await;
 
     let job = wait_for_end(url, replica).await;

@@ -14,20 +14,20 @@ async fn the_start_names_the_next_due_time_and_a_missing_program() {
     let line = format!("cron job {RARELY} --attempts 1 -- /bin/reprot");
     let mut replica = spawn_cli(url, &line.split(' ').collect::<Vec<_>>());
     replica.expect("leasehold: \"job\": the next due time is 2069-").await;
-    replica.expect("leasehold: warning: \"job\": cannot find the program \"/bin/reprot\"").await;
+    replica.expect("leasehold: warning: \"job\": the program \"/bin/reprot\" was not found").await;
 
     wait_for_job(url, |job| job["replicas"] == 1).await;
     assert!(check(url, "history job", 1).await.contains("leasehold schedule ls"));
 
     check(url, "schedule run-now job", 0).await;
-    replica.expect("leasehold: error: \"job\": gave up the occurrence").await;
+    replica.expect("leasehold: error: \"job\": gave up on the run").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn six_fields_are_announced_or_refused() {
     for (expression, status, message) in [
         ("0/5 * * * *", 0, ""),
-        ("30 2 * * * *", 0, "first field counts seconds"),
+        ("30 2 * * * *", 0, "first is interpreted as seconds"),
         ("0 0 9 ? * 2-6", 64, "MON-FRI"),
         ("0 0 8 1-7 * SAT", 64, "SAT#1"),
     ] {
@@ -81,5 +81,5 @@ async fn a_hung_job_is_logged_and_listed() {
     sleep(Duration::from_secs(60)).await;
     assert!(replica.expect("leasehold: warning: \"job\": the run for").await.ends_with("is late"));
     wait_for_job(url, |job| job["overdue"] == true && job["running"]["attempt"] == 1).await;
-    assert!(check(url, "schedule ls", 2).await.contains("seems to hang"));
+    assert!(check(url, "schedule ls", 2).await.contains("appears to be hanging"));
 }

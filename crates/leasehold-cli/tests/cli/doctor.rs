@@ -75,7 +75,7 @@ async fn reports_lost_etcd_quorum_and_unreachable_members() {
         loop {
             let (findings, status) = run_doctor(&url, &[]).await;
             assert_eq!(status, Some(69), "{findings:?}");
-            if count(&findings, "server", "problem", "knows no leader") == 1 {
+            if count(&findings, "server", "problem", "member has no leader") == 1 {
                 return findings;
             }
         }
@@ -98,7 +98,7 @@ async fn two_clusters_in_one_url_are_named() {
     let url = format!("etcd://{},{}/doctor", servers[0].endpoint(), servers[1].endpoint());
     let (findings, status) = run_doctor(&url, &[]).await;
     assert_eq!(status, Some(64), "{findings:?}");
-    assert_eq!(count(&findings, "server", "problem", "not all servers of the URL"), 2, "{findings:?}");
+    assert_eq!(count(&findings, "server", "problem", "not all servers in the URL"), 2, "{findings:?}");
 }
 
 #[tokio::test]
@@ -128,7 +128,7 @@ async fn warns_about_a_short_ttl_on_a_zookeeper_ensemble() {
     assert_eq!((count(&findings, "ttl", "ok", "30s"), count(&findings, "ttl", "warning", "")), (1, 0));
 
     let (findings, _) = run_doctor(&url, &["--ttl", "29s"]).await;
-    assert_eq!(count(&findings, "ttl", "warning", "death of the leader"), 1, "{findings:?}");
+    assert_eq!(count(&findings, "ttl", "warning", "leader's machine dies"), 1, "{findings:?}");
 }
 
 #[tokio::test]

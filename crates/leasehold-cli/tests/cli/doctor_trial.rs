@@ -202,5 +202,5 @@ async fn a_postgres_that_refuses_writes_is_named() {
     assert_fails(url, 77, ["release", "permission denied for table entries", "leasehold schema --grant"])
         .await;
     query(&server, "ALTER ROLE app SET default_transaction_read_only = on").await;
-    assert_fails(url, 69, ["reach", "is read-only", "name the primary"]).await;
+    assert_fails(url, 69, ["reach", "is read-only", "point the URL at the primary"]).await;
 }

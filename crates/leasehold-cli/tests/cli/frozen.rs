@@ -141,7 +141,7 @@ async fn no_job_starts_after_its_deadline() {
     wait_until("the watchdog runs", || children(tracer).into_iter().any(has_watchdog)).await;
     server.kill().await;
 
-    run.expect("leasehold: the lock was lost before the command had started").await;
+    run.expect("leasehold: the lock was lost before the command started").await;
     assert_eq!(wait_for_exit_code(&mut run).await, Some(74));
     assert!(!job.path("started").exists());
 }

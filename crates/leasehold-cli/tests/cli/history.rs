@@ -67,7 +67,7 @@ async fn check_the_life_of_a_record(url: &str) {
     assert!(check(url, "forget a/b --occurrence m", 75).await.contains("\"m\" is running"));
     runner.send("").await;
     assert_eq!(wait_for_exit_code(&mut runner).await, Some(0));
-    assert!(check(url, "forget a/b", 1).await.contains("give --occurrence"));
+    assert!(check(url, "forget a/b", 1).await.contains("pass --occurrence"));
     check(url, "forget a/b --occurrence z", 0).await;
     check(url, "forget a/b --occurrence z", 1).await;
     assert_eq!(column(&documents(url, "history a/b", 0).await, "occurrence"), json!(["m"]));
@@ -95,7 +95,7 @@ async fn records_over_etcd() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn records_over_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_records(&format!("zookeeper://{}/cron?tick=500ms", server.endpoint())).await;
@@ -161,7 +161,7 @@ async fn text_from_another_process_is_escaped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn many_records_keep_the_output_short() {
     const RECORDS: usize = 1100;
     let (_server, url) = &start_redis().await;

@@ -45,7 +45,8 @@ async fn over_kubernetes() {
     server.grant("locks", "guest", &["get", "list", "patch"]).await;
     let doctor = output(&KubernetesServer::url("locks", &server.kubeconfig("guest")), &["doctor"]).await;
     let report = text(&doctor.stdout);
-    let missing = report.split("the right to ").skip(1).filter_map(|rest| rest.split_whitespace().next());
+    let missing =
+        report.split("missing permission to ").skip(1).filter_map(|rest| rest.split_whitespace().next());
     assert_eq!(
         (doctor.status.code(), missing.collect()),
         (Some(77), vec!["watch", "create", "delete"]),

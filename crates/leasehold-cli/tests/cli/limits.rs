@@ -91,7 +91,7 @@ async fn on_asked_option_sends_sigterm_or_ignores_the_request() {
     let (mut run, child) =
         spawn_ignoring_sigterm(url, "ignore", &["--on-asked", "ignore", "--on-lost", "kill"]).await;
     assert_eq!(status(url, &["ask", "ignore"]).await, Some(0));
-    run.expect("leasehold: \"ignore\" is asked for by leasehold ask").await;
+    run.expect("leasehold: \"ignore\": release requested by leasehold ask").await;
     assert_eq!(status(url, &["force-release", "ignore", "--yes", "--grace", "300ms"]).await, Some(0));
     let said = remaining_lines(&mut run).await;
     assert_eq!((wait_for_exit_code(&mut run).await, count_sigterms(&said)), (Some(74), 0), "{said:?}");
@@ -194,7 +194,7 @@ async fn a_command_of_another_user_is_waited_for() {
 
     let message = text(&ended.stderr);
     assert_eq!((ended.status.code(), text(&ended.stdout).trim()), (Some(74), "done"), "{message}");
-    assert!(message.contains("another user") && !message.contains("was ended"), "{message}");
+    assert!(message.contains("another user") && !message.contains("was terminated"), "{message}");
     assert_eq!(status(url, &["run", "a", "--no-wait", "--", "true"]).await, Some(0));
 }
 

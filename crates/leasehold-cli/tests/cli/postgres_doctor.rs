@@ -45,7 +45,10 @@ async fn settings_that_lose_commits_cause_one_warning() {
         let printed = text(&ended.stdout) + &text(&ended.stderr);
         assert!(ended.status.success() && printed.matches(words).count() == 1, "{ended:?}");
     }
-    assert_eq!(found(&(url + "&synchronous_replicas=true"), "problem", "waits for no standby").await, 1);
+    assert_eq!(
+        found(&(url + "&synchronous_replicas=true"), "problem", "has no synchronous standby").await,
+        1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -89,7 +92,7 @@ async fn an_old_transaction_is_named() {
     until(async || !query(&server, sleeping).await.is_empty()).await;
     query(&server, "DO $$ BEGIN FOR i IN 1..10000 LOOP PERFORM txid_current(); COMMIT; END LOOP; END $$")
         .await;
-    let process = format!("old transaction of process {}", query(&server, sleeping).await[0]);
+    let process = format!("old transaction in process {}", query(&server, sleeping).await[0]);
     assert_eq!(found(&server.url("doctor"), "warning", &process).await, 1);
 }
 

@@ -146,7 +146,7 @@ async fn two_users_of_a_database_share_its_locks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn the_server_user_and_database_are_those_of_psql() {
     let mut site = Site::new();
     site.start().await;
@@ -188,7 +188,7 @@ async fn the_server_user_and_database_are_those_of_psql() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn encryption_and_verification_are_those_of_psql() {
     let mut site = Site::new();
     let authority = Authority::new("ca");
@@ -215,8 +215,8 @@ async fn encryption_and_verification_are_those_of_psql() {
         ("postgres://plain@localhost:$A/shop?sslmode=require", "!pg_hba.conf"),
         ("postgres://shop@localhost:$A?sslmode=require", "shop shop a tls"),
         ("postgres://shop@localhost:$A?sslmode=require&sslrootcert=stranger.crt", "!not trusted"),
-        ("postgres://shop@localhost:$B?sslmode=require", "!has no TLS"),
-        ("PGREQUIRESSL=1 postgres://shop@localhost:$B", "!has no TLS"),
+        ("postgres://shop@localhost:$B?sslmode=require", "!does not have TLS enabled"),
+        ("PGREQUIRESSL=1 postgres://shop@localhost:$B", "!does not have TLS enabled"),
         ("PGSSLMODE=verify-full postgres://shop@localhost:$A", "!sslrootcert"),
         ("PGSSLMODE=verify-full postgres://shop@localhost:$B?sslmode=prefer", "shop shop b tcp"),
         ("postgres://shop@127.0.0.1:$A?sslmode=verify-ca&sslrootcert=ca.crt", "shop shop a tls"),
@@ -255,7 +255,7 @@ async fn encryption_and_verification_are_those_of_psql() {
 
 /// PostgreSQL's manual makes a self-signed authority `a`, and a certificate `b` without extensions.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn certificates_from_the_manual_work_as_with_psql() {
     let mut site = Site::new();
     let authority = Authority::new("ca");

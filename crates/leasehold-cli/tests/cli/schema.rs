@@ -38,7 +38,7 @@ fn assert_names_remedy(ended: &Output, code: i32, remedy: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn the_sql_completes_any_earlier_state_and_keeps_the_data() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let fence_alone = text(&output("", &["schema", "--fence-only"]).await.stdout);
@@ -91,7 +91,7 @@ async fn names_of_roles_are_quoted() {
     assert_eq!(query(&server, granted).await, ["2"]);
     for role in ["", "a\nb", &"a".repeat(64)] {
         let ended = output("", &["schema", "--grant", role]).await;
-        assert_names_remedy(&ended, 64, "is not a role");
+        assert_names_remedy(&ended, 64, "is not a valid role");
         assert!(ended.stdout.is_empty());
     }
 }

@@ -34,7 +34,10 @@ async fn once_history_and_doctor_need_no_server() {
     let (_directory, url) = new_file();
     let doctor = output(&url, &["doctor"]).await;
     let report = text(&doctor.stdout);
-    assert!(doctor.status.success() && report.contains("only the processes of this machine"), "{doctor:?}");
+    assert!(
+        doctor.status.success() && report.contains("only coordinates processes on this machine"),
+        "{doctor:?}"
+    );
     let once = ["once", "backup", "--", "echo", "ran"];
     assert_eq!(text(&output(&url, &once).await.stdout), "ran\n");
     let again = output(&url, &once).await;

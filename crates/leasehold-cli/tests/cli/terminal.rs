@@ -293,7 +293,7 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     let (mut first, _) = spawn_holder(&url, "a", &[]).await;
     shell.type_line("leasehold run a --wait 1500ms -- true 2>&1 | sed s/^/piped:/; echo over-$((1+1))");
     let before = shell.expect("over-2");
-    assert!(before.contains("piped:leasehold: \"a\" was not obtained within 1s 500ms"), "{before}");
+    assert!(before.contains("piped:leasehold: \"a\" was not acquired within 1s 500ms"), "{before}");
     assert!(!before.contains("waiting for"), "{before}");
     first.terminate();
     wait_for_exit_code(&mut first).await;

@@ -110,28 +110,28 @@ async fn check_each_occurrence_completes_once(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn each_occurrence_completes_once_over_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&format!("etcd://{}/cron", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn each_occurrence_completes_once_over_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&format!("zookeeper://{}/cron?tick=500ms", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn each_occurrence_completes_once_over_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&format!("redis://{}/cron", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn each_occurrence_completes_once_over_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&server.url("cron")).await;

@@ -42,7 +42,7 @@ impl fmt::Debug for EntryId {
 
 /// The error for text that is not a valid [`EntryId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an entry's id is 32 lower-case hexadecimal digits")]
+#[error("an entry id must be 32 lower-case hexadecimal digits")]
 pub struct ParseEntryIdError;
 
 impl FromStr for EntryId {

@@ -270,7 +270,7 @@ impl Admin {
         match self.layout {
             None => Ok(key()),
             Some(layout) if recipe == Recipe::Semaphore => {
-                let detail = format!("a semaphore of the {layout} layout does not show its limit");
+                let detail = format!("a semaphore in the {layout} layout does not store its limit");
                 Err(key().error(ErrorKind::Unsupported, "admin", &detail))
             }
             Some(layout) => self.coordinator.at(layout, name).key(recipe, None),
@@ -295,7 +295,7 @@ fn check_requester(key: &KeyHandle, operation: &'static str, requester: &str) ->
     }
 
     let detail = format!(
-        "the requester name may have at most {} bytes, but has {}",
+        "the requester name must be at most {} bytes long, but is {} bytes",
         key_path::MAX_NAME_BYTES,
         requester.len()
     );

@@ -128,7 +128,8 @@ impl Coordinator {
         }
 
         let detail = format!(
-            "{unfinished} acquisition(s) had not ended when the grace period was over; their locks become free after the TTL"
+            "{unfinished} acquisition(s) did not finish within the grace period; their locks will be \
+             freed after the TTL"
         );
         Err(Error::new(ErrorKind::Unavailable, "shutdown", detail))
     }

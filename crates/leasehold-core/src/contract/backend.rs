@@ -88,7 +88,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// # Cancel safety
     /// Dropping the future changes nothing.
     async fn open_read_only(&self, _options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let message = format!("the backend {} has no read-only connections", self.name());
+        let message = format!("the {} backend does not support read-only connections", self.name());
         Err(BackendError::new(BackendErrorKind::Unsupported, message))
     }
 }
@@ -100,7 +100,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
 pub fn random_id() -> Result<String, BackendError> {
     let system = RandomSource::system();
     let unavailable = |error: std::io::Error| {
-        BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
+        BackendError::new(BackendErrorKind::Unavailable, "the system's random number generator failed")
             .with_source(error)
     };
 

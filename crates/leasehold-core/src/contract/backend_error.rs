@@ -90,9 +90,10 @@ const CONNECT_REMEDIES: [(&str, &str); 7] = [
     ("broken pipe", WRONG_PROTOCOL_REMEDY),
     ("Connection reset by peer", WRONG_PROTOCOL_REMEDY),
 ];
-const NO_TLS_REMEDY: &str = "check whether this port uses TLS, and whether the server accepts more connections; without TLS, omit the final s of the URL's scheme";
+const NO_TLS_REMEDY: &str = "check whether this port uses TLS and the server accepts more connections; \
+    to connect without TLS, omit the final s from the URL's scheme";
 const WRONG_PROTOCOL_REMEDY: &str =
-    "check which program answers at this port; for TLS, append an s to the URL's scheme";
+    "check which program is listening on this port; for TLS, append an s to the URL's scheme";
 
 impl BackendError {
     /// Creates an error. `message` names the operation and the failure, and must contain no secret.
@@ -109,7 +110,7 @@ impl BackendError {
     pub fn read_only(operation: &str) -> Self {
         let kind = BackendErrorKind::ReadOnly;
         Self::new(kind, format!("{operation}: the connection is read-only"))
-            .with_remedy(kind, "connect without the option read_only")
+            .with_remedy(kind, "connect without the read_only option")
     }
 
     /// Checks that `value` has at most `max_bytes` bytes.

@@ -58,7 +58,7 @@ impl ClientLayout {
                     return Some("a ZooKeeper path must begin with a slash");
                 };
                 if below.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
-                    return Some("a ZooKeeper path must have no segment that is empty, \".\" or \"..\"");
+                    return Some("a ZooKeeper path must not contain an empty, \".\" or \"..\" segment");
                 }
                 if below.split('/').next() == Some("zookeeper") {
                     return Some("paths under /zookeeper are reserved");
@@ -78,7 +78,7 @@ impl fmt::Display for ClientLayout {
 
 /// The error from parsing an invalid [`ClientLayout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a client layout is etcd-v3, curator or kazoo")]
+#[error("the client layout must be etcd-v3, curator or kazoo")]
 pub struct ParseClientLayoutError;
 
 impl FromStr for ClientLayout {

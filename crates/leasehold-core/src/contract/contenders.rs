@@ -207,7 +207,7 @@ impl fmt::Display for Mode {
 
 /// The error from parsing an invalid [`Mode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a mode is x, s, p<count>of<limit> or p<count>of<limit>g")]
+#[error("a mode must be x, s, p<count>of<limit> or p<count>of<limit>g")]
 pub struct ParseModeError;
 
 impl FromStr for Mode {
@@ -279,7 +279,7 @@ impl fmt::Debug for AttemptId {
 
 /// The error from parsing an invalid [`AttemptId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("an attempt id is 32 lower-case hexadecimal digits")]
+#[error("an attempt id must be 32 lower-case hexadecimal digits")]
 pub struct ParseAttemptIdError;
 
 impl FromStr for AttemptId {

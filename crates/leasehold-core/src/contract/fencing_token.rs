@@ -92,7 +92,7 @@ impl fmt::Debug for FencingToken {
 
 /// The error from parsing an invalid [`FencingToken`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a fencing token is 32 lower-case hexadecimal digits")]
+#[error("a fencing token must be 32 lower-case hexadecimal digits")]
 pub struct ParseTokenError;
 
 impl FromStr for FencingToken {

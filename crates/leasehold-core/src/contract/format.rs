@@ -71,12 +71,12 @@ pub async fn check_format(
 
             let remedy = match error.remedy() {
                 Some(remedy) => remedy.to_owned(),
-                None => format!("the user needs to read and create the register {path}"),
+                None => format!("the user needs permission to read and create the register {path}"),
             };
             Err(error.with_remedy(BackendErrorKind::PermissionDenied, &remedy))
         }
         Err(_) => {
-            let message = format!("check of {path}: {}", reason.message());
+            let message = format!("checking {path}: {}", reason.message());
             Err(reason.reworded(BackendErrorKind::Unavailable, message))
         }
     }
@@ -92,7 +92,7 @@ pub fn check_deletable(register: &KeyPath) -> Result<(), BackendError> {
         return Ok(());
     }
 
-    let message = format!("{register} is the format version of the namespace, and cannot be deleted");
+    let message = format!("{register} stores the namespace's format version and cannot be deleted");
     Err(BackendError::new(BackendErrorKind::Unsupported, message))
 }
 
@@ -123,12 +123,12 @@ pub(crate) fn compare_format(path: &KeyPath, stored: &[u8], supported: u32) -> R
             format!(
                 "{path} has format {version}, written by {writer}, but {THIS_BUILD} supports only format {supported}"
             ),
-            format!("use a version with format {version} in all processes of this namespace"),
+            format!("all processes in this namespace must use a version that supports format {version}"),
         ),
         Err(_) => (
             BackendErrorKind::Corrupt,
             format!("{path} contains no format version"),
-            "stop all processes of this namespace and delete this register".to_owned(),
+            "stop all processes in this namespace and delete this register".to_owned(),
         ),
     };
 

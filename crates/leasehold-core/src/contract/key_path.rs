@@ -25,7 +25,7 @@ pub enum NameError {
     #[error("a name must have at least one character")]
     Empty,
     /// The name is longer than [`MAX_NAME_BYTES`].
-    #[error("a name may have at most {MAX_NAME_BYTES} bytes, this one has {0}")]
+    #[error("a name must be at most {MAX_NAME_BYTES} bytes long, but this one is {0}")]
     TooLong(usize),
     /// The name contains NUL or another control character.
     #[error("a name must not contain control characters, found U+{:04X} at byte {at}", *.character as u32)]

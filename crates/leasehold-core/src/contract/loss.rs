@@ -41,16 +41,16 @@ pub enum LossReason {
 impl LossReason {
     fn remedy(self) -> Option<&'static str> {
         let remedy = match self {
-            LossReason::SessionEnded => "look for a revoked session, a failover or a restart without data",
-            LossReason::EntryRemoved => "look for a deletion by hand, an ended session or a restore",
-            LossReason::ForceReleased => "to keep the work whole, let the holder answer release requests",
+            LossReason::SessionEnded => "look for a revoked session, a failover or a restart that lost data",
+            LossReason::EntryRemoved => "look for a manual deletion, a lost session or a restore",
+            LossReason::ForceReleased => "have the holder handle release requests so it can stop cleanly",
             LossReason::FalseGrant => "find the client that sends NOTIFY or PUBLISH",
-            LossReason::MaxHoldPassed => "check whether the work hangs, or raise the maximum",
+            LossReason::MaxHoldPassed => "check whether the task is hanging, or raise the maximum",
             LossReason::GracePassed | LossReason::ShutDown => {
-                "stop the work at its cancellation token, or extend the grace period"
+                "make the task stop when its cancellation token fires, or extend the grace period"
             }
             LossReason::NotPolled => "look for blocking code or a deadlock on the application's runtime",
-            LossReason::DriverGone => "let a custom runtime outlive the coordinator",
+            LossReason::DriverGone => "make sure that your custom runtime outlives the coordinator",
             LossReason::DeadlinePassed | LossReason::Released => return None,
         };
         Some(remedy)
@@ -63,8 +63,8 @@ impl fmt::Display for LossReason {
             LossReason::DeadlinePassed => "the local deadline passed without a renewal",
             LossReason::SessionEnded => "the service no longer has the session",
             LossReason::EntryRemoved => "the entry was removed from the service",
-            LossReason::ForceReleased => "it was released by force",
-            LossReason::FalseGrant => "the service does not confirm the grant: a notification was false",
+            LossReason::ForceReleased => "it was forcibly released",
+            LossReason::FalseGrant => "the service did not confirm the grant: a notification was false",
             LossReason::MaxHoldPassed => "the maximum hold time has passed",
             LossReason::GracePassed => "the work did not stop within its grace period",
             LossReason::NotPolled => "the application did not poll the schedule for a minute",
@@ -98,11 +98,11 @@ pub enum LossCause {
 impl LossCause {
     fn remedy(self) -> &'static str {
         match self {
-            LossCause::Paused => "look for a suspension, swapping or CPU throttling, or raise the TTL",
-            LossCause::DriverBlocked => "look for a blocked log or custom runtime, or report a bug",
+            LossCause::Paused => "look for a suspended process, swapping or CPU throttling, or raise the TTL",
+            LossCause::DriverBlocked => "look for a blocked logger or custom runtime, or report a bug",
             LossCause::NoAnswer => "check the network and the servers, or raise the TTL",
-            LossCause::ConnectionRefused => "check that the server runs",
-            LossCause::LoginRefused => "check the user and the password",
+            LossCause::ConnectionRefused => "check that the server is running",
+            LossCause::LoginRefused => "check the user name and password",
             LossCause::RenewalRefused => "run leasehold doctor with the same URL",
         }
     }

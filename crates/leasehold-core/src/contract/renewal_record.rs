@@ -149,10 +149,10 @@ impl RenewalRecord {
         let has_only_late_answers = self.failure.is_none() && time < self.ttl / 3 && self.is_answered_late;
         let mut description = match cause {
             LossCause::ConnectionRefused => format!("the connection to {endpoint} was refused"),
-            LossCause::LoginRefused => format!("the login at {endpoint} was refused"),
-            LossCause::RenewalRefused => format!("the session at {endpoint} could not be renewed"),
+            LossCause::LoginRefused => format!("authentication with {endpoint} failed"),
+            LossCause::RenewalRefused => format!("the session on {endpoint} could not be renewed"),
             _ if has_only_late_answers => {
-                format!("the answers from {endpoint} came too late, or granted too little time")
+                format!("replies from {endpoint} came too late or granted too little time")
             }
             _ => format!("no answer from {endpoint} for {time:.1?}"),
         };

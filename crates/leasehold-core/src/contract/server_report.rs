@@ -96,14 +96,16 @@ impl Finding {
 
         let remedy = match error.kind() {
             BackendErrorKind::Untrusted => {
-                "check the trusted authorities (tls_ca) and this server's certificate: its hosts, dates and issuer, and whether it may be used as a server certificate"
+                "check the trusted authorities (tls_ca) and this server's certificate: its host names, \
+                 validity period and issuer, and whether it may be used as a server certificate"
             }
             BackendErrorKind::Unauthenticated | BackendErrorKind::PermissionDenied => {
-                "check the user, password and client certificate in the URL, and what this user may do"
+                "check the user, password and client certificate in the URL, and the user's permissions"
             }
-            BackendErrorKind::InvalidConfig => "check whether this port uses TLS as the URL says",
+            BackendErrorKind::InvalidConfig => "check that the URL and this port agree on whether to use TLS",
             _ => {
-                "check that this server runs and reaches a majority of its cluster, and that the port is correct, is reachable from here, and uses TLS as the URL says"
+                "check that this server is running and can reach a majority of its cluster, and that the \
+                 port is correct, is reachable from here and matches the URL's TLS setting"
             }
         };
         Self::new(Severity::Problem, error.message(), remedy)

@@ -26,7 +26,7 @@ tokio::task_local! {
     static CURRENT: AwaitedNames;
 }
 
-const REMEDY: &str = "check the nameservers, as with `getent hosts NAME`, or allow more time";
+const REMEDY: &str = "check the nameservers, for example with `getent hosts NAME`, or allow more time";
 
 /// An observer of lookups. Clones share the observations.
 #[derive(Clone)]

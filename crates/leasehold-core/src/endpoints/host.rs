@@ -34,11 +34,11 @@ impl Host {
     pub fn parse(service: &str, text: &str) -> Result<Self, BackendError> {
         let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
         if text.contains('@') {
-            let message = format!("a host of {service} contains a user name; set the user separately");
+            let message = format!("the {service} host contains a user name; set the user separately");
             return Err(invalid(message));
         }
 
-        Self::split(text).map_err(|why| invalid(format!("{text:?} is not a valid host of {service}: {why}")))
+        Self::split(text).map_err(|why| invalid(format!("{text:?} is not a valid {service} host: {why}")))
     }
 
     fn split(text: &str) -> Result<Self, &'static str> {
@@ -53,7 +53,7 @@ impl Host {
         match in_brackets {
             Some(address) if address.parse::<Ipv6Addr>().is_ok() => Ok(Self::new(address, port)),
             None if !name.is_empty() && name.bytes().all(is_allowed) => Ok(Self::new(name, port)),
-            _ => Err("the host is neither a name nor an address; put IPv6 in brackets"),
+            _ => Err("the host is neither a name nor an address; put IPv6 addresses in brackets"),
         }
     }
 

@@ -412,7 +412,7 @@ impl Endpoints {
 
 fn unresolved(hosts: impl fmt::Display, failure: Option<&str>) -> BackendError {
     let kind = BackendErrorKind::Unavailable;
-    let reason = failure.unwrap_or("DNS does not answer");
+    let reason = failure.unwrap_or("DNS did not respond");
     BackendError::new(kind, format!("cannot resolve {hosts}: {reason}"))
         .with_remedy(kind, "check the spelling of the host name, its DNS record, and the nameservers")
 }

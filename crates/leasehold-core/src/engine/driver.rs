@@ -128,7 +128,7 @@ impl LibraryThread {
         }
 
         let handle = self.start().map_err(|error| {
-            let detail = format!("the thread {} could not be started: {error}", self.name);
+            let detail = format!("the {} thread could not be started: {error}", self.name);
             Error::new(ErrorKind::DriverGone, "connect", detail)
         })?;
         *started = Some(handle.clone());

@@ -83,7 +83,7 @@ impl RegisterView {
                 *pending = None;
 
                 let Ok(reply) = joined else {
-                    return Err(BackendError::new(BackendErrorKind::Unavailable, "the read has ended"));
+                    return Err(BackendError::new(BackendErrorKind::Unavailable, "the read was aborted"));
                 };
                 self.publish(reply?, served);
 

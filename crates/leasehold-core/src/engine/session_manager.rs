@@ -351,7 +351,7 @@ async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSe
 
 async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<LiveSession>, BackendError> {
     let attempts = AttemptIds::with_random_source(&engine.random_source).map_err(|error| {
-        BackendError::new(BackendErrorKind::Unavailable, "the operating system has no random numbers")
+        BackendError::new(BackendErrorKind::Unavailable, "the system's random number generator failed")
             .with_source(error)
     })?;
 
@@ -364,7 +364,7 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
     let session = opened.map_err(|error| match error.kind() {
         // The process was paused, or the service was slow, for more than a TTL. A retry may work.
         BackendErrorKind::SessionLost => {
-            let message = "the session ended while it was opened";
+            let message = "the session ended while it was being opened";
             BackendError::new(BackendErrorKind::Unavailable, message).with_source(error)
         }
         _ => error,

@@ -134,7 +134,7 @@ impl Window {
             let deadline = since.max(progress_at) + self.request_timeout;
             if Instant::now() >= deadline {
                 let message =
-                    format!("the service has answered no earlier request within {:?}", self.request_timeout);
+                    format!("the service did not answer earlier requests within {:?}", self.request_timeout);
                 return Err(BackendError::new(BackendErrorKind::Unavailable, message));
             }
 

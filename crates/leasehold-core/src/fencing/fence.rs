@@ -143,7 +143,7 @@ impl fmt::Display for Fence {
 /// The error for text or bytes that are not a valid [`Fence`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a fence is two fencing tokens of 32 lower-case hexadecimal digits with a hyphen between, or 32 bytes"
+    "invalid fence: expected two hyphen-separated tokens of 32 lower-case hexadecimal digits, or 32 bytes"
 )]
 pub struct ParseFenceError;
 

@@ -123,24 +123,27 @@ impl fmt::Display for Alert {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Alert::HeldLong { name, backend, fencing_token, held } => {
-                write!(f, "{name:?} on {backend} is held for {held:?} under token {fencing_token}")
+                write!(f, "{name:?} on {backend} has been held for {held:?} with token {fencing_token}")
             }
             Alert::SessionSuspect { backend, remaining } => {
-                write!(f, "{backend} does not answer; all locks will be lost in {remaining:?}")
+                write!(f, "{backend} is not responding; all locks will be lost in {remaining:?}")
             }
-            Alert::SessionLost { backend, loss } => write!(f, "the session on {backend} is lost: {loss}"),
+            Alert::SessionLost { backend, loss } => write!(f, "the session on {backend} was lost: {loss}"),
             Alert::PartitionFull { name, backend } => {
-                write!(f, "the session on {backend} has no room for further items of {name:?}; add members")
+                write!(f, "the session on {backend} has no room for more items from {name:?}; add members")
             }
             Alert::ItemsUnclaimed { name, backend, count } => {
-                write!(f, "no member of {name:?} on {backend} claims {count} listed items")
+                write!(f, "{count} listed items are not claimed by any member of {name:?} on {backend}")
             }
             Alert::ItemsOffered { name, backend } => {
-                write!(f, "this member of {name:?} on {backend} offers its items, because their work fails")
+                write!(
+                    f,
+                    "this member of {name:?} on {backend} is offering its items because most are failing"
+                )
             }
             Alert::OccurrenceFailed { name, backend, due } => {
                 let due = format_rfc3339_seconds(*due);
-                write!(f, "{name:?} on {backend} has given up the occurrence of {due}")
+                write!(f, "{name:?} on {backend} gave up on the occurrence due at {due}")
             }
             Alert::ScheduleLate { name, backend, due } => {
                 write!(f, "the run of {name:?} on {backend} for {} is late", format_rfc3339_seconds(*due))
@@ -152,8 +155,8 @@ impl fmt::Display for Alert {
             ),
             Alert::ScheduleStateLost { name, backend } => write!(
                 f,
-                "the stored state of {name:?} on {backend} is gone, with any pause and any due run; \
-                 look for a deletion, or a restart without data"
+                "the stored state of {name:?} on {backend} is gone, including any pause or due run; \
+                 check whether it was deleted or the service restarted without its data"
             ),
         }
     }

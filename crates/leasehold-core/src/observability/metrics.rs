@@ -49,17 +49,17 @@ const KINDS_WITH_WORK: [KeyKind; 4] =
 /// Registers the metric descriptions with the installed recorder. This is optional: exporters only
 /// show them next to the values.
 pub fn describe_metrics() {
-    describe_counter!(ACQUISITIONS, Unit::Count, "Acquisitions that have ended, by outcome.");
+    describe_counter!(ACQUISITIONS, Unit::Count, "Finished acquisitions, by outcome.");
     describe_histogram!(WAIT, Unit::Seconds, "Time from the call to the grant.");
-    describe_histogram!(HOLD, Unit::Seconds, "Time from the grant to the release or the loss.");
+    describe_histogram!(HOLD, Unit::Seconds, "How long locks were held until released or lost.");
     describe_gauge!(HOLDS, Unit::Count, "Current holds.");
-    describe_gauge!(WAITERS, Unit::Count, "Acquisitions that wait for other contenders.");
+    describe_gauge!(WAITERS, Unit::Count, "Acquisitions waiting for other contenders.");
     describe_gauge!(LONG_WAITERS, Unit::Count, "Acquisitions that have waited for more than 10 s.");
     describe_counter!(LOSSES, Unit::Count, "Holds that ended without a release, by reason.");
 
     describe_counter!(WORK_FAILURES, Unit::Count, "Runs of the application's work that failed, by cause.");
     describe_gauge!(UNCLAIMED_ITEMS, Unit::Count, "Listed items that no member has claimed for 15 s.");
-    describe_gauge!(OFFERING_MEMBERS, Unit::Count, "Members that offer their items, because the work fails.");
+    describe_gauge!(OFFERING_MEMBERS, Unit::Count, "Members offering their items because most fail.");
     describe_counter!(OCCURRENCES, Unit::Count, "Settled occurrences of schedules, by outcome.");
     describe_counter!(LATE_RUNS, Unit::Count, "Occurrences that started more than a minute late.");
     describe_gauge!(LATE_SCHEDULES, Unit::Count, "Schedules with a run that is more than a minute late.");

@@ -191,7 +191,7 @@ impl Barrier {
             Some(WaitEnd::Lifted) => Ok(()),
             Some(WaitEnd::Corrupt) => Err(self.key.corrupt_register(operation)),
             Some(WaitEnd::Vanished) => {
-                let detail = "the barrier has vanished, so it is unknown whether the barrier was lifted";
+                let detail = "the barrier has vanished, so it is unknown whether it was lifted";
                 Err(self.key.error(ErrorKind::Indeterminate, operation, detail))
             }
             None => Err(self.key.error(ErrorKind::TimedOut, operation, "the barrier is still set")),

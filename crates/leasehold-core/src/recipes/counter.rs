@@ -94,7 +94,7 @@ impl Counter {
             .update(OPERATION, None, |record| {
                 let number = self.number(OPERATION, record)?;
                 let Some(sum) = number.checked_add(amount) else {
-                    let detail = format!("{number} + {amount} overflows a 64-bit number");
+                    let detail = format!("{number} + {amount} overflows a 64-bit integer");
                     return Err(self.key.error(ErrorKind::InvalidArgument, OPERATION, &detail));
                 };
 
@@ -146,7 +146,7 @@ impl Counter {
     fn number(&self, operation: &'static str, record: &RegisterRecord) -> Result<i64, Error> {
         let Some(value) = &record.value else { return Ok(0) };
         let number = std::str::from_utf8(value).ok().and_then(|text| text.parse().ok());
-        number.ok_or_else(|| self.key.error(ErrorKind::Corrupt, operation, "the register holds no number"))
+        number.ok_or_else(|| self.key.error(ErrorKind::Corrupt, operation, "the value is not a number"))
     }
 }
 

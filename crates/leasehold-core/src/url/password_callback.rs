@@ -46,7 +46,7 @@ struct State {
 }
 
 pub(super) fn failure(cause: impl std::fmt::Display) -> BackendError {
-    BackendError::new(BackendErrorKind::Unavailable, format!("the source of the credentials {cause}"))
+    BackendError::new(BackendErrorKind::Unavailable, format!("the credential source {cause}"))
 }
 
 impl PasswordCallback {
@@ -94,7 +94,7 @@ impl PasswordCallback {
         self.demand.send_modify(|demand| *demand = next_call.max(*demand));
         let is_answered = |state: &State| state.calls >= next_call;
         let Ok(Ok(state)) = timeout(WAIT_TIMEOUT, state.wait_for(is_answered)).await else {
-            return Err(failure("has not answered yet; a slow source needs a longer connect_timeout"));
+            return Err(failure("has not answered yet; if it is slow, increase connect_timeout"));
         };
 
         match &state.error {
@@ -125,7 +125,7 @@ async fn keep_calling(
 
         let outcome = match timeout(CALL_TIMEOUT, AssertUnwindSafe(callback()).catch_unwind()).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Err(failure("has panicked")),
+            Ok(Err(_)) => Err(failure("panicked")),
             Err(_) => Err(failure(format_args!("did not answer within {CALL_TIMEOUT:?}"))),
         };
 

@@ -88,11 +88,12 @@ impl Secret {
     ) -> Result<Self, BackendError> {
         let convert = |error: E| match error.into().downcast::<BackendError>() {
             Ok(error) => *error,
-            Err(error) => failure(format_args!("has failed: {error}")),
+            Err(error) => failure(format_args!("failed: {error}")),
         };
 
         let started = PasswordCallback::start(async move || callback().await.map_err(convert));
-        let callback = started.map_err(|error| failure(format_args!("gets no thread: {error}")))?;
+        let callback =
+            started.map_err(|error| failure(format_args!("could not start its thread: {error}")))?;
         Ok(Self { source: Some(Source::Callback(callback)), ..Self::default() })
     }
 

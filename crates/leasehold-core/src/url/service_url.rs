@@ -62,11 +62,11 @@ impl ServiceUrl {
     /// `InvalidConfig`, naming the invalid part. The message never quotes a possible password.
     pub fn parse(text: &str) -> Result<Self, BackendError> {
         let Some((scheme, rest)) = text.split_once("://") else {
-            return Err(invalid("the URL lacks a scheme with ://, as in etcd://host:port or sqlite://path"));
+            return Err(invalid("the URL has no scheme; try etcd://host:port or sqlite://path"));
         };
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
         if scheme.is_empty() || !scheme.bytes().all(is_allowed) {
-            return Err(invalid("the URL's scheme is not a word of letters and digits"));
+            return Err(invalid("the URL's scheme must consist of letters, digits, '+', '-' and '.'"));
         }
 
         let (user_info, rest) = split_user_info(rest);
@@ -86,7 +86,7 @@ impl ServiceUrl {
 
         let before_options = rest.split('?').next().unwrap_or_default();
         if options.split('&').chain([before_options]).any(|part| part.ends_with(' ')) {
-            return Err(invalid("a part of the URL ends with a space; remove it, or write it as %20"));
+            return Err(invalid("part of the URL ends with a space; remove it, or write it as %20"));
         }
 
         // Other clients end the URL here, so the rest must not become a part of a name.
@@ -129,15 +129,16 @@ impl ServiceUrl {
             let Some((name, value)) = pair.split_once('=') else {
                 // The text may be the rest of a password, so the error must not quote it.
                 if options.contains("password=") {
-                    return Err(invalid("an option of the URL has no value; in a password, write & as %26"));
+                    return Err(invalid("a URL option has no value; in a password, write & as %26"));
                 }
-                return Err(invalid(format!("the URL's option {pair:?} has no value; write NAME=VALUE")));
+                return Err(invalid(format!("the {pair:?} URL option has no value; write NAME=VALUE")));
             };
 
             // The value would swallow an option, such as `sslmode`.
             if has_option_after(value, &['?', ';']) {
                 return Err(invalid(format!(
-                    "the URL's option {name:?} seems to contain another; separate options with &, or write = as %3D"
+                    "the {name:?} URL option seems to contain another option; separate options with \
+                     &, or write = as %3D"
                 )));
             }
 
@@ -170,12 +171,12 @@ impl ServiceUrl {
             "read_only" => self.is_read_only = flag(name, &value)?,
             "include_children" => self.include_children = flag(name, &value)?,
             "recovery_dir" if value.is_empty() => {
-                return Err(invalid("the URL's option recovery_dir takes a path"));
+                return Err(invalid("the recovery_dir URL option requires a path"));
             }
             "recovery_dir" => self.recovery_dir = Some(value.into()),
             "epoch" => {
                 let epoch =
-                    value.parse().map_err(|_| invalid("the URL's option epoch takes a number below 2^32"))?;
+                    value.parse().map_err(|_| invalid("the epoch URL option must be a number below 2^32"))?;
                 self.epoch = Some(epoch);
             }
             _ => self.backend_options.push((name.to_owned(), value)),
@@ -249,7 +250,7 @@ impl ServiceUrl {
     /// `InvalidConfig` if the URL has a password already.
     pub fn set_password(&mut self, secret: Secret) -> Result<(), BackendError> {
         const TWO_PASSWORDS: &str =
-            "the URL has two passwords; give a single password, password_file or password_env";
+            "the URL has two passwords; use only one of password, password_file and password_env";
 
         if self.password.is_some() {
             return Err(invalid(TWO_PASSWORDS));
@@ -285,7 +286,7 @@ impl ServiceUrl {
 
         match (path, variable) {
             (Some(_), Some(_)) => {
-                Err(invalid(format!("the URL's options {name}_file and {name}_env exclude each other")))
+                Err(invalid(format!("the {name}_file and {name}_env URL options are mutually exclusive")))
             }
             (Some(path), None) => Secret::from_file(path).map(Some),
             (None, Some(variable)) => Secret::from_env(&variable).map(Some),
@@ -306,7 +307,7 @@ impl ServiceUrl {
     pub fn hosts_with_port(&self, default: u16) -> Result<Vec<String>, BackendError> {
         if self.hosts.is_empty() {
             let scheme = &self.scheme;
-            return Err(invalid(format!("the URL names no host; the form is {scheme}://host:{default}")));
+            return Err(invalid(format!("the URL has no host; expected {scheme}://host:{default}")));
         }
 
         self.hosts.iter().map(|host| with_port(host, default)).collect()
@@ -358,19 +359,17 @@ impl ServiceUrl {
     pub fn take_file_path(&mut self) -> Result<String, BackendError> {
         let scheme = &self.scheme;
         if self.user.is_some() || self.password.is_some() {
-            return Err(invalid(format!("{scheme}:// takes no user; in a path, write @ as %40")));
+            return Err(invalid(format!("{scheme}:// does not take a user; in a path, write @ as %40")));
         }
 
         let is_empty = self.hosts.is_empty() && self.path.is_empty();
         if self.has_final_slash || is_empty {
-            return Err(invalid(format!("the URL names no file; the form is {scheme}:///path/to/file")));
+            return Err(invalid(format!("the URL has no file path; expected {scheme}:///path/to/file")));
         }
 
         let path = match (&self.hosts[..], self.path.as_str()) {
             ([host], _) if host.contains(':') => {
-                return Err(invalid(format!(
-                    "{scheme}:// takes the path of a file; in a path, write : as %3A"
-                )));
+                return Err(invalid(format!("{scheme}:// takes a file path; in a path, write : as %3A")));
             }
             ([], rest) => format!("/{rest}"),
             ([file], "") => file.clone(),
@@ -420,7 +419,7 @@ impl ServiceUrl {
 
         match self.backend_options.first() {
             Some((name, _)) if name.starts_with("tls_") => Err(invalid(format!(
-                "{0}:// has no option {name:?}, which belongs to connections with TLS: {0}s://",
+                "{0}:// has no option {name:?}, which requires TLS; use {0}s://",
                 self.scheme
             ))),
             Some((name, _)) => Err(invalid(format!("{}:// has no option {name:?}", self.scheme))),
@@ -505,7 +504,7 @@ fn with_port(host: &str, default: u16) -> Result<String, BackendError> {
 
     match port.parse::<u16>() {
         Ok(number) if number > 0 => Ok(format!("{name}:{number}")),
-        _ => Err(invalid(format!("the URL's host {host:?} has no port from 1 to 65535"))),
+        _ => Err(invalid(format!("the URL's host {host:?} must have a port from 1 to 65535"))),
     }
 }
 
@@ -546,11 +545,11 @@ fn decode(part: &str, text: &str) -> Result<String, BackendError> {
 }
 
 fn flag(name: &str, value: &str) -> Result<bool, BackendError> {
-    value.parse().map_err(|_| invalid(format!("the URL's option {name} must be true or false")))
+    value.parse().map_err(|_| invalid(format!("the {name} URL option must be true or false")))
 }
 
 fn duration(name: &str, value: &str) -> Result<Duration, BackendError> {
-    parse_duration(value).map_err(|error| invalid(format!("the URL's option {name} is {value:?}: {error}")))
+    parse_duration(value).map_err(|error| invalid(format!("the {name} URL option is {value:?}: {error}")))
 }
 
 #[cfg(test)]

@@ -103,6 +103,6 @@ pub fn remote_file_system(path: &Path) -> io::Result<Option<&'static str>> {
         return if is_local { Ok(None) } else { Ok(Some("not local")) };
     }
 
-    #[allow(unreachable_code, reason = "reached on the remaining systems")]
+    #[allow(unreachable_code, reason = "reached on other systems")]
     path.metadata().map(|_| Some("unknown"))
 }

@@ -23,7 +23,7 @@ pub struct Withdrawals(Arc<Mutex<BTreeMap<RowKey, CancellationToken>>>);
 
 /// A row in [`Withdrawals`], until dropped.
 #[derive(Debug)]
-#[must_use = "dropping it ends the withdrawal"]
+#[must_use = "dropping it marks the withdrawal as finished"]
 pub struct Withdrawal {
     table: Withdrawals,
     row: RowKey,

@@ -117,10 +117,8 @@ pub(crate) async fn choose_endpoint(
     }
     if !all_known && enough_since.is_none() {
         let message = match responses.len() {
-            0 => format!("etcd at {} does not answer", members.endpoints),
-            _ => {
-                "most endpoints of etcd are silent, and may belong to another cluster than the others".into()
-            }
+            0 => format!("etcd at {} did not answer", members.endpoints),
+            _ => "most etcd endpoints are not responding and may belong to a different cluster".into(),
         };
         return Err(BackendError::new(BackendErrorKind::Unavailable, message));
     }
@@ -245,7 +243,7 @@ fn mixed_clusters_error(
         format!("{} to {cluster}", endpoints[seen.index])
     });
     let seen: Vec<String> = seen.collect();
-    let message = format!("the endpoints of etcd belong to different clusters: {}", seen.join(", "));
+    let message = format!("the etcd endpoints belong to different clusters: {}", seen.join(", "));
 
     // A silent endpoint may still complete a majority.
     let kind = if all_known { BackendErrorKind::InvalidConfig } else { BackendErrorKind::Unavailable };

@@ -194,7 +194,7 @@ impl Connection {
         let ClientSource::Config(members) = &self.source else { return None };
         members.endpoints.mark_bad(active.endpoint()?);
 
-        let not_serving = || BackendError::new(BackendErrorKind::Unavailable, "the endpoint does not serve");
+        let not_serving = || BackendError::new(BackendErrorKind::Unavailable, "the endpoint is not serving");
         let skip_active = AtomicBool::new(trigger == Trigger::Failure);
         let connect_and_probe = |endpoint: Endpoint| {
             let mut is_skipped = false;

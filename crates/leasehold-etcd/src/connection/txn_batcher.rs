@@ -50,7 +50,7 @@ const MAX_IN_FLIGHT: usize = 8;
 /// Keeps a batch, including its nested operations, within etcd's limit of 128 operations.
 const MAX_BATCH_SIZE: usize = 64;
 
-const WHAT: &str = "transactions of several queues";
+const WHAT: &str = "batched transactions";
 
 /// The transactions of a session.
 pub(crate) struct TxnBatcher {

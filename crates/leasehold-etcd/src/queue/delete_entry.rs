@@ -24,7 +24,7 @@ use crate::queue::head_notify::QueuePosition;
 use crate::queue::head_notify::notification::{self, EntryRef};
 use crate::queue::{EntryKey, EtcdQueue, keys};
 
-pub(crate) const WHAT: &str = "withdrawal of an entry";
+pub(crate) const WHAT: &str = "removing an entry";
 
 /// The maximum number of tries if the queue changes between the listing and the transaction.
 const MAX_ROUNDS: usize = 3;

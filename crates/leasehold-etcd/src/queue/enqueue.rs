@@ -43,7 +43,7 @@ use crate::queue::keys::{self, MAX_VALUE_BYTES};
 use crate::queue::wait_mode::EnqueuePlan;
 use crate::queue::{EtcdQueue, entry_class};
 
-const WHAT: &str = "creation of an entry";
+const WHAT: &str = "creating an entry";
 
 /// The number of keys read from a non-empty queue to find a valid entry.
 const SAMPLE_SIZE: i64 = 8;

@@ -21,7 +21,7 @@ use crate::error::Idempotency;
 use crate::queue::keys;
 use crate::queue::replica_source::ReplicaContext;
 
-const WHAT: &str = "watch on an entry";
+const WHAT: &str = "watching an entry";
 
 /// Waits until the entry is deleted, or `keeps_waiting` returns `false`. It is called whenever the
 /// entry's version may have changed.

@@ -35,7 +35,7 @@ use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
 use crate::session::SessionContext;
 
-const READ_ENTRY: &str = "read of an entry";
+const READ_ENTRY: &str = "reading an entry";
 
 /// The session's knowledge of the key of an entry, without a request.
 enum KeyHint {
@@ -134,7 +134,7 @@ impl EtcdQueue {
         let limit = self.context.connection.request_timeout();
         timeout(limit, read).await.unwrap_or_else(|_| {
             let endpoint = self.context.connection.endpoint();
-            let message = format!("read of a queue: etcd at {endpoint} did not answer within {limit:?}");
+            let message = format!("reading a queue: etcd at {endpoint} did not answer within {limit:?}");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
@@ -343,7 +343,7 @@ impl Queue for EtcdQueue {
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        const WHAT: &str = "change of an entry";
+        const WHAT: &str = "updating an entry";
         self.context.liveness.check_alive(WHAT)?;
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
 
@@ -407,7 +407,7 @@ impl Queue for EtcdQueue {
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let layout = self.layout();
-        let listing = listing::list(&self.context.connection, "listing of entries", layout.prefix()).await?;
+        let listing = listing::list(&self.context.connection, "listing entries", layout.prefix()).await?;
         let entries: Vec<Entry> = layout.entries(&listing).into_iter().map(Entry::from).collect();
 
         if let Some(newest) = entries.iter().map(|entry| entry.version).max() {

@@ -19,7 +19,7 @@ use crate::connection::{Connection, listing};
 use crate::error::{Idempotency, corrupt};
 use crate::queue::keys::{self, Layout, StoredEntry};
 
-const LISTING: &str = "listing of a queue";
+const LISTING: &str = "listing a queue";
 
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
@@ -228,7 +228,7 @@ impl ReplicaSource for RegisterSource {
     }
 
     async fn load(&self) -> Result<RegisterState, BackendError> {
-        const WHAT: &str = "read of a register";
+        const WHAT: &str = "reading a register";
         let response = self
             .replica_context
             .connection

@@ -19,7 +19,7 @@ use crate::error::corrupt;
 use crate::queue::keys::{self, Keyspace};
 use crate::unfit_server;
 
-const WHAT: &str = "opening of a session";
+const WHAT: &str = "opening a session";
 
 #[derive(Clone)]
 pub(crate) struct SessionKey {

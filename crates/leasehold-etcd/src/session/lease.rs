@@ -60,7 +60,7 @@ impl Lease {
 
         // If the reply is lost, the unused lease expires.
         let ((id, sent_at), granted) = connection
-            .call_within(limit, "opening of a session", |server| {
+            .call_within(limit, "opening a session", |server| {
                 let mut client = server.lease.clone();
                 async move {
                     // Each try needs its own ID, because etcd refuses the ID of an existing lease.
@@ -79,7 +79,7 @@ impl Lease {
             return Err(unfit_server::has_no_leases(&format!("the server at {}", connection.endpoint())));
         }
 
-        let ttl = positive_seconds(granted.ttl()).ok_or_else(|| corrupt("opening of a session"))?;
+        let ttl = positive_seconds(granted.ttl()).ok_or_else(|| corrupt("opening a session"))?;
         let liveness = Arc::new(LivenessCell::new(clock.clone(), sent_at, ttl));
         Ok((Self { id, ttl }, liveness))
     }

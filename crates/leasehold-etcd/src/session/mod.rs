@@ -154,7 +154,7 @@ impl Session for EtcdSession {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        self.context.liveness.check_alive("write of a register")?;
+        self.context.liveness.check_alive("writing a register")?;
         register::write(&self.context, register, write).await
     }
 

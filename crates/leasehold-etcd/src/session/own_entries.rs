@@ -29,7 +29,7 @@ use crate::queue::key_pool::PlacedEntry;
 use crate::queue::keys::{self, Layout};
 use crate::session::SessionContext;
 
-const WHAT: &str = "listing of the session's entries";
+const WHAT: &str = "listing the session's entries";
 
 const MAX_CONCURRENT_READS: usize = 64;
 

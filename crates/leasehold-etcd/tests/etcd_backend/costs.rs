@@ -107,7 +107,7 @@ async fn the_fast_path_reads_four_ranges_and_survives_retries() {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     let _cited = record_behaviours("etcd", &[71]);
     // A session also watches its own key, over the same stream.
@@ -186,7 +186,7 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
 
 /// A range read scans deleted keys too, until the history is compacted.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_lock_has_few_keys_however_often_it_is_taken() {
     const SESSIONS: usize = 3;
     const TASKS: usize = 2;
@@ -279,7 +279,7 @@ async fn unused_watch_is_cancelled() {
 
 /// The queue exceeds both a listing page and the client's default message size limit.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_long_queue_is_listed_whole() {
     const ENTRIES: usize = 4_500;
     let server = EtcdServer::start(ServerOptions::default()).await;

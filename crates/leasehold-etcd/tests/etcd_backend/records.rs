@@ -13,7 +13,7 @@ async fn database_bytes(server: &EtcdServer) -> f64 {
 
 /// The server never compacts, as by default, and no record expires.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn twice_the_occurrences_write_twice_the_bytes() {
     const HALF: usize = 2500;
     let server = EtcdServer::start(ServerOptions::default().arg("--quota-backend-bytes=16777216")).await;

@@ -143,7 +143,7 @@ async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
 
 /// The keys of the lease exceed the client's limit of 4 MiB for a reply.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_session_with_very_many_keys_lists_them_all() {
     const ENTRIES: usize = 6_000;
     let server = EtcdServer::start(ServerOptions::default()).await;

@@ -32,7 +32,7 @@ async fn check<G>(server: &EtcdServer, what: &str, grants: usize, call: impl Asy
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn concurrent_tries_cost_a_few_commits_each() {
     for sessions in [1, 20] {
         let server = EtcdServer::start(ServerOptions::default()).await;

@@ -163,7 +163,8 @@ impl Cache {
         }
 
         let failure = self.progress.lock().failure.as_ref().map(BackendError::duplicate);
-        Err(failure.unwrap_or_else(|| call.error(BackendErrorKind::Unavailable, "no listing in time")))
+        Err(failure
+            .unwrap_or_else(|| call.error(BackendErrorKind::Unavailable, "listing the Leases timed out")))
     }
 
     /// Lists, and opens a watch from there.
@@ -228,7 +229,7 @@ impl Cache {
                 sleep(backoff.next_delay()).await;
             }
 
-            watch = self.open(&api.upkeep("watch of the Leases"), layout).await.ok();
+            watch = self.open(&api.upkeep("watching the Leases"), layout).await.ok();
             if is_broken && watch.is_some() {
                 self.reconnected.notify_one();
             }
@@ -245,7 +246,7 @@ impl Cache {
 
             if wanted > sent {
                 let before = self.revision();
-                let listed = self.list(&api.upkeep("listing of the Leases"), layout).await;
+                let listed = self.list(&api.upkeep("listing the Leases"), layout).await;
                 if listed.is_err() || self.revision() < before {
                     return WatchEnd::Broken;
                 }

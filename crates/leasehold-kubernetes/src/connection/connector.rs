@@ -149,9 +149,9 @@ impl Connector {
             // `infer` would fall back from a damaged file to the Pod's cluster.
             Config::from_kubeconfig(&options).await.map_err(invalid_config)
         } else {
-            Config::infer()
-                .await
-                .map_err(|_| invalid_config("neither ~/.kube/config nor the files of a Pod can be used"))
+            Config::infer().await.map_err(|_| {
+                invalid_config("neither ~/.kube/config nor the in-cluster configuration can be used")
+            })
         }
     }
 
@@ -268,7 +268,7 @@ impl Pool {
         leasehold_tls::install_provider()?;
         // Reading the files blocks, and so does an `auth-provider`.
         let client = tokio::task::spawn_blocking(|| Client::try_from(config).map_err(error::from_setup));
-        let client = client.await.map_err(|_| BackendError::session_ended("creation of a client"))??;
+        let client = client.await.map_err(|_| BackendError::session_ended("creating a client"))??;
         Ok(Self { client, route: Route::Own(cluster.clone(), endpoint) })
     }
 

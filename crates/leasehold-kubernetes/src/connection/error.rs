@@ -55,7 +55,7 @@ pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendErr
         Some(kube::client::AuthError::AuthExecStart(cause)) => {
             return unauthenticated(&format!("the credential plugin cannot be started: {cause}"));
         }
-        Some(_) => return unauthenticated("the credential plugin has failed"),
+        Some(_) => return unauthenticated("the credential plugin failed"),
         None => {}
     }
 
@@ -114,24 +114,26 @@ impl Refusal {
                 (InvalidConfig, "create the namespace, or correct the URL")
             }
             403 if self.status["details"]["causes"][0]["reason"] == "NamespaceTerminating" => {
-                (InvalidConfig, "use another namespace, or create this namespace again after its deletion")
+                (InvalidConfig, "use another namespace, or recreate this one once it has been deleted")
             }
             403 if message.contains("quota: ") => (Unavailable, "raise the ResourceQuota for Leases"),
             400..499 if message.contains("denied") => {
                 (PermissionDenied, "exempt this namespace from the policy")
             }
             403 => (PermissionDenied, RIGHTS),
-            404 => (no_reply_kind(method), "check that the address leads to an API server"),
+            404 => (no_reply_kind(method), "check that the address points to an API server"),
             409 | 410 => (Unavailable, ""),
             413 => (TooLarge, ""),
-            422 if message.contains("Too long") => (TooLarge, "remove foreign annotations from the Lease"),
+            422 if message.contains("Too long") => {
+                (TooLarge, "remove third-party annotations from the Lease")
+            }
             429 => (Unavailable, "reduce the load, or give the Leases priority with a FlowSchema"),
             500 if message.contains("database space exceeded") => {
                 (no_reply_kind(method), "compact and defragment the cluster's etcd, and clear its alarm")
             }
             // A write can still be applied after a 504.
             408 | 499.. => (no_reply_kind(method), ""),
-            _ => (InvalidConfig, "check that the address leads to an API server"),
+            _ => (InvalidConfig, "check that the address points to an API server"),
         };
 
         let cause = if message.is_empty() { self.code.to_string() } else { message.into() };

@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::error::no_reply_kind;
 use crate::Result;
 
-const REMEDY: &str = "check that the address leads to an API server, and check any proxy in between";
+const REMEDY: &str = "check that the address points to an API server, and check any proxy in between";
 
 /// The end of each text with which the API server's filters answer 429.
 const RETRY_TEXT: &[u8] = b", please try again later.";
@@ -45,7 +45,7 @@ impl ErrorPage {
 
 impl fmt::Display for ErrorPage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a reply with HTTP status {} is not the JSON of an API server", self.0)
+        write!(f, "a reply with HTTP status {} is not JSON from an API server", self.0)
     }
 }
 

@@ -151,7 +151,7 @@ impl Api {
         // Just before the next renewal is sent.
         Call {
             slow_after: Some(renewal_timeout(ttl) * 9 / 10),
-            ..self.upkeep_within("renewal of the session", ttl)
+            ..self.upkeep_within("renewing the session", ttl)
         }
     }
 

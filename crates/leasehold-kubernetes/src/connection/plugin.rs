@@ -65,7 +65,7 @@ pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
 
         let credential = Credential::parse(&json);
         if credential.token.is_none() && credential.client_key_data.is_none() {
-            return Err(unauthenticated("the credential plugin has failed"));
+            return Err(unauthenticated("the credential plugin failed"));
         }
 
         let lifetime = match credential.time_left() {

@@ -317,7 +317,7 @@ impl LeaseSession {
                         self.layout.encode_own(&lease.name, &Record::Entry(record), ShownAs::Holder)
                 {
                     // The next round tries again.
-                    let _ = self.api.upkeep("change of an entry").replace(lease, shown).await;
+                    let _ = self.api.upkeep("updating an entry").replace(lease, shown).await;
                 }
             }
 

@@ -28,7 +28,7 @@ use crate::cache::{SeenSession, State};
 use crate::connection::{Call, MAX_CALLS};
 use crate::lease::Lease;
 
-const WHAT: &str = "removal of a session";
+const WHAT: &str = "removing a session";
 
 /// The number of overdue sessions with entries above which every try waits for their expiry.
 /// Otherwise short-lived processes that die with unique locks would fill the namespace.

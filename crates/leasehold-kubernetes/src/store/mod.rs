@@ -92,7 +92,7 @@ impl Store for KubernetesStore {
     }
 
     async fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> Result<EnqueueReply> {
-        let call = self.session.call("creation of an entry")?;
+        let call = self.session.call("creating an entry")?;
         self.session.enqueue(&call, queue, entry).await
     }
 
@@ -102,24 +102,24 @@ impl Store for KubernetesStore {
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>> {
-        let call = self.session.api.call("removal of an entry");
+        let call = self.session.api.call("removing an entry");
         self.session.check_alive(&self.session.cache.state.lock(), call.what)?;
         self.session.withdraw(&call, queue, attempt, status).await
     }
 
     async fn update_entry(&self, queue: &KeyPath, change: &UpdateEntry) -> Result<UpdateReply> {
-        let call = self.session.call("change of an entry")?;
+        let call = self.session.call("updating an entry")?;
         self.session.update_entry(&call, queue, change).await
     }
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>> {
-        let call = self.session.call("read of an entry")?;
+        let call = self.session.call("reading an entry")?;
         let lease = self.session.read_entry(&call, &entry_name(queue, attempt)).await?;
         Ok(lease.as_ref().and_then(Lease::entry))
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>> {
-        let call = self.session.call("listing of entries")?;
+        let call = self.session.call("listing entries")?;
         let leases = self.session.read_queue(&call, queue).await?;
 
         let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
@@ -132,7 +132,7 @@ impl Store for KubernetesStore {
         self.session.cache.check_access()?;
         let state = self.session.cache.state.lock();
         let now = Instant::now();
-        self.session.check_alive(&state, "listing of a queue")?;
+        self.session.check_alive(&state, "listing a queue")?;
 
         let listed =
             |lease: &Lease| Some(ListedEntry { contender: lease.contender()?, version: lease.version() });
@@ -153,7 +153,7 @@ impl Store for KubernetesStore {
 
     async fn reload(&self) {
         // After an error, the cache keeps trying.
-        let _ = self.session.cache.refresh(&self.session.api.upkeep("listing of a queue")).await;
+        let _ = self.session.cache.refresh(&self.session.api.upkeep("listing a queue")).await;
     }
 
     fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
@@ -177,7 +177,7 @@ impl Store for KubernetesStore {
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<String>> {
-        let call = self.session.call("listing of queues")?;
+        let call = self.session.call("listing queues")?;
         self.session.cache.refresh(&call).await?;
         self.session.sweep_during(&call).await;
 
@@ -188,7 +188,7 @@ impl Store for KubernetesStore {
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
-        let call = self.session.api.upkeep("listing of the session's entries");
+        let call = self.session.api.upkeep("listing the session's entries");
         let leases = self.session.list(&call, &self.session.layout.select_owned()).await?;
 
         let own = leases.iter().filter_map(Lease::entry_record).filter_map(|record| {
@@ -199,7 +199,7 @@ impl Store for KubernetesStore {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        let call = self.session.api.call("read of a register");
+        let call = self.session.api.call("reading a register");
         let lease = self.session.read_register(&call, &register_name(register)).await?;
 
         let Some(lease) = lease else { return Ok(None) };
@@ -208,7 +208,7 @@ impl Store for KubernetesStore {
     }
 
     async fn write(&self, register: &KeyPath, write: RegisterWrite) -> Result<RegisterWriteOutcome> {
-        let call = self.session.call("write of a register")?;
+        let call = self.session.call("writing a register")?;
         match &write.if_held {
             Some(held) => self.session.write_if_held(&call, register, &write, held).await,
             None => self.session.write(&call, register, &write).await,
@@ -216,7 +216,7 @@ impl Store for KubernetesStore {
     }
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome> {
-        let call = self.session.call("deletion of a register")?;
+        let call = self.session.call("deleting a register")?;
         let name = register_name(register);
 
         loop {
@@ -233,7 +233,7 @@ impl Store for KubernetesStore {
     }
 
     async fn register_keys(&self, kind: KeyKind, page: KeyPage) -> Result<Vec<Vec<u8>>> {
-        let call = self.session.api.call("listing of registers");
+        let call = self.session.api.call("listing registers");
         registers::list_keys(&call, &self.session.layout, Some(&self.session), kind, &page.after, page.limit)
             .await
     }

@@ -57,7 +57,7 @@ impl KubernetesReader {
 #[async_trait]
 impl Reader for KubernetesReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let leases = self.living("listing of queues", &self.layout.select_kind("entry")).await?;
+        let leases = self.living("listing queues", &self.layout.select_kind("entry")).await?;
 
         let paths = leases
             .iter()
@@ -68,14 +68,14 @@ impl Reader for KubernetesReader {
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        let leases = self.living("listing of entries", &self.layout.select_queue(queue)).await?;
+        let leases = self.living("listing entries", &self.layout.select_queue(queue)).await?;
         let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
         entries.sort_by_key(|entry| entry.order);
         Ok(entries)
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        let call = self.api.call("read of a register");
+        let call = self.api.call("reading a register");
         let Some(object) = call.get(&register_name(register)).await? else { return Ok(None) };
 
         let lease = self.layout.decode(object)?;
@@ -90,7 +90,7 @@ impl Reader for KubernetesReader {
         after: &str,
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError> {
-        let call = &self.api.call("listing of registers");
+        let call = &self.api.call("listing registers");
         let read_keys = |page: KeyPage| async move {
             list_keys(call, &self.layout, None, kind, &page.after, page.limit).await
         };

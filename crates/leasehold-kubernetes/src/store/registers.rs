@@ -51,7 +51,11 @@ pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a Reg
     let (kind, problem, remedy) = if lease.is_deleted {
         (BackendErrorKind::Unavailable, "is being deleted", "remove its finalizers")
     } else {
-        (BackendErrorKind::Corrupt, "is damaged or foreign", "undo the edit, or delete the Lease")
+        (
+            BackendErrorKind::Corrupt,
+            "is damaged or was not created by leasehold",
+            "undo the edit, or delete the Lease",
+        )
     };
     Err(call.error(kind, &format!("the Lease {} {problem}", lease.name)).with_remedy(kind, remedy))
 }
@@ -174,7 +178,7 @@ impl LeaseSession {
         if is_still_held {
             return Ok(written);
         }
-        Err(call.error(BackendErrorKind::Indeterminate, "the hold ended during the write"))
+        Err(call.error(BackendErrorKind::Indeterminate, "the lock was lost or released during the write"))
     }
 
     /// Commits a staged write if its entry still matches, and otherwise aborts it.

@@ -131,7 +131,7 @@ impl LeaseSession {
     }
 
     fn opening(&self) -> Call<'_> {
-        self.api.upkeep_within("opening of a session", self.open_by - Instant::now())
+        self.api.upkeep_within("opening a session", self.open_by - Instant::now())
     }
 
     /// Tries the verbs that the opening does not use. Without them, a lock could not be released.
@@ -189,7 +189,7 @@ impl LeaseSession {
     }
 
     pub(super) async fn close(&self) -> Result<()> {
-        let call = &self.api.upkeep("end of the session");
+        let call = &self.api.upkeep("closing the session");
         let mut owned = self.list(call, &self.layout.select_owned()).await?;
         owned.retain(|lease| lease.owner.is_some());
 
@@ -215,7 +215,7 @@ impl LeaseSession {
         let mut renewals = self.renewed.subscribe();
         while renewals.changed().await.is_ok() {
             let (before, revision) = *renewals.borrow_and_update();
-            let call = self.api.upkeep("check of the watch");
+            let call = self.api.upkeep("checking the watch");
 
             // After an error, the cache keeps trying.
             let _ = if revision > before {

@@ -191,7 +191,7 @@ impl Dialer {
         let kind = BackendErrorKind::Unavailable;
         let first = &chosen.address;
         let second = rival.address;
-        let message = format!("{what}: PostgreSQL at {first} and at {second} are both primaries");
+        let message = format!("{what}: the PostgreSQL servers at {first} and {second} are both primaries");
         Err(BackendError::new(kind, message).with_remedy(kind, "stop the old primary, or make it a standby"))
     }
 
@@ -213,7 +213,7 @@ impl Dialer {
 
         let (problem, remedy) = match role {
             Role::ReadOnly if !settings.is_read_only => {
-                ("is read-only", "name the primary in the URL, and turn default_transaction_read_only off")
+                ("is read-only", "point the URL at the primary, and turn default_transaction_read_only off")
             }
             Role::Primary | Role::ReadOnly => {
                 let stalled = first_row(&dialed.client, &settings.setup_sql(dialed.is_pooled)).await;
@@ -228,7 +228,7 @@ impl Dialer {
             }
             Role::Standby => (
                 "is a standby",
-                "name the primary in the URL; promote the standby only if the primary is gone",
+                "point the URL at the primary; promote the standby only if the primary is gone",
             ),
         };
 
@@ -319,8 +319,8 @@ impl Dialer {
 
 fn too_old_error(what: &str, server: &Server, version: &str) -> BackendError {
     let kind = BackendErrorKind::Unsupported;
-    let message = format!("{what}: PostgreSQL at {server} is of version {version}");
-    BackendError::new(kind, message).with_remedy(kind, &format!("update it to {MIN_VERSION} or later"))
+    let message = format!("{what}: PostgreSQL at {server} is running version {version}");
+    BackendError::new(kind, message).with_remedy(kind, &format!("upgrade to {MIN_VERSION} or later"))
 }
 
 /// A client after its login, and the task of its connection.

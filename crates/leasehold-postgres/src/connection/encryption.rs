@@ -123,14 +123,16 @@ impl Encryption {
             .with_remedy(Unauthenticated, "set sslcert and sslkey to a certificate that the server trusts")
             .with_remedy(
                 Untrusted,
-                "check sslrootcert, and the dates and the subjectAltName of the server's certificate",
+                "check sslrootcert, and the server certificate's validity dates and subjectAltName",
             )
     }
 }
 
 fn no_tls_error(what: &str, server: &Server) -> BackendError {
-    invalid_config(format!("{what}: PostgreSQL at {server} has no TLS"))
-        .with_remedy(BackendErrorKind::InvalidConfig, "set ssl = on at the server, or lower sslmode")
+    invalid_config(format!("{what}: PostgreSQL at {server} does not have TLS enabled")).with_remedy(
+        BackendErrorKind::InvalidConfig,
+        "set ssl = on in the server configuration, or relax sslmode",
+    )
 }
 
 /// Returns the source of a client error, if it comes from TLS.

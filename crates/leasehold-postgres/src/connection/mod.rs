@@ -271,7 +271,7 @@ impl Connection {
 
     fn no_connection_error(&self, what: &str) -> BackendError {
         let endpoint = self.destination.dialer.endpoint();
-        let message = format!("{what}: no connection to PostgreSQL at {endpoint} in time");
+        let message = format!("{what}: could not connect to PostgreSQL at {endpoint} in time");
         BackendError::new(BackendErrorKind::Unavailable, message)
     }
 

@@ -22,7 +22,7 @@ impl Route {
     /// Returns the routes in the order of the hosts. There is at least one route.
     pub(crate) fn all(config: &PostgresConfig) -> Result<Vec<Self>, BackendError> {
         if config.hosts.is_empty() {
-            return Err(invalid_config("there is no host of PostgreSQL to connect to"));
+            return Err(invalid_config("no PostgreSQL host was specified"));
         }
 
         let route = |hosts: &[String]| {

@@ -103,10 +103,11 @@ fn stalled_commit_sql(limit: Duration) -> String {
 pub(super) fn stalled_commit_error(what: &str, endpoint: &str, wait_event: &str) -> BackendError {
     let (cause, remedy) = match wait_event {
         "SyncRep" => ("a synchronous standby", "start the standby, or change synchronous_standby_names"),
-        _ => ("the disk", "check the disk of the server's write-ahead log"),
+        _ => ("the disk", "check the disk that holds the server's write-ahead log"),
     };
 
-    let message = format!("{what}: PostgreSQL at {endpoint} cannot commit: earlier commits wait for {cause}");
+    let message =
+        format!("{what}: PostgreSQL at {endpoint} cannot commit: earlier commits are waiting for {cause}");
     BackendError::new(BackendErrorKind::Unavailable, message)
         .with_remedy(BackendErrorKind::Unavailable, remedy)
 }

@@ -103,7 +103,7 @@ fn password(parameters: &mut Parameters<'_>) -> Result<Secret, BackendError> {
     let password = parameters.variable("PGPASSWORD")?.unwrap_or_default();
     if password.is_empty() && parameters.variable("PGPASSFILE")?.is_some() {
         return Err(invalid_config(
-            "leasehold does not read PGPASSFILE; unset the variable, or use the URL's option password_file",
+            "leasehold does not read PGPASSFILE; unset the variable, or use the password_file URL option",
         ));
     }
     Ok(password.into())
@@ -139,7 +139,7 @@ fn pair(hosts: &str, ports: &str) -> Result<Vec<String>, BackendError> {
         let hosts = hosts.len();
         let ports = ports.len();
         return Err(invalid_config(format!(
-            "{ports} ports do not match {hosts} hosts; give a port per host"
+            "{ports} ports do not match {hosts} hosts; specify one port per host"
         )));
     }
 
@@ -160,8 +160,8 @@ fn parse_port(text: &str) -> Result<u16, BackendError> {
     }
 
     match text.parse() {
-        // A password with a `/` ends up in the port, so the message quotes nothing.
-        Ok(0) | Err(_) => Err(invalid_config("a port in the URL or PGPORT is not from 1 to 65535")),
+        // A password containing `/` ends up in the port, so don't quote the value in the message.
+        Ok(0) | Err(_) => Err(invalid_config("a port in the URL or PGPORT is not between 1 and 65535")),
         Ok(port) => Ok(port),
     }
 }

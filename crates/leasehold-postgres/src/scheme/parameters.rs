@@ -57,7 +57,8 @@ impl<'a> Parameters<'a> {
             let value = parameters.take(option, variable)?.unwrap_or_default();
             if !value.is_empty() && !harmless.contains(&value.as_str()) {
                 return Err(invalid_config(format!(
-                    "leasehold cannot follow this value of the option {option} or the variable {variable}; remove it"
+                    "leasehold does not support this value for the {option} option or the {variable} \
+                     variable; remove it"
                 )));
             }
         }
@@ -84,7 +85,7 @@ impl<'a> Parameters<'a> {
     pub(super) fn variable(&self, name: &str) -> Result<Option<String>, BackendError> {
         let Some(value) = (self.environment)(name) else { return Ok(None) };
         let value =
-            value.into_string().map_err(|_| invalid_config(format!("the variable {name} is not UTF-8")))?;
+            value.into_string().map_err(|_| invalid_config(format!("the {name} variable is not UTF-8")))?;
         Ok(Some(value))
     }
 
@@ -119,7 +120,7 @@ impl<'a> Parameters<'a> {
         }
 
         let names = choices.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-        let message = format!("{option} (or {variable}) is {value:?}, but leasehold takes only {names}");
+        let message = format!("{option} (or {variable}) is {value:?}, but leasehold only supports {names}");
         Err(invalid_config(message))
     }
 
@@ -131,6 +132,6 @@ impl<'a> Parameters<'a> {
         }
 
         let set = self.url.set_option("connect_timeout", seconds);
-        set.map_err(|_| invalid_config("the variable PGCONNECT_TIMEOUT is not a number of seconds"))
+        set.map_err(|_| invalid_config("PGCONNECT_TIMEOUT is not a number of seconds"))
     }
 }

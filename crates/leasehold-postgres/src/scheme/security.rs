@@ -67,7 +67,7 @@ pub(super) fn configure(
 
     let mode_needs_tls = mode >= SslMode::Require;
     if needs_tls.is_some_and(|needs_tls| needs_tls != mode_needs_tls) {
-        return Err(invalid_config("the option ssl contradicts sslmode; remove ssl"));
+        return Err(invalid_config("the ssl option contradicts sslmode; remove ssl"));
     }
     // A public authority signs a certificate for any owner of a domain.
     if trusts_system && mode != SslMode::VerifyFull {
@@ -108,7 +108,7 @@ fn encrypt(
     let has_file = root.or(certificate).or(key).is_some();
     if mode >= SslMode::Require || has_file || config.channel_binding == ChannelBinding::Require {
         return Err(invalid_config(
-            "the URL or a PG… variable asks for TLS, which needs the feature \"postgres-tls\" of the crate leasehold",
+            "the URL or a PG… variable asks for TLS, which needs leasehold's \"postgres-tls\" feature",
         ));
     }
     Ok(config)
@@ -152,7 +152,8 @@ fn encrypt(
     let verification = match (&root, mode) {
         (None, SslMode::VerifyCa | SslMode::VerifyFull) => {
             return Err(invalid_config(
-                "sslmode asks to verify the server, but there is no root certificate; set sslrootcert to a file, or to system",
+                "sslmode requires server verification, but there is no root certificate; set \
+                 sslrootcert to a file, or to system",
             ));
         }
         (None, _) => Verification::None,

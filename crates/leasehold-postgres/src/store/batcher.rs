@@ -52,8 +52,8 @@ impl Operation {
 
     fn what(self) -> &'static str {
         match self {
-            Operation::Withdraw => "withdrawal of an entry",
-            Operation::Enqueue => "creation of an entry",
+            Operation::Withdraw => "removing an entry",
+            Operation::Enqueue => "creating an entry",
         }
     }
 }

@@ -85,7 +85,7 @@ impl PostgresStore {
         options: &SessionOptions,
         session: NewSession,
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), BackendError> {
-        const WHAT: &str = "opening of a session";
+        const WHAT: &str = "opening a session";
         let destination = Arc::new(Destination { ttl: session.ttl, ..Destination::new(dialer, options) });
         let requests = Arc::new(Connection::new(destination.clone()));
         let deadline = Instant::now() + options.connect_timeout;
@@ -128,7 +128,7 @@ impl PostgresStore {
     /// Removes a batch of the queue's expired entries. Returns `true` if there were any.
     async fn sweep_queue(&self, queue: &KeyPath) -> Result<bool, BackendError> {
         let statement = sql!("SELECT leasehold.sweep_queue({}, {})", queue, self.batcher.hint(queue));
-        let call = Call::read("removal of expired entries", statement);
+        let call = Call::read("removing expired entries", statement);
         let reply = self.requests.call(&call).await?;
         Ok(reply.is_true())
     }
@@ -178,7 +178,7 @@ impl PostgresStore {
             register,
             write_id
         );
-        let call = Call::read("check of a write", statement);
+        let call = Call::read("checking a write", statement);
 
         let rows = self.requests.run_until(deadline, &call).await.ok()?;
         rows.first()?.get(0)?.parse().ok()
@@ -195,14 +195,14 @@ impl Store for PostgresStore {
     async fn open(&self) -> Result<(), BackendError> {
         let Destination { ttl, connect_timeout, .. } = *self.requests.destination;
         let statement = sql!("SELECT leasehold.open_session({}, {})", self.id, ttl.as_millis() as u64);
-        let call = Call::read("opening of a session", statement);
+        let call = Call::read("opening a session", statement);
 
         let rows = self.requests.run_until(Instant::now() + connect_timeout, &call).await?;
         Reply::of_call(call.what, &rows).map(drop)
     }
 
     async fn renew(&self) -> Result<(), BackendError> {
-        let call = Call::read("renewal of the session", sql!("SELECT leasehold.renew_session({})", self.id));
+        let call = Call::read("renewing the session", sql!("SELECT leasehold.renew_session({})", self.id));
         let (connection, server) = match self.renewals.server_for_renewal(call.what).await {
             Ok(server) => (&self.renewals, server),
             Err(error) => (&self.requests, self.requests.current_server().ok_or(error)?),
@@ -213,7 +213,7 @@ impl Store for PostgresStore {
     }
 
     async fn close(&self) -> Result<(), BackendError> {
-        let call = Call::write("end of the session", sql!("SELECT leasehold.close_session({})", self.id));
+        let call = Call::write("closing the session", sql!("SELECT leasehold.close_session({})", self.id));
 
         loop {
             let reply = self.requests.call(&call).await?;
@@ -233,7 +233,7 @@ impl Store for PostgresStore {
             is_awaited,
             self.id
         );
-        let call = Call::read("removal of expired sessions", statement);
+        let call = Call::read("removing expired sessions", statement);
 
         loop {
             let reply = self.requests.call(&call).await?;
@@ -330,7 +330,7 @@ impl Store for PostgresStore {
             if_version
         );
 
-        let reply = self.requests.call(&Call::write("change of an entry", statement)).await;
+        let reply = self.requests.call(&Call::write("updating an entry", statement)).await;
         // The server does not notify a session of its own changes.
         self.requests.destination.inbox.send(owner_channel(queue), RELOAD);
 
@@ -345,7 +345,7 @@ impl Store for PostgresStore {
 
     async fn entry(&self, queue: &KeyPath, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let conditions = sql!("AND attempt = {} AND queue IS NOT DISTINCT FROM {}", attempt, queue);
-        Ok(self.reader.select_entries("read of an entry", conditions).await?.pop())
+        Ok(self.reader.select_entries("reading an entry", conditions).await?.pop())
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
@@ -354,14 +354,14 @@ impl Store for PostgresStore {
             queue,
             self.batcher.hint(queue)
         );
-        self.reader.select_entries("listing of entries", conditions).await
+        self.reader.select_entries("listing entries", conditions).await
     }
 
     async fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> Result<LoadedQueue, BackendError> {
         let only_own = scope == ReplicaScope::Own;
         let hint = self.batcher.hint(queue);
         let statement = sql!("SELECT leasehold.load_queue({}, {}, {}, {})", self.id, queue, only_own, hint);
-        let call = Call::read("listing of a queue", statement);
+        let call = Call::read("listing a queue", statement);
 
         loop {
             let reply = self.requests.call(&call).await?;
@@ -412,7 +412,7 @@ impl Store for PostgresStore {
         let statement =
             sql!("SELECT leasehold.confirm_grant({}, {}, {})", queue, attempt, self.batcher.hint(queue));
         Some(Box::pin(async move {
-            let reply = self.requests.call(&Call::read("confirmation of a grant", statement)).await?;
+            let reply = self.requests.call(&Call::read("confirming a grant", statement)).await?;
             Ok(reply.listing()?.iter().map(|listed| listed.contender).collect())
         }))
     }
@@ -423,7 +423,7 @@ impl Store for PostgresStore {
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let statement = sql!("SELECT queue, attempt FROM leasehold.entries WHERE session = {}", self.id);
-        let rows = self.requests.run(&Call::read("listing of the session's entries", statement)).await?;
+        let rows = self.requests.run(&Call::read("listing the session's entries", statement)).await?;
 
         let entries = rows.iter().filter_map(|row| {
             let queue = KeyPath::parse_queue(&self.reader.namespace, row.get(0)?)?;
@@ -457,7 +457,7 @@ impl Store for PostgresStore {
             held.map(|held| held.mode.unmarked())
         );
 
-        let call = Call::write("write of a register", statement);
+        let call = Call::write("writing a register", statement);
         let reply = match self.requests.call(&call).await {
             // Never repeat the write, but check whether it was applied.
             Err(error) if error.kind() == BackendErrorKind::Indeterminate => {
@@ -477,7 +477,7 @@ impl Store for PostgresStore {
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
         let statement = sql!("SELECT leasehold.delete_register({}, {}, {})", self.id, register, version);
-        let reply = self.requests.call(&Call::write("deletion of a register", statement)).await?;
+        let reply = self.requests.call(&Call::write("deleting a register", statement)).await?;
         match reply.outcome() {
             "deleted" => Ok(DeleteOutcome::Deleted),
             "differs" => Ok(DeleteOutcome::VersionDiffers),
@@ -490,7 +490,7 @@ impl Store for PostgresStore {
     }
 
     async fn load_register(&self, register: &KeyPath) -> Result<RegisterState, BackendError> {
-        let call = Call::read("wait for a register", sql!("SELECT leasehold.load_register({})", register));
+        let call = Call::read("waiting for a register", sql!("SELECT leasehold.load_register({})", register));
         let reply = self.requests.call(&call).await?;
         Ok(RegisterState { version: reply.number(1)?, revision: reply.number(2)? })
     }

@@ -37,7 +37,7 @@ impl PostgresReader {
         let requests = Arc::new(Connection::new(Arc::new(destination)));
 
         let deadline = Instant::now() + options.connect_timeout;
-        requests.server(deadline, "opening of a session").await?;
+        requests.server(deadline, "opening a session").await?;
         ensure_layout(&requests, deadline).await?;
         let _ = requests.destination.opened.set(());
 
@@ -84,7 +84,7 @@ impl PostgresReader {
                 )
             };
 
-            let page = self.select_keys("listing of queues", kind, query).await?;
+            let page = self.select_keys("listing queues", kind, query).await?;
             let is_last = page.len() < QUEUES_PAGE_SIZE;
             found.extend(page);
             if is_last {
@@ -109,7 +109,7 @@ impl PostgresReader {
             )
         };
 
-        let keys = self.select_keys("listing of registers", kind, query).await?;
+        let keys = self.select_keys("listing registers", kind, query).await?;
         Ok(keys.into_iter().map(Vec::from).collect())
     }
 }
@@ -122,11 +122,11 @@ impl Reader for PostgresReader {
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        self.select_entries("listing of entries", sql!("AND queue = {} ORDER BY entry_order", queue)).await
+        self.select_entries("listing entries", sql!("AND queue = {} ORDER BY entry_order", queue)).await
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        const WHAT: &str = "read of a register";
+        const WHAT: &str = "reading a register";
         let statement =
             sql!("SELECT version, encode(value, 'hex') FROM leasehold.registers WHERE path = {}", register);
         let rows = self.requests.run(&Call::read(WHAT, statement)).await?;

@@ -66,7 +66,7 @@ async fn a_closed_session_with_20_000_locks_leaves_no_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_dead_session_with_20_000_locks_is_removed_and_blocks_no_later_expiry() {
     let server = server_with(&[SMALL_LOCK_TABLE]).await;
     let big = Dead::with_locks(&server, "big", MANY).await;

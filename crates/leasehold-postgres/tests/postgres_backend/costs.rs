@@ -113,7 +113,7 @@ async fn a_burst_of_locks_that_time_out_needs_few_commits() {
 
 /// The server keeps every deleted entry for the old snapshot.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn the_cost_of_a_lock_stays_flat_under_an_old_snapshot() {
     const CYCLES: usize = 1000;
     let server = server_with(&[]).await;
@@ -134,7 +134,7 @@ async fn the_cost_of_a_lock_stays_flat_under_an_old_snapshot() {
 
 /// For an empty table, the planner would prefer a sequential scan, and keep this plan.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn statistics_of_empty_tables_cause_no_scans() {
     let server = server_with(&["autovacuum=off"]).await;
     let admin = Admin::of(&server).await;

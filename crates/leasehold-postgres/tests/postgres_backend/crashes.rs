@@ -64,13 +64,13 @@ async fn survives_15_crashes(mode: Option<PoolMode>) {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn crashes_give_no_second_holder_and_no_falling_token() {
     survives_15_crashes(None).await;
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn crashes_behind_a_pooler_give_no_second_holder_and_no_falling_token() {
     survives_15_crashes(Some(PoolMode::Transaction)).await;
 }

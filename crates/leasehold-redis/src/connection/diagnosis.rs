@@ -6,7 +6,7 @@ use redis::Value;
 use super::Connection;
 use crate::error::UNKNOWN_IN_SCRIPT;
 
-const WHAT: &str = "search for the cause of an error";
+const WHAT: &str = "diagnosing an error";
 
 /// The commands called by the scripts.
 const SCRIPT_COMMANDS: &str = "DEL EXISTS GET HDEL HEXISTS HGET HMGET HSET MGET PEXPIRE PTTL PUBLISH SET \

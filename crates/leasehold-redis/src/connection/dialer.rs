@@ -235,7 +235,7 @@ impl Dialer {
                 TlsErrorKind::Interrupted => {
                     let kind = BackendErrorKind::Unavailable;
                     BackendError::new(kind, format!("{server}: the server closed the TLS connection"))
-                        .with_remedy(kind, "see which program answers at this port")
+                        .with_remedy(kind, "check which program is listening on this port")
                         .with_source(error)
                 }
                 _ => tls_client.handshake_error(&server, &error),

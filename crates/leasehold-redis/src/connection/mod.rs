@@ -279,7 +279,7 @@ impl Connection {
 
     /// Rejects a server that cannot give the session's guarantees. The caller sets the timeout.
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
-        const WHAT: &str = "opening of a session";
+        const WHAT: &str = "opening a session";
 
         let server = self.get_or_connect(WHAT).await?;
         let settings = match ServerSettings::read(WHAT, &server.endpoint, &server.opened).await {
@@ -501,13 +501,14 @@ impl Connection {
     }
 
     pub(crate) fn not_connected_error(&self, what: &str) -> BackendError {
-        let message = format!("{what}: no connection to Redis at {} in time", self.name);
+        let message = format!("{what}: could not connect to Redis at {} in time", self.name);
         let error = BackendError::new(BackendErrorKind::Unavailable, message);
 
         // A server without TLS waits for the end of a line.
         #[cfg(feature = "tls")]
         if self.dialer.config().tls_config().is_some() {
-            let remedy = "see whether the server runs and is reached from here, and whether this port uses TLS; without TLS the URL begins with redis://";
+            let remedy = "check that the server is running and reachable, and that this port uses TLS; \
+                          if it doesn't, use redis://";
             return error.with_remedy(BackendErrorKind::Unavailable, remedy);
         }
         error

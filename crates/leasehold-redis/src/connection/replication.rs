@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 use super::dialer::OpenClient;
 use crate::error::{Idempotency, backend_error, corrupt};
 
-const WHAT: &str = "wait for replicas";
+const WHAT: &str = "waiting for replicas";
 
 /// An unused connection is replaced after this time, because a firewall may have dropped it.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(60);
@@ -125,7 +125,7 @@ impl Receipt {
             Ok(Err(error)) => Err(BackendError::new(kind, format!("{what}: {error}")).with_source(error)),
             Ok(Ok(_)) | Err(_) => {
                 let message = format!("{what}: Redis at {endpoint}: too few replicas confirmed in time");
-                let remedy = format!("bring its replicas back, or lower the option replicas={replicas}");
+                let remedy = format!("bring its replicas back online, or lower replicas={replicas}");
                 Err(BackendError::new(kind, message).with_remedy(kind, &remedy))
             }
         }
@@ -144,7 +144,7 @@ async fn wait(
     command.arg("WAIT").arg(replicas).arg(limit.as_millis().max(1).to_string());
 
     let reply = opened.request(&command).await.map_err(|error| {
-        let remedy = "the option replicas needs the command WAIT: allow it (+wait), or remove the option";
+        let remedy = "the replicas option needs the WAIT command: allow it (+wait), or remove the option";
         backend_error(WHAT, endpoint, error, Idempotency::ReadOnly)
             .with_remedy(BackendErrorKind::PermissionDenied, remedy)
             .with_remedy(BackendErrorKind::Unsupported, remedy)

@@ -235,7 +235,7 @@ async fn check_within(limit: Duration, connection: Connection) -> Result<Arc<Con
     match checked {
         Ok(Ok(())) => Ok(Arc::new(connection)),
         Ok(Err(error)) => Err(error),
-        Err(_) => Err(connection.not_connected_error("opening of a session")),
+        Err(_) => Err(connection.not_connected_error("opening a session")),
     }
 }
 

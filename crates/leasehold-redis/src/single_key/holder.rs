@@ -99,7 +99,7 @@ impl SingleKeyLock {
 
 /// Uses no script, so that a read-only user can ask.
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
-    const WHAT: &str = "read of the key";
+    const WHAT: &str = "reading the key";
     let connection = &lock.client.connection;
     let key = &*lock.key;
 
@@ -120,7 +120,7 @@ async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, Ba
 }
 
 async fn remove(lock: &SingleKeyLock, token: &[u8]) -> Result<bool, BackendError> {
-    const WHAT: &str = "removal of the key";
+    const WHAT: &str = "removing the key";
     let keys = [&*lock.key];
     let args = [token];
     let call =

@@ -69,7 +69,7 @@ impl KeyOwner {
     /// Sets the key unless another holder has it. Removes the key again if too few Redis replicas
     /// confirm it.
     pub(super) async fn acquire(&self, limit: Duration) -> Result<AcquireReply, BackendError> {
-        const WHAT: &str = "creation of the key";
+        const WHAT: &str = "creating the key";
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes(), self.previous_token.as_bytes()];
         let call = Call {
@@ -153,7 +153,7 @@ impl KeyOwner {
 
     /// Returns `true` if the key had our token, and so has been removed.
     async fn remove_once(&self) -> Result<bool, BackendError> {
-        const WHAT: &str = "removal of the key";
+        const WHAT: &str = "removing the key";
         let args = &[self.token.as_bytes()];
         let call = Call {
             what: WHAT,
@@ -201,7 +201,7 @@ fn backoff() -> Backoff {
 impl KeyOwner {
     /// Renews the key. Returns the reason if the lock is lost.
     pub(super) async fn renew(&self) -> Result<Renewal, BackendError> {
-        const WHAT: &str = "renewal of the key";
+        const WHAT: &str = "renewing the key";
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes()];
         // An unanswered renewal is repeated. If none succeeds in time, the key is removed.

@@ -206,7 +206,10 @@ async fn server_settings_are_reported() {
     server.command(&["CONFIG", "SET", "appendfsync", "everysec"]).await;
     assert!(findings(RedisConfig::new(server.endpoint())).await[0].contains("appendfsync everysec"));
     // A user without access to `CONFIG` still gets the remaining settings.
-    assert!(findings(user(&server, "app", &RIGHTS).await).await[0].contains("cannot read the setting"));
+    assert!(
+        findings(user(&server, "app", &RIGHTS).await).await[0]
+            .contains("cannot read the appendfsync setting")
+    );
 }
 
 #[tokio::test]

@@ -53,7 +53,7 @@ async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn two_to_128_contenders_get_equal_shares() {
     let server = server().await;
     for (nodes, contenders) in [(2, 2), (8, 8), (64, 64), (16, 128)] {

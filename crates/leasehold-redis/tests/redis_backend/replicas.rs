@@ -349,7 +349,7 @@ async fn a_server_without_wait_is_refused_when_connecting() {
     assert_fails(
         try_open(config.clone().replicas(1)).await,
         BackendErrorKind::Unsupported,
-        "option replicas",
+        "replicas option",
     );
     try_open(config).await.unwrap().close().await;
 

@@ -233,8 +233,8 @@ fn check_nothing_planted(database: &Path, sessions: &SessionFiles) -> Result<()>
     for suffix in ["-journal", "-wal", "-shm"] {
         let Ok(file) = with_suffix(database, suffix).symlink_metadata() else { continue };
         if !sessions.is_trusted(&file) {
-            let cause = format!("its file with the suffix {suffix} belongs to another user");
-            let remedy = "use a directory that only trusted users can write";
+            let cause = format!("its {suffix} file belongs to another user");
+            let remedy = "use a directory that only trusted users can write to";
             return Err(Failure::Refused(PermissionDenied, cause, remedy));
         }
     }

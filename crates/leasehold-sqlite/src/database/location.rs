@@ -20,7 +20,7 @@ pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
 
     let metadata = path.metadata()?;
     if !metadata.is_file() {
-        return refuse("this is not a regular file", "name a file, such as locks.db");
+        return refuse("this is not a regular file", "specify a file, such as locks.db");
     }
     if metadata.nlink() > 1 {
         return refuse("the file has several hard links", "use symbolic links");
@@ -38,7 +38,7 @@ pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
 pub(super) fn check_directory(path: &Path, access: Access) -> Result<()> {
     if let Some(name) = remote_file_system(path)? {
         let cause = format!("the file system ({name}) may be shared with another machine");
-        return Err(Failure::Refused(InvalidConfig, cause, "use a local disk, or a service with a server"));
+        return Err(Failure::Refused(InvalidConfig, cause, "use a local disk, or a server-based backend"));
     }
 
     accessat(CWD, path, access, AtFlags::EACCESS).map_err(io::Error::from)?;

@@ -126,8 +126,8 @@ impl Database {
         };
 
         let result = timeout(limit, request).await.unwrap_or_else(|_| {
-            let cause = format!("the request has not ended within {limit:?}");
-            Err(Failure::Refused(idempotency.no_response_kind(), cause, "check the load of the disk"))
+            let cause = format!("the request did not finish within {limit:?}");
+            Err(Failure::Refused(idempotency.no_response_kind(), cause, "check the disk load"))
         });
         result.map_err(|failure| failure.describe(what, &self.path, idempotency))
     }

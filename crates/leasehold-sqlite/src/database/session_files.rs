@@ -76,11 +76,11 @@ impl SessionFiles {
             }
         }
 
-        let cause = "its directory with the suffix -sessions belongs to another user".into();
+        let cause = "its -sessions directory belongs to another user".into();
         Err(Failure::Refused(
             PermissionDenied,
             cause,
-            "stop all processes of the file, and delete this directory",
+            "stop all processes that use the file, then delete that directory",
         ))
     }
 

@@ -108,8 +108,13 @@ async fn a_directory_of_sessions_that_a_stranger_owns_is_refused() {
     set_up(place.0.path(), 0, 0o1777);
     fs::create_dir(place.path("locks.db-sessions")).unwrap();
     set_up(&place.path("locks.db-sessions"), 60_002, 0o777);
-    assert!(start_as(&place, 60_001).expect("failed").await.contains("-sessions belongs to another user"));
-    assert_refused(&place.file(), PermissionDenied, "-sessions belongs to another user").await;
+    assert!(
+        start_as(&place, 60_001)
+            .expect("failed")
+            .await
+            .contains("-sessions directory belongs to another user")
+    );
+    assert_refused(&place.file(), PermissionDenied, "-sessions directory belongs to another user").await;
 }
 
 #[tokio::test]
@@ -126,7 +131,8 @@ async fn a_log_or_journal_that_a_stranger_owns_is_refused() {
         fs::write(&planted, content).unwrap();
         set_up(&planted, 60_002, 0o666);
         let before = place.contents();
-        assert_refused(&place.file(), PermissionDenied, &format!("{suffix} belongs to another user")).await;
+        assert_refused(&place.file(), PermissionDenied, &format!("{suffix} file belongs to another user"))
+            .await;
         assert!(place.contents() == before);
     }
 }

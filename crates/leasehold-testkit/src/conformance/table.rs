@@ -12,7 +12,7 @@ const BEHAVIOURS: &str = include_str!("behaviours.md");
 /// The skip reasons. Columns: behaviour number or range, backend or `*`, reason.
 const REASONS: &str = include_str!("reasons.tsv");
 
-const UNPROVEN: &str = "has no passed run and no skip reason";
+const UNPROVEN: &str = "has no passing run and no skip reason";
 const CONTRADICTED: &str = "was tested, but also has a skip reason";
 
 /// The number of passed runs for a behaviour and backend, by adapter.

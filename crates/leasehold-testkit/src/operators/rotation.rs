@@ -190,7 +190,7 @@ pub(super) async fn a_callback_that_fails_or_hangs_costs_no_lock(fixture: Fixtur
     let builder = fixture.builder_over(fixture.service.backend_with(login)).connect_timeout(SHORT_TIMEOUT);
     wait_until("the error names the callback", async || {
         let error = builder.clone().connect().await.expect_err("there is no password");
-        error.to_string().contains("the source of the credentials has failed")
+        error.to_string().contains("the credential source failed")
     })
     .await;
 }

@@ -119,7 +119,7 @@ impl Proxy {
         let thread = std::thread::Builder::new()
             .name("leasehold-proxy".into())
             .spawn(move || control::run(upstream, new_framing, requests, counts_sender, started))
-            .unwrap_or_else(|error| panic!("no thread for a proxy: {error}"));
+            .unwrap_or_else(|error| panic!("failed to spawn the proxy thread: {error}"));
         let endpoint = start.await.expect("the proxy's thread starts");
         Self { endpoint, counts, commands: Some(commands), thread: Some(thread) }
     }
@@ -253,7 +253,7 @@ impl Proxy {
         let commands = self.commands.as_ref().expect("the proxy is not dropped");
         commands.send(FaultRequest { fault, done }).expect("the proxy's thread runs");
         let result = acknowledged.recv().expect("the proxy's thread runs");
-        result.unwrap_or_else(|error| panic!("the proxy cannot {fault:?}: {error}"));
+        result.unwrap_or_else(|error| panic!("the proxy failed to apply {fault:?}: {error}"));
     }
 }
 

@@ -428,10 +428,10 @@ async fn bad_sets_are_refused(fixture: Fixture) {
     let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),
-        (twice("service", node.mutex("one")), ErrorKind::InvalidArgument, "named twice"),
-        (twice("service", again.mutex("one")), ErrorKind::InvalidArgument, "named twice"),
-        (twice("other", node.mutex("one")), ErrorKind::InvalidArgument, "named twice, also as member"),
-        (twice("other", sibling.mutex("one")), ErrorKind::InvalidArgument, "named twice, also as member"),
+        (twice("service", node.mutex("one")), ErrorKind::InvalidArgument, "listed twice"),
+        (twice("service", again.mutex("one")), ErrorKind::InvalidArgument, "listed twice"),
+        (twice("other", node.mutex("one")), ErrorKind::InvalidArgument, "listed twice, also as member"),
+        (twice("other", sibling.mutex("one")), ErrorKind::InvalidArgument, "listed twice, also as member"),
         (twice("z", node.mutex("\0")), ErrorKind::InvalidName, "member \"z\""),
     ];
 

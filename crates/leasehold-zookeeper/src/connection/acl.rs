@@ -83,7 +83,7 @@ fn hidden_acl_warning(client: &Client, path: &str) -> Finding {
             "new nodes cannot inherit the ACL of {}, which is hidden from this user",
             full_path(client, path)
         ),
-        "give this user the right admin on the node, or name the other users with the URL option share",
+        "give this user the admin permission on the node, or list the other users in the share URL option",
     )
 }
 

@@ -232,9 +232,9 @@ impl Ensemble {
         };
 
         let (scheme, risk) = if self.has_tls() {
-            ("zookeepers", "when its server stops answering")
+            ("zookeepers", "if its server stops responding")
         } else {
-            ("zookeeper", "when a rollout has changed all these addresses")
+            ("zookeeper", "if a rollout changes all of their addresses")
         };
         Some(Finding::new(
             Severity::Warning,
@@ -274,9 +274,9 @@ pub(crate) fn silence_timeout(ttl: Duration) -> Duration {
 fn slow_lookup_error(limit: Duration) -> BackendError {
     let kind = BackendErrorKind::Unavailable;
     let message =
-        format!("a DNS lookup takes longer than the {limit:?} that ZooKeeper's client allows with TLS");
+        format!("a DNS lookup takes longer than the {limit:?} that the ZooKeeper client allows with TLS");
     let remedy =
-        "repair the first nameserver, or set `options timeout:1` in resolv.conf; a TTL of 30s allows 6s";
+        "fix the first nameserver, or set `options timeout:1` in resolv.conf; a TTL of 30s allows 6s";
     BackendError::new(kind, message).with_remedy(kind, remedy)
 }
 

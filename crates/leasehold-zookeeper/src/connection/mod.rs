@@ -305,7 +305,7 @@ impl Request<'_> {
 
     fn timeout_error(&self) -> BackendError {
         if self.is_indeterminate() {
-            let message = format!("{}: no reply in time", self.what);
+            let message = format!("{}: timed out waiting for a reply", self.what);
             BackendError::new(BackendErrorKind::Indeterminate, message)
         } else {
             let message = format!("{}: no ZooKeeper server answered in time", self.what);

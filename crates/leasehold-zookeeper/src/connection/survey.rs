@@ -100,7 +100,7 @@ impl Survey {
             .collect();
         Some(Finding::new(
             Severity::Warning,
-            format!("the servers grant different TTLs ({}), so the shortest counts", grants.join(", ")),
+            format!("the servers grant different TTLs ({}), so the shortest applies", grants.join(", ")),
             "give all servers the same tickTime, minSessionTimeout and maxSessionTimeout",
         ))
     }

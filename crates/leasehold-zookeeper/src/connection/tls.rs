@@ -43,12 +43,11 @@ impl TlsSettings {
 
         if tls.expected_server_name().is_some() {
             return Err(invalid(
-                "a TLS server name is not supported: ZooKeeper's client verifies servers by their hosts alone"
-                    .into(),
+                "a TLS server name is not supported: the ZooKeeper client only verifies host names".into(),
             ));
         }
         if tls.is_pinned() {
-            return Err(invalid("ZooKeeper's client cannot pin a certificate; use tls_ca".into()));
+            return Err(invalid("the ZooKeeper client cannot pin a certificate; use tls_ca".into()));
         }
 
         // The client panics if a host is not a valid TLS name.
@@ -67,12 +66,11 @@ impl TlsSettings {
         let certificates = self.0.certificates().await;
         if let Some(flaw) = certificates.identity_flaw() {
             let error =
-                invalid(format!("the client certificate {flaw}, which ZooKeeper's client cannot use"));
+                invalid(format!("the client certificate {flaw}, which the ZooKeeper client cannot use"));
             return Err(error.with_remedy(BackendErrorKind::InvalidConfig, flaw.remedy()));
         }
 
-        let refused =
-            |error| invalid(format!("the settings of TLS cannot be used: {error}")).with_source(error);
+        let refused = |error| invalid(format!("the TLS settings cannot be used: {error}")).with_source(error);
         convert(&certificates).map_err(refused)
     }
 

@@ -32,7 +32,7 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
         for report in reports.iter_mut().filter(|report| is_standalone(report)) {
             report.findings.push(Finding::new(
                 Severity::Problem,
-                "the server runs standalone beside an ensemble, so each would grant the same lock",
+                "the server runs standalone alongside an ensemble, so each would grant the same lock",
                 "restart it with the ensemble's configuration, or remove it from the URL",
             ));
         }
@@ -141,27 +141,27 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
     if let Some(version) = version
         && is_too_old(version)
     {
-        let what = format!("version {version} is too old, and is refused");
+        let what = format!("version {version} is too old to be supported");
         report.findings.push(Finding::new(Severity::Problem, what, UNFIT_REMEDY));
     } else if field("ClickHouse Keeper version").is_some() {
-        let what = "the server is ClickHouse Keeper, which does not keep ZooKeeper's guarantees for sessions";
+        let what = "the server is ClickHouse Keeper, which does not provide ZooKeeper's session guarantees";
         report.findings.push(Finding::new(Severity::Problem, what, UNFIT_REMEDY));
     } else if response.contains("not currently serving requests") {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "the server serves no requests: it is starting, or belongs to no majority",
+            "the server is not serving requests: it is starting up or is not part of a majority",
             "if this continues, restore a majority of the servers and the network between them",
         ));
     } else if report.role.as_deref() == Some("read-only") {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "the server is read-only, because it belongs to no majority",
+            "the server is read-only because it is not part of a majority",
             "restore a majority of the servers and the network between them",
         ));
     } else if response.is_empty() {
         report.findings.push(Finding::new(
             Severity::Problem,
-            "the server closes the connection without an answer",
+            "the server closed the connection without responding",
             "check which program listens on this port; ZooKeeper does this when a host exceeds maxClientCnxns connections",
         ));
     } else if report.version.is_none() {
@@ -198,7 +198,8 @@ fn version_warning(report: &ServerReport) -> Option<Finding> {
     Some(Finding::new(
         Severity::Warning,
         format!(
-            "version {version} has known bugs that can lose writes in a leader change, and give a lock two holders"
+            "version {version} has known bugs that can lose writes during a leader change and give \
+             a lock two holders"
         ),
         "upgrade the ensemble to 3.9.4 or later; no version is immune, so also monitor the servers for digest mismatches",
     ))

@@ -14,7 +14,7 @@ use crate::connection::tls::TlsSettings;
 const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 
 #[cfg(feature = "tls")]
-const WHAT: &str = "check of a server";
+const WHAT: &str = "checking a server";
 
 /// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
 pub(crate) async fn answers(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
@@ -66,7 +66,7 @@ impl ServerProbe {
 }
 
 pub(super) fn no_response_error(why: impl fmt::Display) -> BackendError {
-    BackendError::new(BackendErrorKind::Unavailable, format!("the server does not answer: {why}"))
+    BackendError::new(BackendErrorKind::Unavailable, format!("the server did not respond: {why}"))
 }
 
 async fn exchange(mut stream: impl AsyncRead + AsyncWrite + Unpin, command: &str) -> io::Result<String> {

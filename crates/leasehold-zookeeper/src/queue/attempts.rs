@@ -153,8 +153,8 @@ impl AttemptTable {
         };
         if state.bytes + record.bytes() + reserved > MAX_PATH_BYTES {
             let message = format!(
-                "the session has {} entries, and the paths of all entries of a session may have {} KiB; \
-                 take further locks in another session, by coordinator.to_builder().connect()",
+                "the session has {} entries, and their paths are limited to {} KiB in total; \
+                 to take more locks, open another session with coordinator.to_builder().connect()",
                 state.records.len(),
                 MAX_PATH_BYTES / 1024
             );

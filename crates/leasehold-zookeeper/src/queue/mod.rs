@@ -290,7 +290,7 @@ fn as_entry(name: &NodeName, value: Vec<u8>, stat: &Stat) -> Entry {
 #[async_trait]
 impl Queue for ZooKeeperQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        const WHAT: &str = "entering the queue";
+        const WHAT: &str = "creating an entry";
         BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
         let request = self.connection.request(WHAT)?;
 
@@ -339,7 +339,7 @@ impl Queue for ZooKeeperQueue {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
-        let request = self.connection.request("leaving the queue")?;
+        let request = self.connection.request("removing an entry")?;
         // Do this first, so no concurrent enqueue can create the entry afterwards.
         self.connection.attempts.mark_withdrawn(attempt);
 
@@ -347,7 +347,7 @@ impl Queue for ZooKeeperQueue {
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        const WHAT: &str = "changing an entry";
+        const WHAT: &str = "updating an entry";
         BackendError::check_size(WHAT, &change.value, MAX_VALUE_BYTES)?;
         let request = self.connection.request(WHAT)?;
         request.run(update_entry::update_entry(self, &request, &change)).await
@@ -364,7 +364,7 @@ impl Queue for ZooKeeperQueue {
     }
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
-        let request = self.connection.request("reading the queue")?;
+        let request = self.connection.request("listing entries")?;
         self.record_versions(request.run(self.entries_within(&request))).await
     }
 

@@ -26,7 +26,7 @@ pub(crate) async fn update_entry(
     let layout = queue.directory.layout;
     if !layout.supports_entry_updates() {
         let message = format!(
-            "in {} an entry keeps its value: after a change, waiters would miss its deletion",
+            "an entry's value cannot be changed in {}, because waiters would then miss its deletion",
             layout.display_name()
         );
         return Err(BackendError::new(BackendErrorKind::Unsupported, message));
@@ -75,7 +75,7 @@ async fn update_node(
     let layout = queue.directory.layout;
     let changes_mode = name.mode != change.mode;
     if changes_mode && layout != Layout::Native {
-        let message = format!("in {} an entry keeps its mode", layout.display_name());
+        let message = format!("an entry's mode cannot be changed in {}", layout.display_name());
         return Err(BackendError::new(BackendErrorKind::Unsupported, message));
     }
 

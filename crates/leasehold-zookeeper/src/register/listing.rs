@@ -25,7 +25,7 @@ pub(crate) async fn list(
     after: &str,
     count: usize,
 ) -> Result<Vec<KeyPath>, BackendError> {
-    let request = connection.request("listing the registers")?;
+    let request = connection.request("listing registers")?;
     let directory = kind_directory(namespace.as_str(), kind.segment());
     let listing = RegisterListing { request: &request, directory, namespace, kind, prefix, after };
 

@@ -124,7 +124,7 @@ impl Session for ZooKeeperSession {
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let directory = format!("/{}", KeyPath::prefix(&self.namespace, kind).trim_end_matches('/'));
-        let request = self.connection.request("listing the queues")?;
+        let request = self.connection.request("listing queues")?;
         request.run(self.queues_within(&request, &directory, kind, prefix)).await
     }
 

@@ -36,7 +36,7 @@ impl Setup {
             let read = client.get_data(&format).await;
             if matches!(read, Err(Error::NoNode | Error::NoAuth)) {
                 let remedy = format!(
-                    "check the password, or give this user the right read on {}",
+                    "check the password, or give this user read permission on {}",
                     full_path(client, &nearest.path)
                 );
                 return Err(
@@ -125,12 +125,12 @@ fn probe_error(error: Error) -> BackendError {
     let (kind, message) = match error {
         Error::Unimplemented => (
             BackendErrorKind::Unsupported,
-            "the server is too old: it does not know the request getEphemerals",
+            "the server is too old: it does not support the getEphemerals request",
         ),
         // A real server can fail at this moment too, so the caller tries again.
         Error::ConnectionLoss | Error::Custom(_) | Error::UnexpectedError(_) => (
             BackendErrorKind::Unavailable,
-            "the server opens a session, but drops the request getEphemerals, as ClickHouse Keeper does",
+            "the server opened a session but dropped the getEphemerals request, as ClickHouse Keeper does",
         ),
         error => return open_error(error),
     };
@@ -159,7 +159,7 @@ async fn create_namespace(
                 let above = full_path(client, &nearest.path);
                 let path = full_path(client, &path);
                 let remedy = format!(
-                    "the user needs all rights at {path}, or the right to create nodes below {above}"
+                    "the user needs all permissions on {path}, or permission to create nodes below {above}"
                 );
                 return Err(open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy));
             }
@@ -195,8 +195,8 @@ async fn create_session_node(
     };
 
     let remedy = format!(
-        "this user needs the right to create nodes below {}; if leasehold created them for another user or password, \
-         that user can share them with the URL option share",
+        "this user needs permission to create nodes below {}; if leasehold created them for another user \
+         or password, that user can share them with the share URL option",
         full_path(client, &format!("/{}", namespace.as_str()))
     );
     Err(open_error(error).with_remedy(BackendErrorKind::PermissionDenied, &remedy))

@@ -20,7 +20,7 @@ async fn refused_connection_is_reported() {
     let options = options(&namespace());
     let error = backend.open_session(options.clone()).await.map(|_| ()).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
-    assert!(error.to_string().contains("127.0.0.1:1,127.0.0.1:2: the server does not answer"), "{error}");
+    assert!(error.to_string().contains("127.0.0.1:1,127.0.0.1:2: the server did not respond"), "{error}");
     assert!(began.elapsed() < options.connect_timeout, "fails before the timeout");
 }
 

@@ -25,7 +25,7 @@ async fn time_of(server: &ZooKeeperServer) -> i64 {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn clock_jumps_do_not_affect_expiry() {
     let clock = WallClock::start();
     let server = ZooKeeperServer::start(ServerOptions::default().wall_clock(&clock)).await;

@@ -155,7 +155,7 @@ async fn dropped_at_every_poll() {
 
 /// A thousand waiters on one connection are handed the lock in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_thousand_waiters() {
     let _cited = record_behaviours("zookeeper", &[71]);
     const WAITERS: usize = 1_000;

@@ -164,7 +164,7 @@ async fn a_changed_and_then_removed_waiter_is_not_first() {
 
 /// Step 3. The waiter is removed, a third client enqueues, and the holder releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
@@ -304,7 +304,7 @@ async fn the_attack_removes_a_waiter_but_never_the_next_holder() {
 
 /// All steps. Waiters give up and are removed, while connections break and leaders die.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn an_ensemble_under_attack_has_one_holder() {
     let cluster = ZooKeeperCluster::start(evidence::server_options()).await;
     let ns = namespace();

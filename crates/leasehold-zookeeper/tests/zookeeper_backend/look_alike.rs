@@ -20,7 +20,7 @@ async fn a_server_that_drops_an_unknown_request_gets_no_session() {
     }
 
     // On a busy machine, a connection can fail earlier.
-    let explained = errors.iter().find(|error| error.message().contains("drops the request getEphemerals"));
+    let explained = errors.iter().find(|error| error.message().contains("dropped the getEphemerals request"));
     let remedy = explained.and_then(|error| error.remedy());
     assert_eq!(remedy, Some("use Apache ZooKeeper 3.6.4 or later"), "{errors:?}");
 }

@@ -27,7 +27,7 @@ async fn take(coordinator: &Coordinator, count: usize) -> Vec<Result<MutexGuard,
 
 /// On reconnect, the client sends at most 128 KiB of watched paths.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let coordinator = connect(&server).await;
@@ -54,7 +54,7 @@ async fn a_session_with_many_locks_outlives_a_restart_of_the_server() {
 
 /// A server cannot restart if its log records the end of a session with too many entries.
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_harm() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let coordinator = connect(&server).await;

@@ -68,7 +68,7 @@ async fn a_known_version_needs_a_single_transaction() {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn a_page_of_records_reads_few_shards() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;

@@ -34,7 +34,7 @@ fn a_backend_that_was_not_compiled_in_names_its_feature() {
         if !enabled {
             let error = fails(url);
             assert_eq!(error.kind(), ErrorKind::FeatureNotEnabled, "{url}");
-            assert!(error.to_string().contains(&format!("feature {feature:?}")), "{error}");
+            assert!(error.to_string().contains(&format!("{feature:?} feature")), "{error}");
         }
     }
 }

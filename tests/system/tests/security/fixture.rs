@@ -165,7 +165,7 @@ impl CertificateFiles {
             (flawed(Flaw::NotYetValid), self.ca_option(), "not valid yet", TlsErrorKind::NotYetValid),
             (flawed(Flaw::OnlyCommonName), self.ca_option(), "-ext san=dns:", TlsErrorKind::HostnameMismatch),
             (flawed(Flaw::Authority), self.ca_option(), "CA:FALSE", TlsErrorKind::UnusableCertificate),
-            (version_1, self.ca_option(), "X.509 version 1; issue", TlsErrorKind::UnusableCertificate),
+            (version_1, self.ca_option(), "X.509 version 1; reissue", TlsErrorKind::UnusableCertificate),
         ]
     }
 

@@ -43,7 +43,7 @@ async fn a_password_comes_from_a_file_or_the_environment() {
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
         ("password_env=LEASEHOLD_TEST_NO_SUCH", "LEASEHOLD_TEST_NO_SUCH"),
-        ("password_file=/x&password_env=Y", "exclude each other"),
+        ("password_file=/x&password_env=Y", "mutually exclusive"),
     ] {
         let error = leasehold::builder(format!("redis://app@a?{options}")).map(drop).unwrap_err();
         assert_error(&error, ErrorKind::InvalidConfig, named);

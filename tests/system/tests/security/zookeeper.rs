@@ -118,7 +118,7 @@ async fn a_digest_user_has_its_nodes_to_itself() {
 
     // A different password, or no login, counts as a different user.
     for stranger in ["app:wrong-hunter2@", "eve:eve-hunter2@", ""] {
-        assert_refused(&url(stranger, "team/prod"), ErrorKind::PermissionDenied, "does not permit").await;
+        assert_refused(&url(stranger, "team/prod"), ErrorKind::PermissionDenied, "denied permission").await;
     }
 
     let queue = "/team/prod/locks/a";
@@ -223,7 +223,7 @@ async fn sasl_users() {
     for wrong in
         [url("app:wrong-hunter2@"), url("nobody:nobody-hunter2@"), plain(""), plain("app:app-hunter2@")]
     {
-        assert_refused(&wrong, ErrorKind::Unauthenticated, "does not accept the credentials").await;
+        assert_refused(&wrong, ErrorKind::Unauthenticated, "rejected the credentials").await;
     }
 
     let app = Client::connector()
@@ -240,7 +240,7 @@ async fn sasl_users() {
     let coordinator = connect(&ours).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
     assert!(assert_owned_by(&app, "/prod", "sasl", "app").await >= 5);
-    assert_refused(&url("eve:eve-hunter2@"), ErrorKind::PermissionDenied, "does not permit").await;
+    assert_refused(&url("eve:eve-hunter2@"), ErrorKind::PermissionDenied, "denied permission").await;
 
     // ZooKeeper 3.8 accepts an unknown name with the password of the last login, as a different
     // user. 3.9 refuses the name.
@@ -326,7 +326,7 @@ async fn each_client_certificate_is_a_separate_user() {
     assert_eq!(outside.list_children("/prod/locks/a").await.unwrap_err(), Error::NoAuth);
 
     let eve = url(&files.client_cert_options("eve", &files.authority.sign_client("eve")));
-    assert_refused(&eve, ErrorKind::PermissionDenied, "does not permit").await;
+    assert_refused(&eve, ErrorKind::PermissionDenied, "denied permission").await;
     assert!(held.is_held());
 
     // Clients with different certificates share nodes by naming each other in `share`.
@@ -358,8 +358,7 @@ async fn sasl_within_tls() {
         let at = server.tls_endpoint();
         format!("zookeepers://{user}@{at}/prod?tick=500ms&auth=sasl&{}", files.ca_option())
     };
-    assert_refused(&url("app:wrong-hunter2"), ErrorKind::Unauthenticated, "does not accept the credentials")
-        .await;
+    assert_refused(&url("app:wrong-hunter2"), ErrorKind::Unauthenticated, "rejected the credentials").await;
     let coordinator = connect(&url("app:app-hunter2")).await;
     coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     coordinator.shutdown(Duration::from_secs(5)).await.unwrap();

@@ -96,7 +96,8 @@ fn redis_rights(refusal: &str) -> &'static str {
     } else if refusal.contains("key") {
         "let this user use the keys ~{NAMESPACE}:*"
     } else {
-        "let this user run +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info; ACL LOG names the refused command"
+        "let this user run +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info; \
+         ACL LOG shows which command was denied"
     }
 }
 
@@ -105,16 +106,19 @@ fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
     use ErrorKind::{Indeterminate, PermissionDenied, Unavailable};
     match (kind, step) {
         (Unavailable, Step::Reach) => {
-            "check that a majority of the servers runs, the port is correct and reachable from here, and the URL matches the service's use of TLS"
+            "check that a majority of the servers are running, the port is correct and reachable from \
+             here, and the URL matches the service's use of TLS"
         }
         (Unavailable | Indeterminate, Step::OpenSecond) => {
             "the first session was opened, so check the connection limit of the servers and of any proxy"
         }
         (Unavailable | Indeterminate, _) => {
-            "a server responds, but does not serve the request in time: check for paused writes, a slow disk, or a cluster without a majority"
+            "a server is responding but did not complete the request in time; check for paused \
+             writes, a slow disk, or a cluster without a majority"
         }
         (ErrorKind::Untrusted, _) => {
-            "check the trusted authorities (tls_ca) and the server's certificate: its hosts, dates and issuer, and whether it may be used as a server certificate"
+            "check the trusted authorities (tls_ca) and the server's certificate: its hosts, dates \
+             and issuer, and whether it may be used as a server certificate"
         }
         (ErrorKind::Unauthenticated, _) => {
             "check the user, the password and the client certificate in the URL"
@@ -125,11 +129,12 @@ fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
             "let this user watch the locks of the namespace, and send and receive their notifications"
         }
         (PermissionDenied, Step::Release) => "let this user delete the locks of the namespace",
-        (PermissionDenied, _) => "give this user the refused right for the whole namespace",
-        (ErrorKind::TooLarge, _) => "raise the service's limit for the size of a request",
+        (PermissionDenied, _) => "grant this user the missing permission for the whole namespace",
+        (ErrorKind::TooLarge, _) => "raise the service's request size limit",
         (ErrorKind::Unsupported, _) => "enable the missing operation on the servers, or upgrade them",
         (ErrorKind::Lost, _) => {
-            "use a longer TTL, let this user renew sessions, and keep foreign programs from deleting in the namespace"
+            "use a longer TTL, let this user renew sessions, and keep other programs from deleting \
+             data in the namespace"
         }
         (ErrorKind::InvalidConfig, _) => "correct the URL or the options",
         _ => "",
@@ -140,13 +145,16 @@ fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
 pub(super) fn notification_remedy(backend: &str) -> &'static str {
     match backend {
         "redis" => {
-            "let PUBLISH and SUBSCRIBE work: check rename-command, the user's channels, and any proxy before the server"
+            "make sure PUBLISH and SUBSCRIBE work: check rename-command, the user's channels, and any \
+             proxy in front of the server"
         }
         "postgres" => {
-            "let LISTEN and NOTIFY work: connect directly, or make the proxy forward notifications at once"
+            "make sure LISTEN and NOTIFY work: connect directly, or make the proxy forward \
+             notifications immediately"
         }
         _ => {
-            "let watches work: connect to the servers directly, or make the proxy forward their events at once"
+            "make sure watches work: connect to the servers directly, or make the proxy forward their \
+             events immediately"
         }
     }
 }

@@ -63,8 +63,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let exit = checked?;
 
     if !is_clean {
-        let what = "the service has not confirmed the removal of the trial's lock";
-        let remedy = "wait until its session has expired; the lock blocks no application";
+        let what = "the service did not confirm that the test lock was removed";
+        let remedy = "wait for its session to expire; the lock does not block any application";
         findings.report("cleanup", &Finding::new(Severity::Warning, what, remedy))?;
     }
     Ok(exit)
@@ -128,7 +128,7 @@ async fn run_checks(
         }
         Err(failure) => return report_failure(failure, findings),
     }
-    findings.report_ok("cleanup", "the trial's lock is removed")?;
+    findings.report_ok("cleanup", "the test lock was removed")?;
 
     let has_problem = findings.worst == Some(Severity::Problem);
     if has_problem { Ok(Exit::Status(SOFTWARE)) } else { Ok(Exit::SUCCESS) }
@@ -200,7 +200,7 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
 
     if !promises.safe_deadline {
         let what =
-            "a jump of the servers' clock or a loss of their data can give a lock away while it is held";
+            "a clock jump or data loss on the servers can cause a lock to be granted while it is still held";
         findings.report("promises", &Finding::new(Severity::Note, what, remedy))?;
     }
 
@@ -229,7 +229,7 @@ fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), 
 
     let what = format!("the service grants a TTL of {granted:?} instead of the requested {requested:?}");
     let remedy = match status.backend {
-        "zookeeper" => "for a faster takeover, lower minSessionTimeout (by default 2 ticks) on the servers",
+        "zookeeper" => "for a faster takeover, lower minSessionTimeout (2 ticks by default) on the servers",
         _ => "request the granted TTL; etcd grants whole seconds, and at least 1.5 election timeouts",
     };
     findings.report("ttl", &Finding::new(Severity::Note, what, remedy))
@@ -256,7 +256,7 @@ fn report_ensemble_ttl(
         return Ok(());
     }
 
-    let what = format!("with a TTL of {granted:?}, the death of the leader's machine can cost every lock");
+    let what = format!("with a TTL of {granted:?}, every lock may be lost if the leader's machine dies");
     let remedy =
         format!("use a TTL of three times syncLimit × tickTime, which is {needed:?} with the usual settings");
     findings.report("ttl", &Finding::new(Severity::Warning, what, remedy))
@@ -273,7 +273,8 @@ fn report_latency(times: &[Duration], ttl: Duration, findings: &mut Findings) ->
     );
 
     if worst > ttl / 3 {
-        let remedy = "such a slow renewal can lose locks; use a longer TTL, faster disks or a nearer service";
+        let remedy =
+            "locks may be lost if renewals are this slow; use a longer TTL, faster disks or a closer service";
         findings.report("lock", &Finding::new(Severity::Warning, what, remedy))
     } else {
         findings.report_ok("lock", &what)

@@ -94,7 +94,8 @@ impl Trial {
         release(guard).await?;
         let Ok(granted) = timeout(limit, granted).await else {
             let cause = format!(
-                "no notification came within {:?} of the release, so each handoff takes up to a third of the TTL",
+                "no notification arrived within {:?} of the release, so each handoff takes up to a \
+                 third of the TTL",
                 rounded(limit)
             );
             return Err(Step::Handoff.problem(&cause, notification_remedy(self.holder.backend_name())));
@@ -134,8 +135,8 @@ impl Trial {
 
             if begun.elapsed() / 2 > self.request_timeout {
                 return Err(Step::Wait.problem(
-                    "the entry of the second session does not appear in the queue",
-                    "list only writable servers of a single cluster in the URL",
+                    "the second session's entry did not appear in the queue",
+                    "list only writable servers from a single cluster in the URL",
                 ));
             }
             sleep(POLL_INTERVAL).await;
@@ -154,7 +155,7 @@ async fn explain_early_grant(guard: MutexGuard) -> Failure {
         Err(lost) if lost.kind() == ErrorKind::Lost => Step::Handoff.failed(lost),
         _ => Step::Wait.problem(
             "a second session got the lock before the release",
-            "list only servers of a single cluster in the URL, or behind its host name",
+            "make sure all servers in the URL, or behind its host name, belong to a single cluster",
         ),
     }
 }

@@ -76,7 +76,7 @@ pub(super) struct PolledQueue(pub(super) Arc<ReplicaTask<QueuePoller>>);
 #[async_trait]
 impl Queue for PolledQueue {
     async fn enqueue(&self, _: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        Err(BackendError::read_only("creation of an entry"))
+        Err(BackendError::read_only("creating an entry"))
     }
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
@@ -99,11 +99,11 @@ impl Queue for PolledQueue {
     }
 
     async fn withdraw(&self, _: AttemptId, _: EnqueueStatus) -> Result<WithdrawOutcome, BackendError> {
-        Err(BackendError::read_only("removal of an entry"))
+        Err(BackendError::read_only("removing an entry"))
     }
 
     async fn update_entry(&self, _: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        Err(BackendError::read_only("change of an entry"))
+        Err(BackendError::read_only("updating an entry"))
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {

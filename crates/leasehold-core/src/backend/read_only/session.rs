@@ -165,7 +165,7 @@ impl Session for ReadOnlySession {
     }
 
     async fn write(&self, _: &KeyPath, _: RegisterWrite) -> Result<RegisterWriteOutcome, BackendError> {
-        Err(BackendError::read_only("write of a register"))
+        Err(BackendError::read_only("writing a register"))
     }
 
     fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
@@ -173,7 +173,7 @@ impl Session for ReadOnlySession {
     }
 
     async fn delete(&self, _: &KeyPath, _: u64) -> Result<DeleteOutcome, BackendError> {
-        Err(BackendError::read_only("deletion of a register"))
+        Err(BackendError::read_only("deleting a register"))
     }
 
     async fn registers(
@@ -189,7 +189,7 @@ impl Session for ReadOnlySession {
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         loop {
             sleep(POLL_INTERVAL).await;
-            self.liveness.check_alive("wait for a register")?;
+            self.liveness.check_alive("waiting for a register")?;
 
             let version = match self.reader.read(register).await {
                 Ok(stored) => stored.map_or(0, |stored| stored.version),

@@ -81,7 +81,7 @@ impl<S: Store> StoreQueue<S> {
 #[async_trait]
 impl<S: Store> Queue for StoreQueue<S> {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        const WHAT: &str = "creation of an entry";
+        const WHAT: &str = "creating an entry";
         self.session.check_change(WHAT, &entry.value)?;
 
         let reply = self.session.store.enqueue(&self.path, &entry).await;
@@ -115,7 +115,7 @@ impl<S: Store> Queue for StoreQueue<S> {
 
         let Ok(visited) = timeout(limit, task.handle().visit_contenders(visit)).await else {
             let server = &self.session.server;
-            let message = format!("read of a queue: {server} did not return the queue within {limit:?}");
+            let message = format!("reading a queue: {server} did not return the queue within {limit:?}");
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));
         };
         visited
@@ -145,7 +145,7 @@ impl<S: Store> Queue for StoreQueue<S> {
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
-        const WHAT: &str = "change of an entry";
+        const WHAT: &str = "updating an entry";
         self.session.check_change(WHAT, &change.value)?;
 
         let reply = self.session.store.update_entry(&self.path, &change).await;

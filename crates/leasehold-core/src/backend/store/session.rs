@@ -270,7 +270,7 @@ impl<S: Store> Session for StoreSession<S> {
         register: &KeyPath,
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError> {
-        self.state.check_change("write of a register", &write.value)?;
+        self.state.check_change("writing a register", &write.value)?;
 
         let reply = self.state.store.write(register, write).await;
         self.state.note_end(reply)
@@ -282,7 +282,7 @@ impl<S: Store> Session for StoreSession<S> {
 
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError> {
         check_deletable(register)?;
-        self.state.liveness.check_alive("deletion of a register")?;
+        self.state.liveness.check_alive("deleting a register")?;
 
         let reply = self.state.store.delete(register, version).await;
         self.state.note_end(reply)

@@ -77,8 +77,8 @@ impl KeyHandle {
         let condition = RegisterCondition::new(register.clone(), check, freshness, Checks::UntilAccepted);
         match self.wait_for(operation, condition).await? {
             Verdict::Accepted(output) => Ok(output),
-            // Only a single check is rejected.
-            Verdict::Rejected => Err(self.error(ErrorKind::Closed, operation, "the wait was given up")),
+            // Only `Checks::Single` can produce this verdict.
+            Verdict::Rejected => Err(self.error(ErrorKind::Closed, operation, "gave up waiting")),
         }
     }
 

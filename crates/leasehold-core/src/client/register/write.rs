@@ -137,7 +137,7 @@ impl KeyHandle {
         self.error(
             ErrorKind::Corrupt,
             operation,
-            "the register holds something that was not written by this recipe; delete it to start afresh",
+            "the register contains data that was not written by this recipe; delete it to start afresh",
         )
     }
 
@@ -394,7 +394,7 @@ impl KeyHandle {
             UpdateOutcome::TimedOut => Err(self.error(
                 ErrorKind::Unavailable,
                 operation,
-                "every try conflicted with a concurrent write",
+                "every attempt conflicted with a concurrent write",
             )),
         }
     }
@@ -425,7 +425,7 @@ impl KeyHandle {
 
     pub(crate) fn random_nonce(&self, operation: &'static str) -> Result<u64, Error> {
         self.coordinator().engine().random_source.next_u64().map_err(|error| {
-            self.error(ErrorKind::Unavailable, operation, "the operating system has no random numbers")
+            self.error(ErrorKind::Unavailable, operation, "the system's random number generator failed")
                 .with_source(error)
         })
     }

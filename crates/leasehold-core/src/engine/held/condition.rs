@@ -48,7 +48,7 @@ impl Held {
             return Err(self.no_condition_error("the turns of a cohort share an entry; use a mutex"));
         }
         if matches!(entry.mode, Mode::Permits { .. }) {
-            let detail = "the entry of a permit changes while it is held; use a mutex";
+            let detail = "a permit's entry changes while it is held; use a mutex";
             return Err(self.no_condition_error(detail));
         }
 

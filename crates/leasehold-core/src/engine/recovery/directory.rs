@@ -119,7 +119,7 @@ impl Directory {
             BackendError::new(kind, format!("recovery_dir {path:?}: {cause}")).with_remedy(kind, remedy)
         };
         let failed =
-            |error: io::Error| refused(error.to_string(), "name a directory that this user can write");
+            |error: io::Error| refused(error.to_string(), "use a directory that this user can write to");
 
         let path = std::path::absolute(path).map_err(failed)?;
         DirBuilder::new().recursive(true).mode(0o700).create(&path).map_err(failed)?;
@@ -130,11 +130,11 @@ impl Directory {
         let can_others_write = metadata.mode() & WRITABLE_BY_OTHERS != 0;
         if metadata.uid() != geteuid().as_raw() && !can_others_write {
             let cause = format!("the directory belongs to another user (uid {})", metadata.uid());
-            return Err(refused(cause, "give each user its own directory"));
+            return Err(refused(cause, "give each user their own directory"));
         }
         if can_others_write {
-            let cause = "other users can write the directory, and could so free a held lock".to_owned();
-            return Err(refused(cause, "name a new subdirectory, which is created for this user alone"));
+            let cause = "other users can write to the directory, so they could free a held lock".to_owned();
+            return Err(refused(cause, "specify a new subdirectory, which will be private to this user"));
         }
         if let Some(name) = file_lock::remote_file_system(&path).map_err(failed)? {
             let cause = format!("the file system ({name}) may be shared with another machine");

@@ -105,8 +105,9 @@ impl Recovery {
             return None;
         }
 
-        let what = "the recovery directory is full, so a crash of this process costs a TTL";
-        Some(Finding::new(Severity::Warning, what, "free some space, and restart"))
+        let what = "the recovery directory is full, so locks will stay held for a TTL if this \
+                    process crashes";
+        Some(Finding::new(Severity::Warning, what, "free some space and restart"))
     }
 
     /// Deletes the lock file. For a coordinator without entries, which will create none.

@@ -268,7 +268,7 @@ impl DoubleBarrier {
             return Ok(());
         }
 
-        let detail = "the double barrier has parties; delete it after all have left";
+        let detail = "the double barrier is still in use; delete it after all parties have left";
         Err(self.key.error(ErrorKind::InUse, operation, detail))
     }
 

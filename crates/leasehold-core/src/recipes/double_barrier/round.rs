@@ -58,7 +58,7 @@ impl Round {
         match register {
             None => Ok(Self::default()),
             Some(register) => Self::decode(&register.value).ok_or_else(|| {
-                let message = "the register of the double barrier has an invalid value";
+                let message = "the double barrier's register has an invalid value";
                 BackendError::new(BackendErrorKind::Corrupt, message)
             }),
         }

@@ -270,14 +270,14 @@ impl MultiLock {
             Err(error.with_member(member.label))
         };
         if let Some(pair) = order.windows(2).find(|pair| pair[0].sort_key() == pair[1].sort_key()) {
-            return twice(&pair[0], "the lock is named twice");
+            return twice(&pair[0], "the lock is listed twice");
         }
 
         let mut labels = HashMap::with_capacity(order.len());
         for member in &order {
             let other_label = labels.insert(member.identity(), member.label);
             if let Some(other) = other_label {
-                return twice(member, &format!("the lock is named twice, also as member {other:?}"));
+                return twice(member, &format!("the lock is listed twice, also as member {other:?}"));
             }
         }
         Ok(order)

@@ -138,7 +138,7 @@ impl Once {
         };
         if is_running {
             let detail =
-                format!("{} is running; wait for its end, or ask the runner to release", self.subject());
+                format!("{} is running; wait for it to finish, or request its release", self.subject());
             return Err(self.key.error(ErrorKind::InUse, OPERATION, &detail));
         }
 

@@ -421,7 +421,7 @@ impl Once {
     fn decode(&self, operation: &'static str, value: &Bytes) -> Result<Record, Error> {
         Record::decode(value).ok_or_else(|| {
             let detail = format!(
-                "the record of {} is damaged; delete the record (`leasehold forget`) to run the work again",
+                "the record of {} is damaged; delete it (`leasehold forget`) to run the job again",
                 self.subject()
             );
             self.key.error(ErrorKind::Corrupt, operation, &detail)

@@ -77,7 +77,8 @@ impl Once {
         };
         if result.len() > Self::MAX_RESULT_BYTES {
             let detail = format!(
-                "the result has {} bytes, the limit is {}; store the data elsewhere and return its location",
+                "the result is {} bytes, but the limit is {}; store the data elsewhere and return its \
+                 location",
                 result.len(),
                 Self::MAX_RESULT_BYTES
             );
@@ -187,7 +188,7 @@ where
     match run_work(held, work).await {
         Ending::Returned(result) => {
             if result.is_err() {
-                report_error(engine, held, "the job has returned an error to its caller".to_owned());
+                report_error(engine, held, "the job returned an error to its caller".to_owned());
             }
             Ok(result)
         }

@@ -340,7 +340,7 @@ impl<'a> QuorumAcquire<'a> {
 
         let members = self.lock.members.len();
         let mut detail =
-            format!("{answered} of {members} members answered, {} are needed", self.lock.majority());
+            format!("{answered} of {members} members answered, but {} are needed", self.lock.majority());
         let mut source = None;
         for (response, member) in self.responses.iter().zip(&*self.lock.members) {
             match response {

@@ -201,7 +201,7 @@ impl QuorumLock {
         };
         if members.len() < MIN_MEMBERS {
             let count = members.len();
-            return refused(format!("{count} members tolerate no failure; use at least {MIN_MEMBERS}"));
+            return refused(format!("a quorum lock needs at least {MIN_MEMBERS} members, but got {count}"));
         }
 
         members.sort_by(|a, b| a.label.cmp(&b.label));

@@ -99,7 +99,7 @@ pub struct Register<T = Bytes> {
 
 /// The outcome of an [update](Register::update).
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[must_use = "an update may have ended without a write"]
+#[must_use = "the update may not have written anything"]
 pub enum Updated<T = Bytes> {
     /// The closure's value was written.
     Written(VersionedValue<T>),
@@ -523,7 +523,7 @@ impl<T> Register<T> {
             }
             UpdateOutcome::Written(_, None) | UpdateOutcome::Kept(_) => Ok(Updated::Declined),
             UpdateOutcome::TimedOut => {
-                let detail = "each try until the timeout conflicted with another writer";
+                let detail = "every attempt before the timeout conflicted with another writer";
                 Err(self.key.error(ErrorKind::Conflict, operation, detail))
             }
         }
@@ -555,7 +555,8 @@ impl<T> Register<T> {
 
         let value = (self.decode)(value).map_err(|error| {
             let expected = std::any::type_name::<T>();
-            let detail = format!("the value is not a valid {expected}; use the writer's type, or overwrite");
+            let detail =
+                format!("the value is not a valid {expected}; use the writer's type or overwrite it");
             self.key.error(ErrorKind::Corrupt, operation, &detail).with_source(error)
         })?;
         Ok(Some(VersionedValue { value, version }))

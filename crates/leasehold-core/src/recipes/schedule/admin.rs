@@ -173,7 +173,7 @@ impl Admin {
             let Some(timetable) = Timetable::parse(&state.timetable) else {
                 let detail = format!(
                     "nothing was changed, because this process cannot read the timetable {:?}; it needs \
-                     the package tzdata, and leasehold's feature cron",
+                     the tzdata package and leasehold's cron feature",
                     state.timetable
                 );
                 return Err(register.error(ErrorKind::InvalidConfig, OPERATION, &detail));
@@ -214,7 +214,7 @@ impl Admin {
 
             let replicas = self.contenders(Recipe::Schedule, name).await?;
             if !replicas.is_empty() {
-                let detail = "the schedule has living replicas; stop them first, or pause the schedule";
+                let detail = "the schedule has live replicas; stop them first, or pause it instead";
                 return Err(register.error(ErrorKind::InUse, OPERATION, detail));
             }
             Ok(())

@@ -36,7 +36,7 @@ impl CronRule {
 
         if rule.after(SystemTime::now().into()).is_none() {
             return Err(invalid(format!(
-                "the expression {expression:?} names a date that never comes; check the day of the month"
+                "the expression {expression:?} never matches any date; check the day of the month"
             )));
         }
         Ok(rule)
@@ -55,7 +55,7 @@ impl CronRule {
         if has_numbered_weekday(weekday) {
             return Err(invalid(format!(
                 "the weekday {weekday:?} of {expression:?} is ambiguous with six fields, because Sunday is 1 \
-                 in Quartz and 0 in a crontab; write names, such as MON-FRI"
+                 in Quartz and 0 in a crontab; use names such as MON-FRI"
             )));
         }
 
@@ -64,7 +64,7 @@ impl CronRule {
             return Err(invalid(format!(
                 "the day of the month and the weekday of {expression:?} are ambiguous with six fields; write \
                  +{weekday} if both must match, a weekday such as SAT#1 for the first Saturday, or five \
-                 fields for the rule of a crontab"
+                 fields to get crontab behaviour"
             )));
         }
         Ok(())
@@ -131,7 +131,7 @@ fn has_numbered_weekday(field: &str) -> bool {
 fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
     let expression = fields.join(" ");
     if expression.len() > MAX_EXPRESSION_BYTES {
-        return Err(invalid(format!("the expression may have at most {MAX_EXPRESSION_BYTES} bytes")));
+        return Err(invalid(format!("the expression must not exceed {MAX_EXPRESSION_BYTES} bytes")));
     }
 
     let is_nickname = matches!(fields, [word] if word.starts_with('@'));
@@ -149,8 +149,8 @@ fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
     }
 
     parse(fields).map_err(|error| match find_wrong_field(fields) {
-        Some((name, text)) => invalid(format!("the {name} {text:?} of {expression:?} is wrong: {error}")),
-        None => invalid(format!("the expression {expression:?} is wrong: {error}")),
+        Some((name, text)) => invalid(format!("the {name} {text:?} in {expression:?} is invalid: {error}")),
+        None => invalid(format!("the expression {expression:?} is invalid: {error}")),
     })
 }
 
@@ -176,7 +176,7 @@ fn find_zone(database: &TimeZoneDatabase, name: &str) -> Result<TimeZone, Error>
         Ok(zone) if !zone.is_unknown() => Ok(zone),
         _ if database.is_definitively_empty() => {
             let detail = format!(
-                "the zone {name:?} needs a time zone database; install the package tzdata, or set TZDIR"
+                "the zone {name:?} needs a time zone database; install the tzdata package or set TZDIR"
             );
             Err(Error::new(ErrorKind::InvalidConfig, "timetable", detail))
         }
@@ -267,10 +267,10 @@ mod tests {
     #[test]
     fn an_ambiguous_expression_is_refused_unless_it_is_stored() {
         for (expression, remedy) in [
-            ("0 0 9 ? * 2-6", "write names"),
-            ("0 0 9 * * MON,3", "write names"),
-            ("0 0 9 ? * 6#3", "write names"),
-            ("0 0 9 ? * 6L", "write names"),
+            ("0 0 9 ? * 2-6", "use names"),
+            ("0 0 9 * * MON,3", "use names"),
+            ("0 0 9 ? * 6#3", "use names"),
+            ("0 0 9 ? * 6L", "use names"),
             ("0 0 8 1-7 * SAT", "write +SAT"),
         ] {
             let error = Timetable::cron(expression, "UTC").unwrap_err();
@@ -343,7 +343,7 @@ mod tests {
             ("", "UTC", "needs 5 fields"),
             ("0 0 0 1 1 * 2027", "UTC", "needs 5 fields"),
             ("@reboot", "UTC", "is not @hourly"),
-            ("0 0 30 2 *", "UTC", "a date that never comes"),
+            ("0 0 30 2 *", "UTC", "never matches any date"),
             ("0 0 * * *", "Europe/Bonn", "the zone \"Europe/Bonn\" is unknown"),
             ("0 0 * * *", "Etc/Unknown", "is unknown"),
             ("0 0 * * *", "", "the zone \"\" is unknown"),

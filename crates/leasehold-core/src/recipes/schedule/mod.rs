@@ -431,9 +431,9 @@ impl Schedule {
         let problem = if self.policy.attempts == 0 {
             "attempts must be at least 1"
         } else if self.policy.catch_up == 0 {
-            "catch_up must be at least 1; to run no late occurrence, set max_delay"
+            "catch_up must be at least 1; to skip late occurrences, set max_delay"
         } else if self.policy.max_delay.is_zero() {
-            "max_delay must not be zero, because every start is a little late"
+            "max_delay must not be zero, because every run starts slightly late"
         } else if self.timeout.is_zero() {
             "timeout must not be zero"
         } else {

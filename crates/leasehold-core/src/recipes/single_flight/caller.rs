@@ -163,7 +163,7 @@ impl<'a> Caller<'a> {
             return flight.last_error.clone().map(|error| Err(error.with_operation(self.operation)));
         }
         if events.failed_loads - self.at_start.failed_loads >= MAX_FAILED_LOADS {
-            let detail = "two loads have failed during the wait; their callers got the errors";
+            let detail = "two loads failed while this call was waiting; their callers got the errors";
             return error(ErrorKind::LoadFailed, detail);
         }
 

@@ -76,7 +76,7 @@ use crate::queue::keys::{self, Layout};
 use crate::queue::replica_source::ReplicaContext;
 use crate::queue::wait_mode::QueueLoad;
 
-const READ_QUEUE: &str = "read of a queue";
+const READ_QUEUE: &str = "reading a queue";
 
 /// The time a waiter relies on notifications alone.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(500);

@@ -16,8 +16,8 @@ use crate::error::Idempotency;
 use crate::queue::head_notify::notification::{self, EntryRef, HeadNotification};
 use crate::queue::keys;
 
-const FORWARD_NOTIFICATION: &str = "forwarding of a notification";
-const DELETE_KEY: &str = "deletion of a notification key";
+const FORWARD_NOTIFICATION: &str = "forwarding a notification";
+const DELETE_KEY: &str = "deleting a notification key";
 
 /// The time the key stays watched after the last entry is deleted.
 const LINGER: Duration = Duration::from_secs(5);

@@ -29,7 +29,7 @@ async fn holder(server: &EtcdServer, recipe: &str) -> Worker {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn lock_passes_from_killed_go_client_to_leasehold() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     go.request(&format!("lock {PATH}"), "locked ").await;
@@ -42,7 +42,7 @@ async fn lock_passes_from_killed_go_client_to_leasehold() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn lock_passes_from_killed_leasehold_to_go_client() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let mut ours = holder(&server, "mutex").await;
@@ -56,7 +56,7 @@ async fn lock_passes_from_killed_leasehold_to_go_client() {
 
 /// After the pause, the process sends requests for an expired session.
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn paused_peer_loses_its_lock() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let mut stopped = holder(&server, "mutex").await;
@@ -85,7 +85,7 @@ async fn paused_peer_loses_its_lock() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn leadership_passes_from_killed_go_client_to_leasehold() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
@@ -103,7 +103,7 @@ async fn leadership_passes_from_killed_go_client_to_leasehold() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn leadership_passes_from_killed_leasehold_to_go_client() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let mut ours = holder(&server, "election").await;

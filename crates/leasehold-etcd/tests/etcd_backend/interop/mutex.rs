@@ -15,7 +15,7 @@ use super::fixture::*;
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn clients_exclude_each_other_and_token_is_the_revision() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let (mutex, admin) = foreign_mutex_with_admin(&server).await;
@@ -45,7 +45,7 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn no_increment_is_lost_between_both() {
     let times = handover_rounds() / 2;
     let mut met = record_go_interop("mutex");
@@ -87,7 +87,7 @@ async fn no_increment_is_lost_between_both() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn holds_of_both_clients_can_be_removed_by_force() {
     let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
     let (mutex, admin) = foreign_mutex_with_admin(&server).await;
@@ -104,7 +104,7 @@ async fn holds_of_both_clients_can_be_removed_by_force() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn a_root_is_the_prefix_of_the_package_namespace() {
     let server = server().await;
     for root in ["/app/", "team-"] {

@@ -15,7 +15,7 @@ use super::fixture::*;
 const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn leaders_are_seen_by_both_sides() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap();
@@ -49,7 +49,7 @@ async fn leaders_are_seen_by_both_sides() {
 }
 
 #[tokio::test]
-#[ignore = "needs Go's client"]
+#[ignore = "needs the Go client"]
 async fn leadership_alternates_with_go() {
     let (mut met, server, mut go) = start_sharing_with_go("election").await;
     let election = foreign_path(&server).await.election().unwrap().value("ours");

@@ -144,7 +144,7 @@ async fn lost_updates_by_level(is_fenced: bool) -> Vec<i64> {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn stopped_holders_lose_no_update() {
     assert_eq!(lost_updates_by_level(true).await, [0; 3]);
 }

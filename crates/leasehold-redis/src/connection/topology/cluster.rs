@@ -63,10 +63,8 @@ impl Cluster {
         let ranges = self.slots(dialer, what, limit).await?;
         let found = ranges.into_iter().find(|range| (range.from..=range.to).contains(&self.slot));
         let Some(range) = found else {
-            let error = unavailable(format!("{what}: no node of Redis's cluster serves slot {}", self.slot));
-            return Err(
-                error.with_remedy(BackendErrorKind::Unavailable, "see what `redis-cli cluster info` says")
-            );
+            let error = unavailable(format!("{what}: no Redis cluster node serves slot {}", self.slot));
+            return Err(error.with_remedy(BackendErrorKind::Unavailable, "check `redis-cli cluster info`"));
         };
         Ok(range.primary)
     }

@@ -130,9 +130,9 @@ impl Topology {
         }
 
         let remedy = match self {
-            Self::Single => "name the primary, or its sentinels by redis+sentinel://",
-            Self::Sentinel(_) => "a failover may be under way; see what the sentinels say of their primary",
-            Self::Cluster(_) => "a failover may be under way; see what `redis-cli cluster nodes` says",
+            Self::Single => "connect to the primary, or to its sentinels with redis+sentinel://",
+            Self::Sentinel(_) => "a failover may be under way; check which primary the sentinels report",
+            Self::Cluster(_) => "a failover may be under way; check `redis-cli cluster nodes`",
         };
         // Transient: the server may be promoted, or its name may resolve to the primary later.
         let error = unavailable(format!("{what}: Redis at {endpoint} is a replica"));
@@ -175,8 +175,8 @@ pub(super) async fn check_single_primary(
     let Some(rival) = rivals.into_iter().flatten().flatten().next() else { return Ok(()) };
 
     // Transient: a former primary is reconfigured soon after its restart.
-    let error = unavailable(format!("{what}: Redis at {chosen} and at {rival} are both primaries"));
-    Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or take it out of the name"))
+    let error = unavailable(format!("{what}: the Redis servers at {chosen} and {rival} are both primaries"));
+    Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or remove its DNS record"))
 }
 
 /// Adds a remedy to the error of a connection to an advertised primary, unless it has one.
@@ -186,7 +186,7 @@ fn unreachable_primary(dialer: &Dialer, error: BackendError) -> BackendError {
     }
 
     let service = dialer.config().endpoint();
-    let remedy = format!("{service} names it as the primary; see whether it is reached from here");
+    let remedy = format!("{service} reports it as the primary; check that it is reachable from here");
     error.with_remedy(BackendErrorKind::Unavailable, &remedy)
 }
 

@@ -53,7 +53,7 @@ impl Sentinels {
         let mut command = redis::cmd("SENTINEL");
         command.arg("REPLICAS").arg(&self.master);
         let ask = |sentinel| {
-            dialer.request_once(self.user.as_ref(), "listing of replicas", sentinel, &command).boxed()
+            dialer.request_once(self.user.as_ref(), "listing replicas", sentinel, &command).boxed()
         };
         let Ok((answer, _)) = select_ok(sentinels.iter().map(ask)).await else { return };
 
@@ -83,8 +83,9 @@ impl Sentinels {
         match address {
             Some((host, port)) => Ok(Host::new(host, port)),
             None => {
-                let message =
-                    format!("{what}: the sentinel at {sentinel} watches no primary called {master:?}");
+                let message = format!(
+                    "{what}: the sentinel at {sentinel} does not monitor a primary called {master:?}"
+                );
                 Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
             }
         }
@@ -96,10 +97,10 @@ fn query_error(what: &str, sentinel: &Endpoint, error: BackendError) -> BackendE
     if error.kind() == BackendErrorKind::Unsupported {
         let kind = BackendErrorKind::InvalidConfig;
         let refused = BackendError::new(kind, format!("{what}: Redis at {sentinel} is not a sentinel"));
-        return refused.with_remedy(kind, "name the port of a sentinel, 26379 by default").with_source(error);
+        return refused.with_remedy(kind, "use a sentinel's port, 26379 by default").with_source(error);
     }
 
     let remedy =
-        "sentinels have their own credentials: check the URL options sentinel_password and sentinel_user";
+        "sentinels have their own credentials: check the sentinel_password and sentinel_user URL options";
     error.with_remedy(BackendErrorKind::Unauthenticated, remedy)
 }

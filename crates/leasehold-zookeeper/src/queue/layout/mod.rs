@@ -250,10 +250,10 @@ impl Layout {
 
     pub(crate) fn display_name(self) -> &'static str {
         match self {
-            Layout::Native => "the layout of leasehold",
-            Layout::Curator(_) => "the layout of Curator",
-            Layout::Kazoo(_) => "the layout of kazoo",
-            Layout::Unsupported => "a layout that no client of ZooKeeper has",
+            Layout::Native => "leasehold's layout",
+            Layout::Curator(_) => "Curator's layout",
+            Layout::Kazoo(_) => "kazoo's layout",
+            Layout::Unsupported => "a layout that no ZooKeeper client uses",
         }
     }
 }

@@ -82,13 +82,13 @@ async fn stopped_holders_need_the_condition<C: OwnClient>() {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn stopped_holders_need_the_condition_on_etcd() {
     stopped_holders_need_the_condition::<etcd_client::Client>().await;
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn stopped_holders_need_the_condition_on_zookeeper() {
     stopped_holders_need_the_condition::<zookeeper_client::Client>().await;
 }

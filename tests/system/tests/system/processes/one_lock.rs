@@ -119,7 +119,7 @@ async fn etcd_increments_end_exact_with_one_killed_in_mid_hold() {
 }
 
 #[tokio::test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 async fn zookeeper_increments_end_exact() {
     let _turn = AT_ONCE.acquire().await;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;

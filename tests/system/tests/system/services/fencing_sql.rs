@@ -182,7 +182,7 @@ fn sql_with_one_column_matches_the_fence() {
 }
 
 #[test]
-#[ignore = "takes too long for the gate"]
+#[ignore = "too slow for the regular CI checks"]
 fn sql_with_two_columns_matches_the_fence() {
     run(Encoding::Text, true);
     run(Encoding::Bytes, true);
