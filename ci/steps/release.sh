@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Checks offline, without publishing, that all crates can be packaged and have the metadata for a
-# registry.
+# Checks that every crate can be packaged and has the metadata that a registry requires. Runs
+# offline and doesn't publish anything.
 #
 #   ci/steps/release.sh            metadata, safety, packing
 #   ci/steps/release.sh --build    also builds each crate, and an application, from the packages
@@ -68,13 +68,13 @@ packages() {
     find "${CARGO_TARGET_DIR:-target}/package" -maxdepth 1 -name '*.crate' -printf '%s %f\n' | sort -k 2
 }
 
-# readme_program NUMBER: prints a Rust block of the README.
+# readme_program NUMBER: prints one of the README's Rust code blocks.
 readme_program() {
     awk -v wanted="$1" '/^```rust/ { inside = ++seen == wanted; next } /^```/ { inside = 0 } inside' README.md
 }
 
-# Runs the README's two programs in a new project, with every backend. The project has only the
-# packages, and the newest versions of their dependencies.
+# Runs the README's two programs in a new project with every backend. The project uses only the
+# packaged crates and the latest versions of their dependencies.
 consumer() (
     target=$(realpath "${CARGO_TARGET_DIR:-target}")
     version=$(cargo pkgid leasehold | sed 's/.*[#@]//')
@@ -102,13 +102,13 @@ MANIFEST
     cargo build --quiet --target-dir "$target/consumer"
     "$target/consumer/debug/lock" | grep 'fencing token'
 
-    # Two replicas run the job for over a minute. Both must exit cleanly at SIGTERM.
+    # Two replicas run the job for over a minute. Both must exit cleanly on SIGTERM.
     replica=(timeout --foreground --preserve-status --kill-after=30 70 "$target/consumer/debug/job")
     "${replica[@]}" >first.log &
     "${replica[@]}" >second.log
     wait $!
 
-    grep --no-filename '^the report of' first.log second.log | sort | tee runs
+    grep --no-filename '^report for' first.log second.log | sort | tee runs
     [ -z "$(uniq --repeated runs)" ] || { echo 'both replicas ran an occurrence' >&2; exit 1; }
 )
 

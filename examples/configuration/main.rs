@@ -1,5 +1,5 @@
-//! Configuration that every process watches, and that feeds the items of a partition. Needs
-//! `--features serde`.
+//! Live configuration: every process watches a register that lists a partition's items.
+//! Needs `--features serde`.
 
 mod tenants;
 

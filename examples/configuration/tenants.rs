@@ -1,11 +1,12 @@
-//! Tenants and their settings in one register. The guide's page "Your own recipe" shows this file.
+//! Stores tenants and their settings in one register. See "Your own recipe" in the guide.
 //!
 //! # Implementation
 //!
-//! 1. Writers use compare-and-set, so concurrent changes of different tenants all stay.
-//! 2. Each process follows the register, and may lag behind. A stale list can leave a tenant
-//!    without an owner, but never with two, because each item of a partition has a lock.
-//! 3. Both loops run in the future of [`serve`]. Dropping it ends the watch and the work.
+//! 1. Writers use compare-and-set, so concurrent changes to different tenants are all preserved.
+//! 2. Each process watches the register and may lag behind it. A stale list can leave a tenant
+//!    without an owner, but never with two, because each partition item has its own lock.
+//! 3. Both loops run inside the future returned by [`serve`], so dropping it cancels both the watch
+//!    and the work.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-/// The name of the register, and of the group.
+/// The name of both the register and the group.
 const NAME: &str = "tenants";
 
 pub(crate) type Tenants = BTreeMap<String, Settings>;
@@ -25,16 +26,16 @@ pub(crate) struct Settings {
     pub(crate) batch_size: u32,
 }
 
-/// Adds or changes a tenant. `None` removes the tenant.
+/// Adds or updates a tenant, or removes it if `settings` is `None`.
 pub(crate) async fn set(
     coordinator: &Coordinator,
     tenant: &str,
     settings: Option<Settings>,
 ) -> Result<(), Error> {
-    // Checks the name, without a request.
+    // Validate the name. This doesn't contact the service.
     coordinator.group(NAME).partition([tenant])?;
 
-    // As plain JSON, the remaining tenants keep the fields that only a newer build knows.
+    // Use untyped JSON so that other tenants keep any fields added by a newer build.
     let register = coordinator.register(NAME).json::<BTreeMap<String, Value>>();
     let updated = register.update(|seen| {
         let mut tenants = seen.map(|seen| seen.value).unwrap_or_default();
@@ -47,9 +48,9 @@ pub(crate) async fn set(
     updated.await.map(drop)
 }
 
-/// Runs `work` for this process's share of the tenants, until `shutdown` resolves.
+/// Runs `work` for this process's share of the tenants until `shutdown` resolves.
 ///
-/// A removed tenant vanishes from the channel before its work has ended, so look it up with `get`.
+/// A removed tenant disappears from the channel before its task exits, so look it up with `get`.
 pub(crate) async fn serve<F, W>(
     coordinator: &Coordinator,
     shutdown: impl Future,
@@ -59,7 +60,7 @@ where
     F: FnOnce(OwnedItem, watch::Receiver<Tenants>) -> W + Clone + Send + 'static,
     W: Future<Output = Result<(), BoxError>> + Send + 'static,
 {
-    // A process without a valid list must not join: its share would have no owner.
+    // Don't join without a valid list, or this process's share would have no owner.
     let first = coordinator.register(NAME).json::<Tenants>().read().await?;
     let first = first.map(|seen| seen.value).unwrap_or_default();
     let partition = coordinator.group(NAME).partition(first.keys())?;
@@ -76,11 +77,11 @@ async fn follow(
     partition: &Partition,
     current: &watch::Sender<Tenants>,
 ) -> Result<(), Error> {
-    // The watch of a typed register would end at an invalid value.
+    // Watch the raw bytes, because a typed watch would stop at the first invalid value.
     let mut changes = coordinator.register(NAME).watch()?;
     while let Some(change) = changes.next().await {
         let stored = match change {
-            // At the coordinator's shutdown, the partition still waits for its work.
+            // The coordinator is shutting down. Let the partition wait for its tasks.
             Err(error) if error.kind() == ErrorKind::Closed => break,
             change => change?,
         };

@@ -1,4 +1,4 @@
-//! A durable work queue with keys, built on the public API. Needs `--features serde`.
+//! A durable queue of keyed tasks, built on the public API. Needs `--features serde`.
 
 mod queue;
 
@@ -13,7 +13,7 @@ async fn main() -> Result<(), leasehold::BoxError> {
     let coordinator = leasehold::connect(&url).await?;
     let queue = WorkQueue::new(&coordinator, "reindex");
 
-    // The second task of alice replaces her first.
+    // Alice's second task replaces her first.
     for (key, payload) in [("alice", "name"), ("bob", "address"), ("alice", "name and address")] {
         let put = queue.put(key, payload).await?;
         if put == Put::Full {
@@ -25,7 +25,7 @@ async fn main() -> Result<(), leasehold::BoxError> {
     let shutdown = count.wait_for(|count| *count >= 2);
     let working = queue.run(shutdown, async move |task, held| {
         if task.key == "bob" && task.attempt == 1 {
-            println!("bob fails, and stays in the queue");
+            println!("bob's task fails and stays in the queue");
             return Err("the index is down".into());
         }
 

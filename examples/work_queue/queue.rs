@@ -1,15 +1,16 @@
-//! A durable work queue with keys. The guide's page "Your own recipe" shows this file.
+//! A durable queue of keyed tasks. See "Your own recipe" in the guide.
 //!
 //! # Implementation
 //!
-//! 1. A key belongs to one *lane*, which is a list of tasks in a register. Every write is a
-//!    compare-and-set, so neither a producer nor a worker overwrites a change that it has not seen.
-//! 2. The lanes are the items of a partition. So a lane has one worker, and starts again after any
-//!    error, panic or loss.
-//! 3. A task stays in its lane until its work has returned `Ok`. So a dropped future, at any await,
-//!    can only repeat a task.
-//! 4. A worker removes a task by its id, which each `put` changes. So a newer task stays.
-//! 5. An idle worker waits for a change of the version that it has read, and misses no `put`.
+//! 1. Each key belongs to one *lane*, a list of tasks stored in a register. Every write is a
+//!    compare-and-set, so producers and workers never overwrite a change they haven't seen.
+//! 2. The lanes are the items of a partition, which gives each lane one worker and restarts it
+//!    after an error, a panic or a lost lock.
+//! 3. A task stays in its lane until `work` returns `Ok` for it. Dropping a future at any await
+//!    point can therefore repeat a task, but can't lose one.
+//! 4. Workers remove tasks by id. Because each `put` assigns a new id, a newer task with the same
+//!    key is left in place.
+//! 5. An idle worker waits for the version it last read to change, so it can't miss a `put`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,12 +20,12 @@ use leasehold::register::{Updated, VersionedValue};
 use leasehold::{BoxError, Coordinator, Error, ErrorKind, Held, OptionalExt, Register};
 use serde::{Deserialize, Serialize};
 
-/// The most tasks that run at once. Change the number only while the queue is empty and unused.
+/// The maximum number of concurrent tasks. Only change this while the queue is empty and unused.
 const LANES: u32 = 16;
 const MAX_LANE_BYTES: usize = 16 * 1024;
 const MAX_TASK_BYTES: usize = 1024;
 const WORK_TIMEOUT: Duration = Duration::from_secs(60);
-/// This many failures in a row pause the lane.
+/// A lane backs off after this many consecutive failures.
 const MAX_FAILURES: u32 = 3;
 
 type Lane = VecDeque<Task>;
@@ -33,10 +34,10 @@ type Lane = VecDeque<Task>;
 pub(crate) struct Task {
     pub(crate) key: String,
     pub(crate) payload: String,
-    /// The number of starts, including the current one. It rises quickly during an outage, so don't
+    /// The number of attempts, including this one. It rises quickly during an outage, so don't
     /// use it to decide when to give up.
     pub(crate) attempt: u32,
-    /// The version of the lane before the `put`, and so unique in the lane.
+    /// The lane's version before the `put`, which uniquely identifies the task within its lane.
     id: u64,
 }
 
@@ -58,7 +59,7 @@ impl WorkQueue {
         Self { coordinator: coordinator.clone(), name: format!("queues/{name}") }
     }
 
-    /// Adds a task, or replaces the task with this key. After an error, the task may be stored.
+    /// Adds a task, replacing any with the same key. The task may be stored even if this fails.
     pub(crate) async fn put(&self, key: &str, payload: &str) -> Result<Put, Error> {
         let task = Task { key: key.into(), payload: payload.into(), attempt: 0, id: 0 };
         if json_len(&task) > MAX_TASK_BYTES {
@@ -83,7 +84,7 @@ impl WorkQueue {
         }
     }
 
-    /// Works on this process's share of the lanes, until `shutdown` resolves.
+    /// Works on this process's share of the lanes until `shutdown` resolves.
     pub(crate) async fn run<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
         F: FnOnce(Task, Held) -> W + Clone + Send + 'static,
@@ -91,7 +92,7 @@ impl WorkQueue {
     {
         let lanes = (0..LANES).map(|lane| lane.to_string());
         let partition = self.coordinator.group(&self.name).partition(lanes)?;
-        // A lane that moves finishes its task first.
+        // Give the current task time to finish when its lane is reassigned.
         let partition = partition.grace(WORK_TIMEOUT + Duration::from_secs(10));
 
         let queue = self.clone();
@@ -115,7 +116,7 @@ impl WorkQueue {
                 continue;
             };
 
-            // The task moves to the back before its work, so not even a crash blocks the lane.
+            // Move the task to the back before running it, so even a crash can't block the lane.
             task.attempt += 1;
             lane.push_back(task.clone());
             let claimed = register.compare_and_set(version, lane).await.optional()?;
@@ -153,12 +154,12 @@ impl WorkQueue {
     }
 }
 
-/// Returns the lane and its version. An unwritten register has the version 0.
+/// Returns the lane and its version, which is 0 if the register has never been written.
 fn unpack(seen: Option<VersionedValue<Lane>>) -> (Lane, u64) {
     seen.map(|seen| (seen.value, seen.version)).unwrap_or_default()
 }
 
-/// Hashes with FNV-1a, which is the same in every build, unlike the standard library's hasher.
+/// Picks a lane using FNV-1a, which is stable across builds, unlike the standard library's hasher.
 fn lane_of(key: &str) -> u32 {
     const OFFSET_BASIS: u32 = 0x811c_9dc5;
     const PRIME: u32 = 0x0100_0193;

@@ -1,7 +1,8 @@
-//! A job that the leader of several processes runs every two seconds.
+//! Runs a job every two seconds on whichever process is the leader.
 //!
-//! The leader records each run in a database with its token, so the database can reject a stale
-//! leader. See the guide's page `walkthrough`; `tests/examples/walkthrough.sh` tests this program.
+//! The leader records each run in a database along with its fencing token, which lets the database
+//! reject a stale leader. The guide's `walkthrough` page explains this program, and
+//! `tests/examples/walkthrough.sh` tests it.
 
 use std::env;
 use std::process::{self, Command};
@@ -17,7 +18,7 @@ const EVERY: u64 = 2;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    // Failed work and lost locks are reported to the log.
+    // leasehold logs failed jobs and lost locks, so install a subscriber to see them.
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
 
     let port = env::var("METRICS_PORT")?.parse::<u16>()?;
@@ -30,13 +31,13 @@ async fn main() -> Result<(), BoxError> {
     let coordinator = builder.alerts(alerts).connect().await?;
     println!("{}: connected", process::id());
 
-    // Campaigns again after an error or a loss. On SIGTERM, the current run finishes and the next
-    // process takes over immediately.
+    // `lead` campaigns again if the job fails or the leadership is lost. On SIGTERM, the current
+    // run finishes and the next process takes over immediately.
     coordinator.election("report").lead(shutdown, lead).await?;
     Ok(coordinator.shutdown(Duration::from_secs(10)).await?)
 }
 
-/// Runs the schedule during a leadership.
+/// Runs the job on schedule for as long as this process is the leader.
 async fn lead(held: Held) -> Result<(), BoxError> {
     let token = held.fencing_token();
     println!("{}: leads, with token {token}", process::id());

@@ -1,10 +1,11 @@
-// The pages link to files, for readers of the repository. Markdown uses the first definition of a
-// link, so `links.txt` comes before each page and points rustdoc to the items instead.
+// The pages link to files so that the links work when browsing the repository. Since Markdown uses
+// the first definition of a link, we put `links.txt` before each page to point rustdoc to the API
+// items instead.
 
 #![doc = include_str!("links.txt")]
 #![doc = include_str!("README.md")]
 
-// Start
+// First steps
 #[cfg(any(feature = "signal", not(doctest)))] // an example needs the feature
 pub mod starting {
     #![doc = include_str!("links.txt")]
@@ -19,7 +20,7 @@ pub mod adding {
     #![doc = include_str!("adding.md")]
 }
 
-// Jobs
+// Common tasks
 #[cfg(any(feature = "blocking", not(doctest)))] // an example needs the feature
 pub mod locking {
     #![doc = include_str!("links.txt")]
@@ -95,7 +96,7 @@ pub mod urls {
     #![doc = include_str!("urls.md")]
 }
 
-// Operation
+// Running in production
 pub mod operating {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("operating.md")]
@@ -133,7 +134,7 @@ pub mod walkthrough {
     #![doc = include_str!("links.txt")]
     #![doc = include_str!("walkthrough.md")]
 
-    /// The program of the walkthrough.
+    /// The program used in the walkthrough.
     ///
     /// ```ignore
     #[doc = include_str!("fenced_job.rs")]
@@ -159,7 +160,8 @@ pub mod recipes {
     #![doc = include_str!("recipes.md")]
 }
 pub mod architecture {
-    // rustdoc copies no image, so the picture is inline. An HTML comment hides the page's top.
+    // rustdoc doesn't copy images, so the diagram is inlined. An HTML comment hides the top of the
+    // page.
     #![doc = include_str!("links.txt")]
     #![doc = "# Architecture\n\n<div>"]
     #![doc = include_str!("architecture.svg")]
