@@ -7,75 +7,80 @@ use std::{fmt, io};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossReason};
 
-/// The error of the work of a [leader](crate::Election::lead) or of a
+/// The error type returned by the closure that you run as a [leader](crate::Election::lead) or in a
 /// [partition](crate::group::Partition::run).
 ///
-/// `?` converts any error of the standard library, of `anyhow` and of leasehold, and any text.
+/// The `?` operator converts standard library errors, `anyhow` errors, leasehold errors and strings
+/// into this type.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
 
 /// The category of an [`Error`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// A try did not get the lock, because a holder or a waiter was ahead. The call holds nothing,
-    /// and its work did not run. See [`OptionalExt`].
+    /// A call such as `try_lock` did not get the lock because a holder or waiter was ahead of it.
+    /// Nothing is held, and your closure did not run. See [`OptionalExt`].
     ///
-    /// A wait that has seen the lock busy ends with this kind even if an outage began later. So the
-    /// kind does not prove that the service is reachable.
+    /// This error does not prove that the service is reachable. If a call finds the lock busy and
+    /// then times out waiting for it, you get `Busy` even if the service went down in the meantime.
     Busy,
-    /// A comparison has failed: the stored version or value is not the expected one. Nothing was
-    /// changed. See [`OptionalExt`].
+    /// A compare-and-swap or other conditional operation found an unexpected version or value.
+    /// Nothing was changed. See [`OptionalExt`].
     Conflict,
-    /// A wait for a barrier, a latch or a job has reached its timeout. See [`OptionalExt`].
+    /// The call timed out while waiting for a barrier, a latch or a job. See [`OptionalExt`].
     ///
-    /// A service that did not reply to the wait at all gives
-    /// [`Unavailable`](ErrorKind::Unavailable).
+    /// If the service never replied to the call, you get [`Unavailable`](ErrorKind::Unavailable)
+    /// instead.
     TimedOut,
     /// The name is invalid. The error's source gives the reason.
     InvalidName,
     /// The URL or an option is invalid.
     InvalidConfig,
-    /// An argument is invalid: zero permits, zero parties, a duplicate lock name, or a hold from
-    /// another coordinator.
+    /// An argument is invalid. For example, the number of permits or parties is zero, a lock name
+    /// appears twice, or you passed a lock that is held through another coordinator.
     InvalidArgument,
-    /// Other clients use the name with a different latch count or number of parties.
+    /// Other clients have configured the same latch with a different count, or the same barrier
+    /// with a different number of parties.
     Mismatch,
-    /// A required peer is gone: a party of a barrier died.
+    /// One of the other parties at a double barrier died or disappeared without leaving the
+    /// barrier.
     PeerLost,
-    /// The object cannot be deleted now: a barrier is set, a latch is above zero, a double barrier
-    /// has parties, an occurrence is running, or a schedule has replicas. Nothing was deleted.
+    /// The object is still in use and was not deleted. You can't delete a barrier that is set, a
+    /// latch whose count is above zero, a double barrier that has parties, an occurrence that is
+    /// running, or a schedule that has live replicas.
     InUse,
-    /// There is no schedule to pause, resume or run. Nothing was changed.
+    /// The schedule that you tried to pause, resume or run doesn't exist. Nothing was changed.
     NotFound,
-    /// The work was asked to stop, or its hold has ended. See
+    /// Your task was asked to stop, or the lock is no longer held. See
     /// [`Hold::check_stop`](crate::Hold::check_stop).
     Stopped,
-    /// Two loads of a [`SingleFlight`](crate::SingleFlight#failed-loads) failed while the call was
-    /// waiting. The call's own load did not run.
+    /// While this [`SingleFlight`](crate::SingleFlight#failed-loads) call was waiting, two other
+    /// attempts to load the value failed. The loader that you passed to this call did not run.
     LoadFailed,
-    /// The reply to a write was lost, so the write may or may not have been applied. A recipe's
-    /// acquisition never fails with this kind.
+    /// The reply to a write was lost, so the write may or may not have been applied. Recipes never
+    /// return this error when acquiring a lock.
     ///
-    /// For a release: the service did not confirm in time. The release continues in the background.
-    /// At the latest, the lock is free when the session ends.
+    /// If you get this error when releasing a lock, the service did not confirm the release in
+    /// time. The release continues in the background, and the lock is freed no later than the end
+    /// of the session.
     Indeterminate,
-    /// No backend has the URL's scheme.
+    /// No backend is registered for the URL's scheme.
     UnknownScheme,
-    /// Two backends would have the same scheme.
+    /// Another backend already uses this scheme.
     SchemeTaken,
-    /// The backend of the URL's scheme was not compiled in.
+    /// The backend for the URL's scheme was not compiled in.
     FeatureNotEnabled,
-    /// The service was unreachable, is full, or did not reply in time. The call had no effect and
-    /// holds nothing.
+    /// The service was unreachable, was at capacity or did not reply in time. The call had no
+    /// effect, and nothing is held.
     ///
-    /// For a shutdown: a lock was still held at the end of the grace period.
+    /// If you get this error from `shutdown`, a lock was still held when the grace period expired.
     Unavailable,
     /// The server's certificate was rejected: it is signed by an untrusted authority, is for
     /// another host, or has expired. No request was sent to the server.
     Untrusted,
-    /// The service does not accept the credentials.
+    /// The service rejected the credentials.
     Unauthenticated,
-    /// The service denies this user the operation.
+    /// The user does not have permission to perform the operation.
     PermissionDenied,
     /// The call would change data, but the coordinator is
     /// [read-only](crate::CoordinatorBuilder::read_only). Nothing was changed.
@@ -87,20 +92,25 @@ pub enum ErrorKind {
     Lost,
     /// The coordinator is shut down or shutting down.
     Closed,
-    /// The service, or the target of the call, does not support the operation.
+    /// The operation is not supported, either by the service or by the object that you called it
+    /// on.
     Unsupported,
     /// The service returned invalid data.
     Corrupt,
-    /// The driver's runtime has shut down, or the driver thread could not be started. Any operation
-    /// that needs the service can fail with this kind.
+    /// The driver, which sends all requests to the service, is not running: either its runtime has
+    /// shut down or its thread could not be started. Any operation that needs the service can fail
+    /// with this kind of error.
     DriverGone,
 }
 
-/// The error of a failed operation, with its kind, lock name and backend.
+/// The error returned by leasehold operations.
 ///
-/// `Display` prints a single line that explains the failure. When a backend fails, the original
-/// error is usually available through [`std::error::Error::source`] so that you can downcast it,
-/// and its text may repeat part of that line.
+/// Use [`Error::kind`] to decide how to handle an error. Errors also carry the names of the lock
+/// and the backend, where known.
+///
+/// `Display` prints a single line that explains the failure. When a backend fails, you can usually
+/// get the original error from [`std::error::Error::source`] and downcast it. If you print both
+/// errors, some of the text may appear twice.
 #[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
@@ -120,7 +130,7 @@ impl Error {
 
     /// Wraps a backend error and maps its kind to an [`ErrorKind`].
     ///
-    /// Belongs to the unstable [API for backends](crate::backend#stability).
+    /// This method is part of the unstable [backend API](crate::backend#stability).
     pub fn from_backend(operation: &'static str, error: Arc<BackendError>) -> Self {
         let kind = match error.kind() {
             BackendErrorKind::Unavailable => ErrorKind::Unavailable,
@@ -150,7 +160,7 @@ impl Error {
         Self { loss: Some(loss), ..error }
     }
 
-    /// Creates the error for a try that contenders were ahead of.
+    /// Creates the error for an attempt that gave up because other contenders were ahead.
     pub(crate) fn busy(operation: &'static str) -> Self {
         Self::new(ErrorKind::Busy, operation, "the lock is busy")
     }
@@ -160,7 +170,7 @@ impl Error {
         Self::new(ErrorKind::Stopped, "work", "asked to stop")
     }
 
-    /// Turns the error of an ended hold into the error for its work.
+    /// Converts the error for a lock that is no longer held into a `Stopped` error.
     pub(crate) fn into_stopped(self) -> Self {
         let detail = format!("the lock is no longer held: {}", self.detail);
         Self { kind: ErrorKind::Stopped, operation: "work", detail, ..self }
@@ -203,13 +213,14 @@ impl Error {
         self.kind
     }
 
-    /// Returns `true` after a fault that may pass: the kind is
+    /// Returns `true` if the fault may be transient, meaning that the kind is
     /// [`Unavailable`](ErrorKind::Unavailable) or [`Lost`](ErrorKind::Lost).
     ///
-    /// `Busy`, `Conflict` and `TimedOut` are answers and no faults, so they give `false`.
+    /// It returns `false` for `Busy`, `Conflict` and `TimedOut`, which are normal outcomes rather
+    /// than faults.
     ///
-    /// A retryable error does not mean that nothing happened. After `Lost`, your work may have run
-    /// partly or even completely, so retry it only if it is safe to repeat.
+    /// A retryable error does not mean that nothing happened. After a `Lost` error, your code may
+    /// already have done some or all of its work, so retry only if that work is safe to repeat.
     pub fn is_retryable(&self) -> bool {
         matches!(self.kind, ErrorKind::Unavailable | ErrorKind::Lost)
     }
@@ -219,7 +230,9 @@ impl Error {
         &self.detail
     }
 
-    /// Returns the advice, if any. The advice also ends [`Error::detail`], after a semicolon.
+    /// Returns the suggested fix, if there is one.
+    ///
+    /// The same text appears at the end of [`Error::detail`], after a semicolon.
     pub fn remedy(&self) -> Option<&str> {
         match &self.loss {
             Some(loss) => loss.remedy(),
@@ -227,7 +240,7 @@ impl Error {
         }
     }
 
-    /// Returns the kind of the backend's error, or `None` if a recipe has caused the error.
+    /// Returns the kind of the backend error, or `None` if the error came from a recipe.
     pub(crate) fn backend_kind(&self) -> Option<BackendErrorKind> {
         self.backend_error().map(BackendError::kind)
     }
@@ -251,13 +264,15 @@ impl Error {
         self.backend
     }
 
-    /// Returns the loss with its cause, if the kind is [`ErrorKind::Lost`], or if a loss has
-    /// [stopped](ErrorKind::Stopped) the work.
+    /// Returns details of how the lock was lost.
+    ///
+    /// The details are available if the error's kind is [`ErrorKind::Lost`], or if your task was
+    /// [stopped](ErrorKind::Stopped) because it lost the lock.
     pub fn loss(&self) -> Option<&Loss> {
         self.loss.as_ref()
     }
 
-    /// Returns the reason of the [loss](Error::loss).
+    /// Returns the reason for the [loss](Error::loss), if any.
     pub fn loss_reason(&self) -> Option<LossReason> {
         self.loss.as_ref().map(Loss::reason)
     }
@@ -301,19 +316,21 @@ impl StdError for Error {
     }
 }
 
-/// Lets work with an I/O error use `?` on the errors of leasehold. The kind is always
-/// [`Other`](io::ErrorKind::Other), because many loops retry after `Interrupted` or `TimedOut`.
+/// Lets you use `?` on leasehold errors in code that returns `io::Result`. The resulting error's
+/// kind is always [`Other`](io::ErrorKind::Other), because many I/O loops would automatically retry
+/// if it were `Interrupted` or `TimedOut`.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         Self::other(error)
     }
 }
 
-/// An adapter for callers that expect a busy lock, a conflict or the end of a timeout.
+/// An extension trait that turns a busy lock, a conflict or a timeout into `None`.
 ///
-/// These outcomes are errors, so that `?` never continues without the lock or the write. To handle
-/// them, call [`optional`](OptionalExt::optional) or match on the [kind](Error::kind). Do not use
-/// `.ok()` or `if let Ok(…)`, which would also hide an outage.
+/// These outcomes are reported as errors so that code using `?` never carries on after failing to
+/// take a lock or write a value. If you expect them, call [`optional`](OptionalExt::optional) or
+/// match on the [kind](Error::kind). Don't use `.ok()` or `if let Ok(…)`, which would hide an
+/// outage as well.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -330,12 +347,13 @@ pub trait OptionalExt<T> {
     /// Converts [`Busy`](ErrorKind::Busy), [`Conflict`](ErrorKind::Conflict) and
     /// [`TimedOut`](ErrorKind::TimedOut) into `Ok(None)`, and a value into `Ok(Some(value))`.
     ///
-    /// On a nested result, such as that of [`Once::try_run`](crate::Once::try_run), write
-    /// `.optional()?.transpose()?`. With `.optional()?` alone, your closure's error ends up inside
-    /// an `Option`, which can be discarded without a compiler warning.
+    /// Methods such as [`Once::try_run`](crate::Once::try_run) return your closure's `Result`
+    /// nested inside their own. For those, write `.optional()?.transpose()?`. With `.optional()?`
+    /// alone, your closure's error ends up inside an `Option`, and the compiler won't warn you if
+    /// you ignore it.
     ///
     /// # Errors
-    /// An error of any further kind, unchanged.
+    /// Errors of any other kind are returned unchanged.
     fn optional(self) -> Result<Option<T>, Error>;
 }
 

@@ -1,12 +1,12 @@
-//! The contract, the contention engine and the recipes of leasehold.
+//! The core of leasehold: the backend contract, the locking engine and the recipes.
 //!
-//! Applications use the `leasehold` crate, which has the same paths. The authors of backends
-//! start at [`backend`].
+//! If you are writing an application, use the `leasehold` crate, which re-exports these items under
+//! the same paths. If you are writing a backend, start with the [`backend`] module.
 //!
 //! # Layers
 //!
-//! Each layer is a folder of `src`, except for `error.rs`. A layer imports only from the layers
-//! before it in this table.
+//! A layer may import only from the layers listed above it. Each layer is a directory under `src`,
+//! except for `error`, which is a single file.
 //!
 //! | Layer | Contents |
 //! |---|---|
@@ -14,15 +14,15 @@
 //! | `contract` | `LockBackend`, `Session`, `Queue`, their values, the local deadline |
 //! | `error` | the [`Error`] that applications see |
 //! | `url` | `ServiceUrl`, `Scheme` and passwords |
-//! | `endpoints` | the addresses of servers, and the order in which to try them |
+//! | `endpoints` | server addresses and the order in which to try them |
 //! | `observability` | spans, events, metrics, alerts and the status |
-//! | `rules` | pure functions that decide which entries of a queue hold |
-//! | `engine` | the tasks that keep a session, acquire an entry and hold it |
+//! | `rules` | pure functions that decide which entries in a queue are granted |
+//! | `engine` | the tasks that keep a session alive and acquire and hold locks |
 //! | `client` | the [`Coordinator`], and the operations that recipes are built from |
 //! | `admin` | lists of contenders, release requests, forced releases |
 //! | `recipes` | [`Mutex`], [`RwLock`], [`Semaphore`], [`Election`] and the others |
 //! | `fencing` | token checks for the protected resource |
-//! | `backend` | all items for the authors of backends; local copies of queues and registers |
+//! | `backend` | everything a backend author needs; local copies of queues and registers |
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -67,26 +67,26 @@ pub use recipes::schedule::{Schedule, Timetable};
 pub use recipes::semaphore::{Semaphore, SemaphorePermit};
 pub use recipes::single_flight::SingleFlight;
 
-/// Barriers and latches, at which processes wait for each other.
+/// Barriers and latches, which let processes wait for each other.
 pub mod barrier {
     pub use crate::recipes::barrier::Barrier;
     pub use crate::recipes::double_barrier::{DoubleBarrier, DoubleBarrierGuard};
     pub use crate::recipes::latch::CountDownLatch;
 }
 
-/// A mutex that the tasks of a process pass on without requests.
+/// A mutex that tasks in the same process can pass to each other without contacting the service.
 pub mod cohort {
     pub use crate::recipes::cohort::{CohortConfig, CohortMutex, CohortMutexGuard};
 }
 
-/// Locks made of several mutexes, on all members or on a majority.
+/// Locks that combine several mutexes and acquire either all of them or a majority.
 pub mod composite {
     pub use crate::recipes::composite::{CompositeGuard, CompositeHeld, CompositeMember};
     pub use crate::recipes::multi_lock::MultiLock;
     pub use crate::recipes::quorum_lock::QuorumLock;
 }
 
-/// Values for configuring a [`CoordinatorBuilder`] or a backend in code.
+/// Types and constants for configuring a [`CoordinatorBuilder`] or a backend in code.
 pub mod config {
     pub use crate::client::builder::DEFAULT_TIMEOUT;
     pub use crate::client::work_loop::DEFAULT_GRACE;
@@ -98,12 +98,12 @@ pub mod config {
     pub use crate::url::secret::Secret;
 }
 
-/// The candidates and the leader of an [`Election`], as any client sees them.
+/// Types that let any client observe the leader and candidates of an [`Election`].
 pub mod election {
     pub use crate::recipes::election::{Candidate, LeaderStream};
 }
 
-/// Groups of processes, and the division of work among their members.
+/// Types for tracking the members of a group and dividing work among them.
 pub mod group {
     pub use crate::recipes::group::{
         Group, GroupEvent, GroupEventStream, Member, MemberId, MemberStream, Membership, PersistentMembership,
@@ -111,25 +111,25 @@ pub mod group {
     pub use crate::recipes::partition::{OwnedItem, Partition};
 }
 
-/// Locks shared with Curator, kazoo and etcd's Go client. See [`Coordinator::at`].
+/// Locks shared with Curator, kazoo and the etcd Go client. See [`Coordinator::at`].
 pub mod interop {
     pub use crate::client::foreign_path::ForeignPath;
     pub use crate::contract::client_layout::{ClientLayout, ParseClientLayoutError};
 }
 
-/// The results and the history of a [`Once`].
+/// The results and history of a [`Once`] job.
 pub mod once {
     pub use crate::recipes::once::{Completion, JobResult, Occurrence, OccurrenceState};
 }
 
-/// The values of a [`Register`], and counters.
+/// Counters, and the types returned by a [`Register`].
 pub mod register {
     pub use crate::contract::session::VersionedValue;
     pub use crate::recipes::counter::Counter;
     pub use crate::recipes::register::{RegisterStream, Updated};
 }
 
-/// The runs of a [`Schedule`], and its description for operators.
+/// Types that describe a [`Schedule`] and its runs.
 pub mod schedule {
     pub use crate::recipes::schedule::{
         FinishedRun, ReplicaTimetable, Run, ScheduleInfo, ScheduleState, Skipped, StartedRun,

@@ -1,4 +1,6 @@
-//! A blocking API for programs without async. Needs the feature `blocking`.
+//! A blocking API for synchronous programs.
+//!
+//! This module requires the `blocking` feature.
 //!
 //! ```
 //! use leasehold::blocking;
@@ -8,7 +10,7 @@
 //! let coordinator = blocking::connect("memory://")?;
 //! coordinator.mutex("cache/users").with(|held| {
 //!     println!("locked, with token {}", held.fencing_token());
-//! })?; // an error if the lock was lost meanwhile
+//! })?; // returns an error if the lock was lost
 //!
 //! let guard = coordinator.mutex("cache/users").try_lock_for(Duration::from_secs(3))?;
 //! guard.with(|held| held.check_stop())??; // check before each step that needs the lock
@@ -16,39 +18,40 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Names, guarantees and errors match the async types. Their notes on cancel safety apply only to
-//! [`wait_for`]. Sessions are renewed on leasehold's own thread, so a blocked thread keeps its
-//! locks.
+//! The types here have the same names, guarantees and errors as their async counterparts. You can
+//! ignore the notes on cancel safety unless you use [`wait_for`]. leasehold renews sessions on its
+//! own thread, so your thread keeps its locks even while it is blocked.
 //!
-//! Unlike a future, a closure cannot be cancelled. [`Mutex::with`] reports a lost lock only after
-//! the work has returned. Long work should regularly call
-//! [`Held::check_stop`](crate::Held::check_stop).
+//! Unlike a future, a closure cannot be cancelled, which means that [`Mutex::with`] can't report a
+//! lost lock until your closure returns. If the closure runs for a long time, it should call
+//! [`Held::check_stop`](crate::Held::check_stop) regularly.
 //!
 //! # Panics
 //!
-//! Like Tokio's `blocking_lock`, every method that waits panics when called from async Tokio code.
-//! Blocking a runtime thread could cause a deadlock. Use the async types there, or
-//! `tokio::task::spawn_blocking`. Dropping a guard and calling methods that do not wait are allowed
-//! anywhere.
+//! Like Tokio's `blocking_lock`, every method that waits panics when called from async Tokio code,
+//! because blocking a runtime thread could cause a deadlock. In async code, use the async types or
+//! `tokio::task::spawn_blocking`. Dropping a guard is safe in any context, and so is calling a
+//! method that doesn't wait.
 //!
-//! If the coordinator has a custom [`runtime`](crate::CoordinatorBuilder::runtime), this runtime
-//! must run on another thread while you wait.
+//! If you give the coordinator a custom [`runtime`](crate::CoordinatorBuilder::runtime), that
+//! runtime must keep running on another thread while you wait.
 //!
 //! # Available types
 //!
-//! [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`], [`MultiLock`], [`QuorumLock`],
-//! [`Election`], [`Group`], [`Register`], [`Counter`], [`Barrier`], [`DoubleBarrier`],
-//! [`CountDownLatch`], [`Once`], [`SingleFlight`] and [`Admin`], with their guards. The feature
-//! `redis` adds `SingleKeyClient`. Streams become iterators, with `next_for` for a timeout. Values,
-//! events, errors and [`fencing`](crate::fencing) are shared with the async API.
+//! There are blocking versions of [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`],
+//! [`MultiLock`], [`QuorumLock`], [`Election`], [`Group`], [`Register`], [`Counter`], [`Barrier`],
+//! [`DoubleBarrier`], [`CountDownLatch`], [`Once`], [`Schedule`], [`SingleFlight`] and [`Admin`],
+//! and of their guards. The `redis` feature adds `SingleKeyClient`. Streams become iterators, which
+//! also have a `next_for` method that takes a timeout. Values, events, errors and
+//! [`fencing`](crate::fencing) are shared with the async API.
 //!
 //! # Methods without a blocking version
 //!
-//! [`wait`] blocks on a future of this crate: `wait(handle.as_async().method())`. [`wait_for`] adds
-//! a timeout. These items have no blocking version:
+//! You can block on this crate's futures with [`wait`], as in `wait(handle.as_async().method())`,
+//! or with [`wait_for`] if you need a timeout. The following items have no blocking version:
 //!
-//! * [`Partition`](crate::group::Partition) gives each item a task, and so needs a Tokio runtime.
-//!   Build a small runtime, and pass each item to a thread:
+//! * [`Partition`](crate::group::Partition) spawns a task for each item, so it needs a Tokio
+//!   runtime. Build a small runtime and hand each item to a thread:
 //!
 //!   ```
 //!   use leasehold::group::OwnedItem;
@@ -57,7 +60,7 @@
 //!   fn index(shard: OwnedItem) -> Result<(), BoxError> {
 //!       loop {
 //!           shard.check_stop()?;
-//!           // One step of the work, under shard.fencing_token().
+//!           // Do one step of the work, fenced with shard.fencing_token().
 //!   #       std::thread::yield_now();
 //!       }
 //!   }
@@ -75,15 +78,16 @@
 //!   # Ok(()) }
 //!   ```
 //!
-//! * [`Register::watch`](crate::Register::watch): call [`Register::changed`] in a loop.
-//! * [`Coordinator::at`](crate::Coordinator::at): convert its handles, as in `Mutex::from(mutex)`.
+//! * [`Register::watch`](crate::Register::watch): call [`Register::changed`] in a loop instead.
+//! * [`Coordinator::at`](crate::Coordinator::at): use it to create an async handle, then convert
+//!   that handle to a blocking one, as in `Mutex::from(mutex)`.
 //! * [`Coordinator::server_reports`](crate::Coordinator::server_reports),
 //!   [`Admin::watch`](crate::admin::Admin::watch) and
 //!   [`Admin::layout`](crate::admin::Admin::layout).
-//! * `release` and `with` of a [shared guard](crate::SharedGuard), and the futures of
-//!   [`Held`](crate::Held): `wait(held.lost())`.
-//! * The traits [`Lock`](crate::Lock) and [`Guard`](crate::Guard): pass `as_async()` or
-//!   `into_async()` to generic code.
+//! * The `release` and `with` methods on a [shared guard](crate::SharedGuard), and the futures
+//!   returned by [`Held`](crate::Held): block on them, as in `wait(held.lost())`.
+//! * The [`Lock`](crate::Lock) and [`Guard`](crate::Guard) traits: pass the result of `as_async()`
+//!   or `into_async()` to generic code.
 
 mod admin;
 mod barrier;

@@ -4,7 +4,9 @@ use leasehold_core::{Coordinator, CoordinatorBuilder, Error};
 
 use crate::connector::Connector;
 
-/// Connects to the service at `url`. Fails if the service cannot be reached.
+/// Connects to the service at `url` and returns a [`Coordinator`].
+///
+/// The URL's scheme selects the backend:
 ///
 /// | Service | Example |
 /// |---|---|
@@ -16,10 +18,11 @@ use crate::connector::Connector;
 /// | [SQLite](crate::guide::sqlite#url) | `sqlite:///var/lib/app/locks.db` |
 /// | [in-process](crate::guide::testing#the-in-process-service) | `memory://` |
 ///
-/// Each service needs its Cargo feature. The guide lists the
-/// [options of all services](crate::guide::urls), such as `?ttl=15s`.
+/// You need to enable the Cargo feature for the service you use. The guide lists the [options that
+/// all services accept](crate::guide::urls), such as `?ttl=15s`.
 ///
-/// For third-party backends, use a [`Connector`].
+/// This function fails if the service cannot be reached. Use [`connect_lazy`] to connect in the
+/// background instead, or a [`Connector`] to connect to a third-party backend.
 ///
 /// ```
 /// # async fn example() -> Result<(), leasehold::Error> {
@@ -38,31 +41,35 @@ use crate::connector::Connector;
 /// * [`Unauthenticated`](crate::ErrorKind::Unauthenticated) if the servers reject the credentials.
 /// * [`PermissionDenied`](crate::ErrorKind::PermissionDenied) if the user has no access to the
 ///   namespace.
-/// * [`UnknownScheme`](crate::ErrorKind::UnknownScheme), with a list of the known schemes.
-/// * [`FeatureNotEnabled`](crate::ErrorKind::FeatureNotEnabled) if the URL needs a disabled
-///   feature.
-/// * The errors of [`CoordinatorBuilder::connect`].
+/// * [`UnknownScheme`](crate::ErrorKind::UnknownScheme) if no backend handles the URL's scheme. The
+///   message lists the known schemes.
+/// * [`FeatureNotEnabled`](crate::ErrorKind::FeatureNotEnabled) if the URL needs a Cargo feature
+///   that isn't enabled.
+/// * Any error from [`CoordinatorBuilder::connect`].
 ///
 /// # Cancel safety
 /// Same as [`CoordinatorBuilder::connect`].
+#[doc(alias("CuratorFrameworkFactory", "newClient"))]
 pub async fn connect(url: impl AsRef<str>) -> Result<Coordinator, Error> {
     builder(url)?.connect().await
 }
 
-/// Returns a coordinator immediately and connects in the background, with retries.
+/// Returns a coordinator immediately and connects in the background, retrying as needed.
 ///
-/// Acquisitions wait for the connection.
+/// If you try to acquire a lock before the coordinator has connected, that call waits for the
+/// connection.
 ///
 /// # Errors
-/// The URL errors of [`connect`], and the errors of [`CoordinatorBuilder::connect_lazy`].
+/// Rejects the same URLs as [`connect`], and returns any error from
+/// [`CoordinatorBuilder::connect_lazy`].
 pub fn connect_lazy(url: impl AsRef<str>) -> Result<Coordinator, Error> {
     builder(url)?.connect_lazy()
 }
 
-/// Returns a builder configured from `url`, so that you can set further options.
+/// Returns a builder configured from `url`, so that you can set more options before connecting.
 ///
 /// # Errors
-/// The URL errors of [`connect`].
+/// Rejects the same URLs as [`connect`].
 pub fn builder(url: impl AsRef<str>) -> Result<CoordinatorBuilder, Error> {
     Connector::new().builder(url)
 }

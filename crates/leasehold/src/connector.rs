@@ -40,7 +40,7 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
     #[cfg(not(feature = "postgres"))]
     ("postgresql", "postgres"),
     #[cfg(not(feature = "sqlite"))]
-    // The feature `sqlite` alone does not link with the library of many systems.
+    // On many systems, the plain `sqlite` feature fails to link against the system library.
     ("sqlite", "sqlite-bundled"),
     #[cfg(not(feature = "kubernetes"))]
     ("kubernetes", "kubernetes"),
@@ -48,8 +48,9 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 
 /// A registry of URL schemes, for connecting to built-in and third-party backends.
 ///
-/// A third-party backend provides a [`Scheme`], which the application adds to its connector. There
-/// is no global registry. To write a backend, see the guide in `leasehold-testkit`.
+/// To use a third-party backend, add its [`Scheme`] to a connector and connect through that
+/// connector, since there is no global registry. If you want to write a backend of your own, see
+/// the guide in `leasehold-testkit`.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -104,12 +105,13 @@ impl Connector {
         Self { schemes, password: None }
     }
 
-    /// Adds a backend under all names of its scheme.
+    /// Registers a backend under each of its scheme names.
     ///
     /// # Errors
-    /// [`ErrorKind::SchemeTaken`] if a name is already registered. The names of disabled built-in
-    /// backends are free. [`ErrorKind::InvalidArgument`] if a name is not a valid URL scheme, or if
-    /// the scheme has no name.
+    /// Returns [`ErrorKind::SchemeTaken`] if a name is already registered. You can reuse the name
+    /// of a built-in backend whose Cargo feature is disabled. Returns
+    /// [`ErrorKind::InvalidArgument`] if a name is not a valid URL scheme or if `scheme` has no
+    /// names.
     pub fn scheme(mut self, scheme: impl Scheme) -> Result<Self, Error> {
         let scheme: Arc<dyn Scheme> = Arc::new(scheme);
         if scheme.names().is_empty() {
@@ -134,8 +136,10 @@ impl Connector {
         Ok(self)
     }
 
-    /// Sets the password for the URLs, such as a [callback](Secret::from_callback). A URL with a
-    /// password of its own is then refused.
+    /// Sets the password to connect with, for example one supplied by a
+    /// [callback](Secret::from_callback).
+    ///
+    /// Once you set a password here, the connector rejects any URL that also specifies a password.
     #[must_use]
     pub fn password(mut self, password: impl Into<Secret>) -> Self {
         self.password = Some(password.into());
@@ -147,7 +151,7 @@ impl Connector {
         self.schemes.keys().copied()
     }
 
-    /// Connects like [`connect`](crate::connect), with the schemes of this connector.
+    /// Connects like [`connect`](crate::connect), using this connector's schemes.
     ///
     /// # Errors
     /// Same as [`connect`](crate::connect).
@@ -168,8 +172,8 @@ impl Connector {
 
     /// Returns a builder, like [`builder`](crate::builder).
     ///
-    /// [`blocking::Coordinator::connect`](crate::blocking::Coordinator::connect) also accepts the
-    /// builder.
+    /// You can also pass the builder to
+    /// [`blocking::Coordinator::connect`](crate::blocking::Coordinator::connect).
     ///
     /// # Errors
     /// Same as [`builder`](crate::builder).
@@ -214,7 +218,8 @@ impl Connector {
         Error::new(ErrorKind::UnknownScheme, "connect", detail)
     }
 
-    /// Returns the closest registered scheme within two edits and a third of the length.
+    /// Returns the registered scheme most similar to `scheme`, provided that the edit distance is
+    /// at most two and no more than a third of `scheme`'s length.
     fn closest_scheme(&self, scheme: &str) -> Option<&'static str> {
         let distance = |known: &&str| strsim::damerau_levenshtein(known, scheme);
         let closest = self.schemes().min_by_key(distance)?;
@@ -230,7 +235,8 @@ impl Default for Connector {
     }
 }
 
-/// Returns `true` if `name` is an RFC 3986 scheme in lower case, as `ServiceUrl` parses schemes.
+/// Returns `true` if `name` is a valid RFC 3986 scheme in lower case, which is how `ServiceUrl`
+/// normalises schemes.
 fn is_valid_scheme(name: &str) -> bool {
     name.starts_with(|c: char| c.is_ascii_lowercase())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"+-.".contains(&b))

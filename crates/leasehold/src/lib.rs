@@ -1,53 +1,72 @@
-//! Distributed locks, leader election, scheduled jobs and work partitions for Tokio, on etcd,
+//! Distributed locks, leader election, scheduled jobs and work partitioning for Tokio, on etcd,
 //! ZooKeeper, Redis, PostgreSQL, Kubernetes, SQLite or in memory.
+//!
+//! When you run several replicas of an application, some things should still happen in only one
+//! place at a time: migrating a schema, sending the nightly report, refilling a cache. leasehold
+//! coordinates the replicas through a service that you already run. You choose the service with a
+//! URL, and the rest of your code stays the same.
+//!
+//! # Example
+//!
+//! Call [`connect()`] to get a [`Coordinator`], then ask it for a lock by name:
 //!
 //! ```
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379, postgres://host/database.
-//! // For the processes of one machine, without a server: sqlite:///path/to/locks.db.
+//! // To coordinate processes on one machine without a server, use sqlite:///path/to/locks.db.
 //! let coordinator = leasehold::connect("memory://").await?;
 //! coordinator.mutex("cache/users").with(async |held| {
 //!     // The lock is held here. Pass the token to the protected resource.
 //!     println!("token {}", held.fencing_token());
-//! }).await?; // an error if the lock was lost
+//! }).await?; // returns an error if the lock was lost
 //!
-//! // Limit the wait, but not the work. A lock that stays busy is an error of the kind `Busy`.
+//! // Wait up to 500 ms for the lock, then fail with `Busy`. The closure itself has no timeout.
 //! let timeout = std::time::Duration::from_millis(500);
 //! let guard = coordinator.mutex("user/7").try_lock_for(timeout).await?;
-//! guard.with(async |_held| { /* dropped if the lock is lost */ }).await?;
+//! guard.with(async |_held| { /* cancelled if the lock is lost */ }).await?;
 //!
 //! coordinator.shutdown(std::time::Duration::from_secs(10)).await?;
 //! # Ok(()) }
 //! # tokio::runtime::Runtime::new().unwrap().block_on(example()).unwrap();
 //! ```
 //!
-//! A lock cannot stop a paused holder from writing after the lock has expired. The resource must
-//! reject such writes by their token; see [`fencing`].
+//! The coordinator opens a *session* with the service and renews it in the background. If your
+//! process crashes or can no longer reach the service, the session expires and its locks pass to
+//! the next waiters.
 //!
-//! - [Getting started](guide::starting) shows a failover on etcd in ten minutes.
-//! - The everyday jobs are [locking](guide::locking), [leading](guide::leading),
-//!   [scheduling](guide::scheduling), [caching](guide::caching), [partitions](guide::groups) and
-//!   [data synchronisation](guide::syncing).
-//! - The [`guide`] also has a page per service, such as [etcd](guide::etcd) and
-//!   [ZooKeeper](guide::zookeeper), and the [known limits](guide::limits).
-//! - [`blocking`] is the API for programs without async.
-//! - Each service implements the trait [`LockBackend`](backend::LockBackend), and all share
-//!   [one generic recipe](guide::architecture). [`Connector`] adds third-party backends.
+//! No distributed lock can stop a paused process from waking up and writing after its lock has
+//! expired. To guard against this, send the lock's *fencing token* with every read and write, and
+//! have the resource reject stale tokens. The [`fencing`] module shows how.
+//!
+//! # Where to go next
+//!
+//! - If you are new to leasehold, [Getting started](guide::starting) walks you through a failover
+//!   on etcd in ten minutes.
+//! - For a specific task, read about [locking](guide::locking), [leader election](guide::leading),
+//!   [scheduling jobs](guide::scheduling), [preventing cache stampedes](guide::caching),
+//!   [partitioning work](guide::groups) or [synchronising data](guide::syncing).
+//! - Before you deploy, read the [known limits](guide::limits) and the [`guide`] page for your
+//!   service, such as [etcd](guide::etcd) or [ZooKeeper](guide::zookeeper).
+//! - If your program isn't async, use the [`blocking`] module.
+//! - To support another service, implement the [`LockBackend`](backend::LockBackend) trait and
+//!   register your backend with a [`Connector`]. All backends share [one generic locking
+//!   algorithm](guide::architecture).
 //!
 //! # Recipes
 //!
-//! The [`Coordinator`] creates most recipes by name. They work the same on every service.
+//! A *recipe* is a coordination primitive, such as a mutex or a barrier. Recipes work the same way
+//! on every service, and you create most of them by passing a name to a method on [`Coordinator`].
 //!
 //! | Purpose | Recipes |
 //! |---|---|
 //! | Limit concurrent access | [`Mutex`], [`CohortMutex`], [`RwLock`], [`Semaphore`] |
 //! | Lock several names or services | [`MultiLock`] (all), [`QuorumLock`] (a majority) |
-//! | Elect a leader, divide work | [`Election`], [`Group`], [`Partition`] |
-//! | Wait for processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
+//! | Elect a leader or divide up work | [`Election`], [`Group`], [`Partition`] |
+//! | Wait for other processes | [`Barrier`], [`DoubleBarrier`], [`CountDownLatch`] |
 //! | Run a periodic job on one replica | [`Schedule`] |
-//! | Run a job once, store small values | [`Once`], [`Register`], [`Counter`] |
+//! | Run a job once or store small values | [`Once`], [`Register`], [`Counter`] |
 //! | Fill a cache with a single load | [`SingleFlight`] |
-//! | List holders, force a release | [`Admin`] |
+//! | List holders or force a release | [`Admin`] |
 //!
 //! [`Admin`]: admin::Admin
 //! [`Barrier`]: barrier::Barrier
@@ -62,9 +81,9 @@
 //!
 //! # Features
 //!
-//! Each service has a feature: `etcd`, `zookeeper`, `postgres`, `redis`, `kubernetes` and
-//! `sqlite-bundled`. The defaults are `memory` and `tracing`. The guide lists [all
-//! features](guide::adding#cargo-features).
+//! Enable the Cargo feature for the service you use: `etcd`, `zookeeper`, `postgres`, `redis`,
+//! `kubernetes` or `sqlite-bundled`. Only `memory` and `tracing` are enabled by default. See the
+//! guide for the [full list of features](guide::adding#cargo-features).
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -92,19 +111,21 @@ pub use leasehold_core::{
     once, register, schedule,
 };
 
-/// TLS settings for all services. A URL has [the same options](guide::urls#tls-options).
+/// TLS settings shared by the backends. You can also configure TLS through [URL
+/// options](guide::urls#tls-options).
 #[cfg(any(feature = "etcd-tls", feature = "postgres-tls", feature = "redis-tls", feature = "zookeeper-tls"))]
 pub mod tls {
     pub use leasehold_tls::{Tls, TlsErrorKind};
 }
 
-/// The in-process backend, with [`MemoryService`](memory::MemoryService) for application tests.
+/// The in-process backend, whose [`MemoryService`](memory::MemoryService) lets you test your
+/// application without a server.
 #[cfg(feature = "memory")]
 pub mod memory {
     pub use leasehold_memory::{Backup, Call, Fault, MemoryBackend, MemoryService, Operation};
 }
 
-/// The etcd backend, for configuration in code or use of an existing client.
+/// Types for configuring the etcd backend in code or reusing an existing client.
 #[cfg(feature = "etcd")]
 pub mod etcd {
     #[doc(no_inline)]
@@ -112,7 +133,7 @@ pub mod etcd {
     pub use leasehold_etcd::{EtcdBackend, EtcdConfig};
 }
 
-/// The ZooKeeper backend, for configuration in code or use of an existing client.
+/// Types for configuring the ZooKeeper backend in code or reusing an existing client.
 #[cfg(feature = "zookeeper")]
 pub mod zookeeper {
     #[doc(no_inline)]
@@ -120,14 +141,14 @@ pub mod zookeeper {
     pub use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
 }
 
-/// The PostgreSQL backend, for configuration in code. See also [the guide](guide::postgres).
+/// Types for configuring the [PostgreSQL backend](guide::postgres) in code.
 #[cfg(feature = "postgres")]
 pub mod postgres {
     pub use leasehold_postgres::{PostgresBackend, PostgresConfig, schema};
 }
 
-/// The Redis backend, for configuration in code and for [locks](redis::SingleKeyLock) shared with
-/// redis-py.
+/// Types for configuring the Redis backend in code and for sharing [locks](redis::SingleKeyLock)
+/// with redis-py.
 #[cfg(feature = "redis")]
 pub mod redis {
     pub use leasehold_redis::{
@@ -136,13 +157,13 @@ pub mod redis {
     };
 }
 
-/// The SQLite backend, for configuration in code. See also [the guide](guide::sqlite).
+/// Types for configuring the [SQLite backend](guide::sqlite) in code.
 #[cfg(feature = "sqlite")]
 pub mod sqlite {
     pub use leasehold_sqlite::SqliteBackend;
 }
 
-/// The Kubernetes backend, for configuration in code. See also [the guide](guide::kubernetes).
+/// Types for configuring the [Kubernetes backend](guide::kubernetes) in code.
 #[cfg(feature = "kubernetes")]
 pub mod kubernetes {
     pub use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};

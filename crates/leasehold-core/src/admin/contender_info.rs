@@ -1,4 +1,4 @@
-//! The description of a contender for administrators.
+//! What administrators can see about a contender.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,9 +16,10 @@ use crate::engine::claims::{Claims, MemberState};
 use crate::engine::entry_value::ValueFormat;
 use crate::util::job::job_ids;
 
-/// The id of a queue entry, and thus of an acquisition. Ids are never reused.
+/// Identifies a queue entry, which represents one attempt to acquire a lock.
 ///
-/// The text form is opaque. Use it to pass the id to a person or a command line.
+/// Ids are never reused. You can convert an id to a string to show it to someone or pass it on a
+/// command line, but should treat that string as opaque.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EntryId(pub(super) AttemptId);
 
@@ -40,7 +41,7 @@ impl fmt::Debug for EntryId {
     }
 }
 
-/// The error for text that is not a valid [`EntryId`].
+/// The error returned when a string is not a valid [`EntryId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an entry id must be 32 lower-case hexadecimal digits")]
 pub struct ParseEntryIdError;
@@ -55,18 +56,19 @@ impl FromStr for EntryId {
 
 /// A holder or waiter, as listed by [`Admin::contenders`](crate::admin::Admin::contenders).
 ///
-/// `Display` writes a single human-readable line, without the value.
+/// The `Display` implementation writes a human-readable, one-line summary that omits the entry's
+/// value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ContenderInfo {
     /// The id of the contender's entry.
     pub entry: EntryId,
-    /// Holding or waiting.
+    /// Whether the contender holds the lock or is waiting for it.
     pub state: ContenderState,
-    /// The requested access.
+    /// The kind of access that the contender requested.
     pub mode: Mode,
-    /// The contender's current or future fencing token, assuming the epoch of the coordinator that
-    /// read the queue.
+    /// The fencing token that the contender has or will receive, assuming that it uses the same
+    /// epoch as the coordinator that read the queue.
     pub fencing_token: FencingToken,
     /// The decoded value, or `None` if the value is not in leasehold's format.
     pub details: Option<EntryDetails>,
@@ -80,32 +82,38 @@ pub struct ContenderInfo {
 pub struct EntryDetails {
     /// The process that created the entry.
     pub holder: HolderInfo,
-    /// The creation time, by the owner's wall clock.
+    /// When the entry was created, according to its owner's wall clock.
     pub since: SystemTime,
-    /// The entry's age by the local wall clock, or zero if `since` is in the future. The age of a
-    /// holder includes its wait: the time of the grant is not stored.
+    /// The entry's age according to the local wall clock, or zero if `since` is in the future.
+    ///
+    /// A holder's age includes the time it spent waiting, because the time of the grant is not
+    /// stored.
     pub age: Duration,
-    /// The value published by a candidate or a group member. Empty for a lock.
+    /// The value published by a candidate or group member. For a lock, this is empty.
     pub value: Bytes,
-    /// The requester of a release, if any.
+    /// Who asked the contender to release the lock, or `None` if nobody has asked.
     pub asked_to_release: Option<String>,
-    /// The requester of a forced release in progress, if any.
+    /// Who is forcing the contender to release the lock, if a forced release is in progress.
     pub released_by_force: Option<String>,
-    /// The claims of a group member that runs a [`Partition`](crate::group::Partition). `None` for
-    /// any other entry, for a member of version 0.2, and for unreadable claims.
+    /// A summary of the items that the entry's owner has claimed, if it is a group member running a
+    /// [`Partition`](crate::group::Partition).
+    ///
+    /// This is `None` for any other entry, and for a member whose claims are missing or unreadable.
     pub claims: Option<ClaimsInfo>,
     pub(super) job: Arc<str>,
 }
 
-/// The part that a group member takes in a [`Partition`](crate::group::Partition).
+/// A summary of a group member's role in a [`Partition`](crate::group::Partition).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClaimsInfo {
     /// The member's state.
     pub state: MemberState,
-    /// `true` during the member's [settling time](crate::group::Partition::settling_time).
+    /// `true` if the member's [settling time](crate::group::Partition::settling_time) hasn't
+    /// elapsed yet.
     pub is_new: bool,
-    /// The number of claimed items. During a move, two members claim the item.
+    /// The number of items that the member claims. While an item is being moved, both its old and
+    /// new owners claim it.
     pub count: usize,
 }
 
@@ -147,8 +155,10 @@ impl ContenderInfo {
         }
     }
 
-    /// Returns `true` if this process has created the entry. An earlier process with the same host
-    /// name and process id, as in a restarted container, does not count.
+    /// Returns `true` if this process created the entry.
+    ///
+    /// Returns `false` for an entry left by an earlier process, even if that process had the same
+    /// host name and process id, as can happen when a container restarts.
     pub fn is_of_this_process(&self) -> bool {
         self.details.as_ref().is_some_and(|details| details.job == job_ids())
     }

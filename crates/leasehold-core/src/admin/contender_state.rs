@@ -7,14 +7,15 @@ use crate::contract::queue::Entry;
 use crate::contract::recipe::Recipe;
 use crate::rules::{Decision, rule_of};
 
-/// The state of a contender under its recipe's grant rule.
+/// Whether a contender is a holder or a waiter, according to the rules of its recipe.
 ///
-/// The state is derived from the queue alone. A new holder may not know of its grant yet.
+/// The state is derived from the queue alone. A contender can therefore be listed as a holder
+/// before it has learned that it was granted the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ContenderState {
     /// The contender holds the lock, permits, leadership or membership.
     Holding,
-    /// The contender waits for a grant.
+    /// The contender is waiting for its turn.
     Waiting,
 }
 

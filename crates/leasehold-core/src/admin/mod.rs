@@ -1,4 +1,5 @@
-//! Administration: listing contenders, explaining a wait, and requesting or forcing a release.
+//! Tools for listing contenders, finding out what is blocking a lock, and requesting or forcing a
+//! release.
 
 mod contender_info;
 mod contender_state;
@@ -27,15 +28,15 @@ use crate::contract::client_layout::ClientLayout;
 use crate::contract::key_path;
 use crate::error::{Error, ErrorKind};
 
-/// The default time for which [`Admin::force_release`] waits for the holder to release.
+/// How long [`Admin::force_release`] waits by default for the holder to release the lock.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
-/// A handle for inspecting a namespace's queues, requesting or forcing releases, and steering
+/// A handle for inspecting a namespace's queues, requesting or forcing releases, and managing
 /// [schedules](Admin::schedules).
 ///
-/// Created by [`Coordinator::admin`]. Works on the entries of all clients, and needs no lock, only
-/// a coordinator of the same namespace. Reading a queue costs one or two requests, plus a request
-/// per entry on ZooKeeper.
+/// Use it to find out who holds a lock, or to free one that is stuck. You can get a handle by
+/// calling [`Coordinator::admin`] on any coordinator in the lock's namespace. The handle can act on
+/// any client's queue entries and doesn't require you to hold a lock.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -53,11 +54,15 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// # Ok(()) }
 /// ```
 ///
+/// Reading a queue takes one or two requests. On ZooKeeper, it takes an additional request for each
+/// entry.
+///
 /// # Trust
 ///
-/// An entry's description of its owner is unverified and affects no decision. Times come from the
-/// owner's wall clock. Any client with write access to the service's keys can break every lock, so
-/// grant this access only to trusted clients.
+/// The information that a queue entry gives about its owner is not verified, and leasehold never
+/// bases a locking decision on it. Timestamps come from the owner's wall clock. Any client with
+/// write access to the service's keys can break every lock, so only grant that access to clients
+/// you trust.
 #[derive(Clone)]
 pub struct Admin {
     coordinator: Coordinator,
@@ -74,42 +79,46 @@ impl Admin {
         &self.coordinator
     }
 
-    /// Sets how long [`Admin::force_release`] waits for the holder to release the lock. The default
-    /// is 10 s. With zero, the holder is not asked.
+    /// Sets how long [`Admin::force_release`] waits for the holder to release the lock.
+    ///
+    /// The default is 10 s. If you set it to zero, the release is forced without asking the holder
+    /// first.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Selects queues in another client's layout, as used by [`Coordinator::at`]. Every name is
-    /// then a verbatim path.
+    /// Makes this handle operate on queues in another client's layout, like [`Coordinator::at`].
     ///
-    /// These operations then fail with [`ErrorKind::Unsupported`]:
+    /// Every name is then interpreted as a literal path, and the following operations fail with
+    /// [`ErrorKind::Unsupported`]:
     ///
     /// - Listing [names](Admin::names).
-    /// - Operations on semaphores: the limit determines the holders, and is not stored.
-    /// - Asking for a release: the entries have no field for the request.
+    /// - Any operation on a semaphore, because identifying its holders requires the total number of
+    ///   permits, which is not stored.
+    /// - Asking for a release, because the entries have nowhere to store the request.
     #[must_use]
     pub fn layout(mut self, layout: ClientLayout) -> Self {
         self.layout = Some(layout);
         self
     }
 
-    /// Lists the holders and waiters of `name` in queue order. The list is empty if there is no
-    /// queue.
+    /// Lists the holders and waiters of `name` in queue order.
     ///
-    /// The list is a snapshot and may already be outdated. Data that is not an entry is omitted. An
-    /// entry with a value in a foreign format is listed without [details](ContenderInfo::details).
+    /// The list is a snapshot that may be out of date by the time you see it. It is empty if the
+    /// queue doesn't exist. Entries whose values are not in leasehold's format are listed without
+    /// [details](ContenderInfo::details), and data that is not an entry at all is omitted.
     ///
     /// # Errors
-    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::InvalidName`] if the name is invalid.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down.
-    /// - [`ErrorKind::PermissionDenied`], … if the service refuses.
+    /// - [`ErrorKind::PermissionDenied`] or a similar kind if the service rejects the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[doc(alias = "getParticipantNodes")]
     pub async fn contenders(
         &self,
         recipe: Recipe,
@@ -118,27 +127,31 @@ impl Admin {
         self.key(recipe, name)?.contenders(recipe).await
     }
 
-    /// Returns a stream of the contenders of `name`: the current state, then the state after each
-    /// change.
+    /// Returns a stream that yields the current contenders for `name`, and an updated list whenever
+    /// they change.
     ///
-    /// Intermediate states may be skipped, but the latest state is always delivered eventually. The
-    /// stream pauses while the connection or session is lost, and ends when the coordinator is shut
-    /// down. Each change costs a read, so use it for inspection, not in locking code.
+    /// The stream may skip intermediate states, but always delivers the latest one eventually. It
+    /// pauses while the connection or session is lost, and ends when the coordinator is shut down.
+    /// Because every change costs a read request, use the stream for inspection rather than in your
+    /// locking code.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`], or [`ErrorKind::Unsupported`] (see [`Admin::layout`]).
+    /// Returns [`ErrorKind::InvalidName`] if the name is invalid, or [`ErrorKind::Unsupported`] in
+    /// the cases described under [`Admin::layout`].
     pub fn watch(&self, recipe: Recipe, name: impl AsRef<str>) -> Result<QueueStream, Error> {
         QueueStream::open(&self.key(recipe, name)?, recipe)
     }
 
-    /// Returns the sorted names of `recipe` that start with `prefix` and have contenders.
+    /// Returns the sorted names of all `recipe` queues that have contenders and whose names start
+    /// with `prefix`.
     ///
-    /// The prefix is plain text: `cache` matches `cachet`, but `cache/` does not. The service
-    /// is read in pages, so the list is no snapshot. Only on ZooKeeper and Kubernetes do other
-    /// names add to the cost: all names are transferred once.
+    /// The prefix is matched as plain text. For example, the name `cachet` matches the prefix
+    /// `cache` but not `cache/`. Names are read in pages, which means that the list is not a
+    /// consistent snapshot. On ZooKeeper and Kubernetes, every name is downloaded once, whether or
+    /// not it matches. On other services, names that don't match add no cost.
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`].
+    /// Returns the same errors as [`Admin::contenders`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -158,28 +171,28 @@ impl Admin {
         Ok(names)
     }
 
-    /// Asks the current holders to release, and returns their number.
+    /// Asks the current holders to release the lock, and returns the number of holders.
     ///
-    /// Each holder is notified once through
-    /// [`Held::asked_to_release`](crate::Held::asked_to_release), which returns `requester`. The
-    /// holder may ignore the request. A holder is never asked twice.
+    /// Each holder is notified through [`Held::asked_to_release`](crate::Held::asked_to_release),
+    /// which returns `requester`. A holder is free to ignore the request and is never asked twice.
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`], and:
+    /// In addition to the errors from [`Admin::contenders`], this method returns:
     ///
     /// - [`ErrorKind::InvalidArgument`] if `requester` is longer than
     ///   [`MAX_NAME_BYTES`](crate::config::MAX_NAME_BYTES) bytes.
-    /// - [`ErrorKind::Corrupt`] if leasehold did not create the entry, so its holder cannot be
-    ///   notified.
-    /// - [`ErrorKind::TooLarge`] if the request does not fit into the entry.
+    /// - [`ErrorKind::Corrupt`] if a holder cannot be notified because its entry wasn't created by
+    ///   leasehold.
+    /// - [`ErrorKind::TooLarge`] if the holder's entry has no room to store the request.
     /// - [`ErrorKind::Unavailable`] if the holder keeps changing its entry for longer than the
     ///   request timeout.
     /// - [`ErrorKind::Indeterminate`] if the request was sent but got no reply.
     ///
-    /// Some holders may have been asked despite an error.
+    /// Even if the call fails, some holders may already have been asked.
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
+    #[doc(alias("Revoker", "attemptRevoke"))]
     pub async fn ask_to_release(
         &self,
         recipe: Recipe,
@@ -189,14 +202,15 @@ impl Admin {
         self.key(recipe, name)?.ask_holders_to_release(recipe, requester.as_ref()).await
     }
 
-    /// Asks the owner of `entry` to release, and returns `true` if the entry exists. A waiter is
-    /// notified after its grant.
+    /// Asks the owner of `entry` to release the lock, and returns `true` if the entry exists.
+    ///
+    /// If the owner is still waiting, it is notified once it has been granted the lock.
     ///
     /// # Errors
-    /// Same as [`Admin::ask_to_release`].
+    /// Returns the same errors as [`Admin::ask_to_release`].
     ///
     /// # Cancel safety
-    /// Same as [`Admin::ask_to_release`].
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn ask_entry_to_release(
         &self,
         recipe: Recipe,
@@ -209,30 +223,31 @@ impl Admin {
 
     /// Asks the current holders to release the lock, and forces the release if they do not.
     ///
-    /// 1. Each holder is asked, as by [`Admin::ask_to_release`], and has the [grace
-    ///    period](Admin::grace) to finish and release. If all holders release, the result is
-    ///    [`Released::ByHolder`].
-    /// 2. Each remaining holder loses the lock: [`Held::lost`](crate::Held::lost) resolves with
-    ///    [`ForceReleased`](crate::LossReason::ForceReleased). The holder has three more seconds to
-    ///    stop.
-    /// 3. If the entry still exists, because the holder is dead, paused or disconnected, the entry
-    ///    is removed.
+    /// 1. Each holder receives a request, as with [`Admin::ask_to_release`], and is given a [grace
+    ///    period](Admin::grace) to finish its work and release the lock. If every holder releases
+    ///    it in time, the result is [`Released::ByHolder`].
+    /// 2. Any remaining holder loses the lock, and its [`Held::lost`](crate::Held::lost) resolves
+    ///    with [`ForceReleased`](crate::LossReason::ForceReleased). The holder then has three more
+    ///    seconds to stop.
+    /// 3. If a holder's queue entry still exists after that, because the holder is dead, paused or
+    ///    disconnected, the entry is removed.
     ///
     /// A holder in another client's layout cannot be notified, so its entry is removed immediately.
     ///
-    /// Only the holders at the time of the call are affected, never the next holder.
+    /// This only affects whoever holds the lock when you make the call, never the next holder.
     ///
-    /// A disconnected or paused holder learns of the loss after the next holder has the lock. The
-    /// resource must reject its writes by checking the [fencing token](crate::FencingToken).
+    /// A disconnected or paused holder doesn't find out that it has lost the lock until after the
+    /// next holder has acquired it. Your resource must check the [fencing
+    /// token](crate::FencingToken) to reject the old holder's writes.
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`], and:
+    /// In addition to the errors from [`Admin::contenders`], this method returns:
     ///
-    /// - [`ErrorKind::InvalidArgument`] as for [`Admin::ask_to_release`].
+    /// - [`ErrorKind::InvalidArgument`] if `requester` is too long (see [`Admin::ask_to_release`]).
     /// - [`ErrorKind::Indeterminate`] if the removal was sent but got no reply.
     ///
-    /// After an error, some entries may already be flagged or removed. A second call resumes the
-    /// release, but acts on the holders at the time of the second call.
+    /// If the call fails, some entries may already have been marked for release or removed. Calling
+    /// this method again resumes the release, but acts on whoever holds the lock at that point.
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
@@ -245,16 +260,17 @@ impl Admin {
         self.key(recipe, name)?.force_release_holders(recipe, requester.as_ref(), self.grace).await
     }
 
-    /// Removes a single entry. Returns [`Released::WasFree`] if the entry does not exist.
+    /// Removes a single entry, or returns [`Released::WasFree`] if it does not exist.
     ///
-    /// A holder is treated as in [`Admin::force_release`]. A waiter's entry is removed immediately,
-    /// by force. A live waiter rejoins the end of the queue within a second or two.
+    /// If the entry belongs to a holder, this method follows the same steps as
+    /// [`Admin::force_release`]. If it belongs to a waiter, it is forcibly removed right away. A
+    /// waiter that is still alive rejoins at the back of the queue within a second or two.
     ///
     /// # Errors
-    /// Same as [`Admin::force_release`].
+    /// Returns the same errors as [`Admin::force_release`].
     ///
     /// # Cancel safety
-    /// Same as [`Admin::force_release`].
+    /// Once polled, the operation continues even if the future is dropped.
     pub async fn force_release_entry(
         &self,
         recipe: Recipe,

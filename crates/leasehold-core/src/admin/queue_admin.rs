@@ -2,28 +2,30 @@
 //!
 //! # Implementation
 //!
-//! 1. **Tasks.** A listing is a single request, cancelled with its caller. A release request or
-//!    forced release is a task on the driver. The task outlives its caller, and a shutdown waits
-//!    for it. Requests are sequential for each entry and concurrent across entries. All are
-//!    idempotent, so a lost reply or session only costs a retry.
+//! 1. **Tasks.** Listing a queue is a single request that is cancelled along with its caller. A
+//!    release request or forced release runs as a task on the driver. That task outlives its caller
+//!    and is awaited on shutdown. Requests are sequential for each entry and concurrent across
+//!    entries. They are all idempotent, so a lost reply or session only costs a retry.
 //! 2. **Affected entries.** The task reads the holders once, at the start, and then uses only their
 //!    attempt ids. The next holder has a different attempt id, so no request can affect its entry.
-//! 3. **Flags** (requested, forced) are merged into the entry's value by compare-and-set, with a
-//!    retry on conflict. The mode is written back unchanged. The holder merges in the same way (see
-//!    [`crate::engine::hold_task`]), so neither side overwrites the other. If the holder keeps
-//!    changing its entry, every try to write the flag can fail with a conflict. The task gives up
-//!    after both the request timeout and [`MIN_FLAG_TRIES`] tries.
+//! 3. **Flags** (requested, forced) are merged into the entry's value by compare-and-swap, retrying
+//!    on conflict. The mode is written back unchanged. The holder merges its changes in the same
+//!    way (see [`crate::engine::hold_task`]), so neither side overwrites the other. If the holder
+//!    keeps changing its entry, every attempt to write the flag may conflict. The task gives up
+//!    once the request timeout has elapsed and it has tried at least [`MIN_FLAG_TRIES`] times.
 //!
-//! A forced release has up to three steps, and ends as soon as the service reports the entry's
-//! deletion:
+//! A forced release takes up to three steps, and finishes as soon as the service reports that the
+//! entry has been deleted:
 //!
-//! 1. Set the requested flag and wait for the grace period. The holder finishes and releases.
+//! 1. Set the requested flag and wait for the grace period, during which the holder can finish and
+//!    release the lock.
 //! 2. Set the forced flag and wait for [`LOSS_NOTICE_PERIOD`]. The holder's task sees the flag
 //!    through the watch on its entry, notifies its guard and withdraws.
-//! 3. Withdraw the entry. The holder's task did not run, and notifies its guard when it resumes.
+//! 3. Withdraw the entry. In this case the holder's task did not run, and will notify its guard
+//!    when it resumes.
 //!
-//! The waits also apply if a flag may not have been written. Foreign layouts have no field for
-//! flags, so only step 3 runs there.
+//! The task waits even if a flag may not have been written. Foreign layouts have nowhere to store
+//! flags, so only step 3 applies to them.
 //!
 //! The withdrawal treats the attempt's enqueue as confirmed. If an enqueue is still in flight, the
 //! owner's own withdrawal handles it. A dead owner's entries expire with its session.
@@ -56,7 +58,8 @@ use crate::util::environment::deadline_after;
 const ASK: &str = "ask_to_release";
 const FORCE: &str = "force_release";
 
-/// The time for a holder to notice its loss and withdraw. Some holders check once a second.
+/// How long a holder has to notice that it lost the lock and withdraw. Some holders only check once
+/// a second.
 const LOSS_NOTICE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The outcome of a forced release.
@@ -86,7 +89,7 @@ enum FlagOutcome {
     Foreign,
 }
 
-/// The outcome of waiting for the deletion of a flagged entry.
+/// The outcome of waiting for a flagged entry to be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReleaseWait {
     /// The entry was deleted before the flag was written.
@@ -137,7 +140,7 @@ impl KeyHandle {
         Ok(infos.map(|(entry, state)| ContenderInfo::new(value_format, entry, state, epoch, now)).collect())
     }
 
-    /// Asks the holders to release, and returns their number.
+    /// Asks the holders to release the lock, and returns how many there are.
     pub(crate) async fn ask_holders_to_release(
         &self,
         recipe: Recipe,
@@ -316,7 +319,8 @@ impl QueueAdmin {
             ReleaseWait::NotFound => Ok(Released::ByHolder),
             ReleaseWait::Withdrawn => Ok(Released::ByForce),
             ReleaseWait::TimedOut => {
-                // Forced even if the holder withdraws first, since it may have seen the flag.
+                // This counts as forced even if the holder withdraws first, since it may have seen
+                // the flag.
                 self.withdraw(attempt).await?;
                 Ok(Released::ByForce)
             }
@@ -324,7 +328,7 @@ impl QueueAdmin {
         }
     }
 
-    /// Writes the flag, and waits at most `time` for the entry's deletion.
+    /// Writes the flag and waits up to `time` for the entry to be deleted.
     async fn set_flag_and_wait(
         &self,
         attempt: AttemptId,
@@ -369,7 +373,7 @@ impl QueueAdmin {
             }
         }
 
-        // The following withdrawal reports the error.
+        // The withdrawal that follows will report the error.
         false
     }
 
@@ -398,8 +402,8 @@ impl QueueAdmin {
     }
 }
 
-/// The minimum number of tries to write a flag, so a slow service is not mistaken for a holder that
-/// keeps changing its entry.
+/// The minimum number of attempts to write a flag, so that a slow service is not mistaken for a
+/// holder that keeps changing its entry.
 const MIN_FLAG_TRIES: u32 = 16;
 
 /// Merges the flag into the entry's value.
@@ -444,7 +448,8 @@ async fn write_flag(
 }
 
 impl RequestError {
-    /// Returns `true` if only the flag failed, for lack of space or time.
+    /// Returns `true` if the error only means that the flag didn't fit or couldn't be written in
+    /// time.
     fn affects_only_flag(&self) -> bool {
         match self {
             RequestError::Backend(error) => {

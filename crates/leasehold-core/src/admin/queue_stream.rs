@@ -24,7 +24,7 @@ use crate::contract::recipe::Recipe;
 use crate::engine::entry_value::ValueFormat;
 use crate::error::Error;
 
-/// A stream of a queue's contenders. See [`Admin::watch`](crate::admin::Admin::watch).
+/// A stream of a queue's contenders, returned by [`Admin::watch`](crate::admin::Admin::watch).
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct QueueStream {
     name: Arc<str>,
@@ -43,13 +43,14 @@ impl QueueStream {
         Ok(Self { name: key.name().clone(), coordinator, recipe, value_format, states })
     }
 
-    /// Returns the queue's name as given.
+    /// Returns the queue's name as you specified it.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Waits for the next state (see [`Admin::watch`](crate::admin::Admin::watch)). Returns `None`
-    /// after the coordinator is shut down.
+    /// Waits for the next list of contenders, or returns `None` once the coordinator has shut down.
+    ///
+    /// See [`Admin::watch`](crate::admin::Admin::watch) for details.
     ///
     /// # Cancel safety
     /// No item is lost if the future is dropped.

@@ -1,4 +1,4 @@
-//! Listing of the data that outlives sessions.
+//! Listing the data that outlives sessions.
 
 use std::fmt;
 
@@ -7,9 +7,10 @@ use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::error::{Error, ErrorKind};
 
-/// A kind of data kept in the service until its deletion, for [`Admin::stored`].
+/// A kind of data that stays in the service until it is deleted.
 ///
-/// Equal names of different kinds are independent.
+/// Pass this to [`Admin::stored`] to choose what to list. Different kinds can use the same name
+/// without affecting each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Stored {
@@ -21,11 +22,12 @@ pub enum Stored {
     Latch,
     /// The rounds of double barriers.
     DoubleBarrier,
-    /// The records of [`Once`](crate::Once), named `<job>/<occurrence>` like their locks. In the
-    /// job's name, `%` is written as `%25` and `/` as `%2F`. An expired record is listed until
-    /// its removal.
+    /// The completion records of [`Once`](crate::Once) jobs.
+    ///
+    /// A record has the same name as the job's lock: `<job>/<occurrence>`. In the job name, `%` is
+    /// escaped as `%25` and `/` as `%2F`. Expired records are listed until they are removed.
     Record,
-    /// The states of schedules.
+    /// The stored state of each schedule.
     Schedule,
 }
 
@@ -66,17 +68,19 @@ impl fmt::Display for Stored {
 }
 
 impl Admin {
-    /// Returns the sorted names of `stored` data that start with `prefix`, which is plain text.
+    /// Lists one kind of stored data, returning the names that start with `prefix` in sorted order.
     ///
-    /// The list is no snapshot: a name created or deleted during the call may be missing or
-    /// listed. The call costs a request per 1,000 matching names, or per 1,000 records of all jobs.
+    /// The prefix is matched as plain text. The list is not a consistent snapshot, so a name that
+    /// is created or deleted during the call may or may not appear. The call takes one request per
+    /// 1,000 matching names. For [`Stored::Record`], it takes one request per 1,000 records across
+    /// all jobs, whether or not they match.
     ///
-    /// After an interrupted first write, a name can be listed without a value. The
-    /// recipe's `delete` removes the name, for example
+    /// If the first write to a name was interrupted, the name may be listed even though it has no
+    /// value. You can remove it with the recipe's `delete` method, such as
     /// [`Register::delete`](crate::Register::delete).
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`].
+    /// Returns the same errors as [`Admin::contenders`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

@@ -1,18 +1,20 @@
-//! The chain from a lock to its holders, to the locks that their processes wait for, and so on.
+//! Following a lock to its holders, then to the locks their processes are waiting for, and so on.
 //!
 //! # Implementation
 //!
-//! 1. A holder *depends* on each waiter of its process, and on each waiter in the job below its
-//!    process. So two children of a `leasehold run` do not depend on each other. A process
-//!    that waits for a lock that it holds is shown, but is no cycle: tasks take turns in this way.
-//! 2. A candidate of an election or a partition stands by, and does not block its process. So only
+//! 1. A holder *depends* on every waiter in its own process and in that process's descendants,
+//!    which means that two children of a `leasehold run` do not depend on each other. A process
+//!    that waits for a lock it already holds is shown but not treated as a cycle, because that is
+//!    how its tasks take turns.
+//! 2. A candidate in an election or partition is on standby and does not block its process, so only
 //!    the [`BLOCKING`] recipes are searched for waiters.
 //! 3. A holder is *stuck* if it depends on a stuck waiter. A waiter is stuck if it, or a waiter
-//!    ahead, conflicts with the stuck holders. The search assumes that all holders are stuck, and
-//!    removes holders until this rule holds. So a cycle through a semaphore is no deadlock while
-//!    enough permits can return.
-//! 4. The reads are no snapshot, and tasks of a process can be independent. So the locks with stuck
-//!    waiters are read again. Only unchanged holders count for the second search.
+//!    ahead of it, conflicts with the stuck holders. The search starts by assuming that all holders
+//!    are stuck, then eliminates holders until this rule is satisfied. As a result, a cycle through
+//!    a semaphore is not a deadlock as long as enough permits can still be released.
+//! 4. The locks with stuck waiters are read again, because the reads don't form a consistent
+//!    snapshot and the tasks in a process can be independent. The second search only considers
+//!    holders that haven't changed.
 //! 5. Every request is a read, so dropping the future has no effect.
 
 use std::collections::hash_map::Entry;
@@ -27,10 +29,10 @@ use crate::contract::contenders::{Contender, Contenders};
 use crate::contract::recipe::Recipe;
 use crate::error::Error;
 
-/// The recipes with waits that can block a process.
+/// The recipes that can block a waiting process.
 const BLOCKING: [Recipe; 4] = [Recipe::Mutex, Recipe::RwLock, Recipe::Semaphore, Recipe::Once];
 
-/// The time between the two looks at a cycle.
+/// How long to wait before checking a cycle again.
 const SECOND_LOOK: Duration = Duration::from_secs(2);
 
 const CONCURRENT_READS: usize = 16;
@@ -38,19 +40,22 @@ const CONCURRENT_READS: usize = 16;
 /// The index of the lock at which a chain starts.
 const FIRST_LOCK: usize = 0;
 
-/// The result of [`Admin::why`].
+/// The chain of holders and waiters behind a lock, as returned by [`Admin::why`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaitChain {
-    /// The holders of the name. Each is followed by the waits of its process, depth first. Empty if
-    /// the name has no holder.
+    /// The lock's holders, each followed by the locks that its process is waiting for, in
+    /// depth-first order. The list is empty if the lock has no holder.
     pub links: Vec<WaitLink>,
-    /// A cycle that has lasted two seconds, or an empty list. The holder of each link depends on
-    /// the waiter of the next link, and the last holder on the first waiter.
+    /// A cycle of processes that have been waiting for each other's locks for two seconds, or an
+    /// empty list if none was found.
+    ///
+    /// Each link's holder may be blocked until the next link's waiter gets its lock. The cycle
+    /// wraps around from the last link to the first.
     pub deadlock: Vec<WaitLink>,
 }
 
-/// A lock with one of its holders, in a [`WaitChain`].
+/// One step in a [`WaitChain`], consisting of a lock and one of its holders.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaitLink {
@@ -60,29 +65,35 @@ pub struct WaitLink {
     pub recipe: Recipe,
     /// The lock's name.
     pub name: String,
-    /// The waiter that leads to this lock. At depth 0 of [`WaitChain::links`], the lock's first
-    /// waiter, if any.
+    /// The waiter that connects this lock to the preceding holder in the chain. At depth 0 of
+    /// [`WaitChain::links`] there is no preceding holder, and this is the lock's first waiter, if
+    /// it has one.
     pub waiter: Option<ContenderInfo>,
-    /// The number of the lock's waiters.
+    /// The number of contenders waiting for the lock.
     pub waiters: usize,
     /// The holder.
     pub holder: ContenderInfo,
-    /// `true` if an earlier link has this lock. The link is not followed again.
+    /// Whether this lock already appears in an earlier link, in which case it is not followed
+    /// again.
     pub is_repeated: bool,
 }
 
 impl Admin {
-    /// Explains a wait for `name`: follows the lock to its holders, each holder to the locks that
-    /// its process waits for, and so on. Only reads.
+    /// Explains what is blocking the lock called `name`, and looks for deadlocks.
     ///
-    /// Commands under `leasehold run` count as a part of its process. A campaign in an election
-    /// does not count as a wait. Other namespaces and other clients' layouts are not followed.
+    /// This method finds the lock's holders, then the locks that their processes are waiting for,
+    /// and so on. Commands started by `leasehold run` are treated as part of the `leasehold run`
+    /// process. Campaigning in an election does not count as waiting. The search does not extend to
+    /// other namespaces or other clients' layouts.
     ///
-    /// A cycle is read again after two seconds. If it is unchanged, it is a *possible*
-    /// [deadlock](WaitChain::deadlock): the holder and the waiter in a process may be independent
-    /// tasks. A process that only waits for a lock that it holds is not reported as a deadlock.
+    /// If processes are waiting for each other in a cycle, this method checks again after two
+    /// seconds and reports the cycle if it hasn't changed. Even then, the cycle is only a
+    /// *possible* [deadlock](WaitChain::deadlock), because a holder and a waiter in the same
+    /// process may be independent tasks. A process that is merely waiting for a lock it already
+    /// holds is not reported as deadlocked.
     ///
-    /// If `name` is held, the call reads each lock of the namespace that has a contender.
+    /// This method doesn't modify anything. However, if the lock called `name` is held, the method
+    /// reads every lock in the namespace that has a holder or waiter.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
@@ -98,7 +109,7 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`].
+    /// Returns the same errors as [`Admin::contenders`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -119,7 +130,7 @@ impl Admin {
             return Ok(WaitChain { links, deadlock: Vec::new() });
         }
 
-        // The timer runs on the driver, so the caller needs no runtime.
+        // The timer runs on the driver so that the caller doesn't need a runtime.
         let _ = self.coordinator.engine().driver.spawn(async { tokio::time::sleep(SECOND_LOOK).await }).await;
 
         let names = suspects.iter().map(|lock| (locks[*lock].recipe, locks[*lock].name.clone()));
@@ -179,7 +190,7 @@ impl Node {
     }
 }
 
-/// A pending step of [`Graph::follow`]. `waiter` has led to the lock.
+/// A pending step of [`Graph::follow`]. `waiter` is the waiter through which the lock was reached.
 enum Step {
     /// Goes from a lock to its holders.
     Lock { depth: usize, waiter: Option<Node>, lock: usize },
@@ -187,17 +198,17 @@ enum Step {
     Holder { depth: usize, waiter: Option<Node>, holder: Node },
 }
 
-/// The way by which the search for a cycle has reached a holder.
+/// How the cycle search reached a holder.
 struct Arrival {
     /// The holder that depends on `waiter`.
     former: Node,
-    /// A waiter for the lock of the reached holder.
+    /// A waiter queued behind the holder that was reached.
     waiter: Node,
 }
 
 struct Graph<'a> {
     locks: &'a [LockQueue],
-    /// The waiters of the blocking recipes, under each of their job ids.
+    /// The waiters in blocking recipes, indexed by each of their job ids.
     waiters: HashMap<&'a str, Vec<Node>>,
 }
 
@@ -235,7 +246,7 @@ impl<'a> Graph<'a> {
         let is_related = |waiter: &Node| {
             let Some(of_waiter) = &self.contender(*waiter).details else { return false };
             let is_descendant = of_waiter.job != of_holder.job;
-            // Equal ids are not enough: a forked process has the ids of its parent.
+            // Matching job ids are not enough, because a forked process inherits them.
             let is_same_process = of_waiter.holder.host == of_holder.holder.host
                 && of_waiter.holder.pid == of_holder.holder.pid;
             is_descendant || is_same_process
@@ -265,7 +276,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// Returns the links from the first lock, and the locks that they reach.
+    /// Follows the chain from the first lock, returning its links and the locks it reaches.
     fn follow(&self) -> (Vec<WaitLink>, BTreeSet<usize>) {
         let mut links = Vec::new();
         let mut reached = BTreeSet::new();
@@ -346,8 +357,8 @@ impl<'a> Graph<'a> {
         Vec::new()
     }
 
-    /// Searches the stuck `holders` and `waiters` breadth first, until it is back at `start` or has
-    /// seen all that it can reach.
+    /// Runs a breadth-first search over the stuck `holders` and `waiters` until it returns to
+    /// `start` or runs out of reachable nodes.
     fn search_from(
         &self,
         start: Node,
@@ -374,7 +385,7 @@ impl<'a> Graph<'a> {
         arrivals
     }
 
-    /// Returns the links of the cycle by which a search has come back to `start`.
+    /// Returns the links in the cycle that led the search back to `start`.
     fn trace_cycle(&self, start: Node, arrivals: &HashMap<Node, Arrival>) -> Vec<WaitLink> {
         let mut cycle = Vec::new();
         let mut holder = arrivals[&start].former;

@@ -1,79 +1,92 @@
-//! The contract between the engine and a coordination service, and tools to fulfil the contract.
+//! The traits and utilities you need to write a backend for a coordination service.
 //!
-//! A backend implements three traits. A [`LockBackend`] opens [`Session`]s. A session opens
-//! [`Queue`]s, and reads, writes, lists and deletes registers. Backends know no recipes, and
-//! recipes know no specific backend.
+//! A backend implements three traits, which make up its contract with the engine. A [`LockBackend`]
+//! opens [`Session`]s, and a session gives access to [`Queue`]s and lets the engine read, write,
+//! list and delete registers. Backends know nothing about recipes, and recipes don't depend on any
+//! particular backend.
 //!
-//! This module is for the authors of backends. An application needs only [`Capabilities`]. The
-//! crate `leasehold-testkit` has a guide, and the conformance cases that every backend must pass.
+//! The `leasehold-testkit` crate has a guide to writing a backend, along with the conformance tests
+//! that every backend must pass. If you are writing an application, the only item you need from
+//! this module is [`Capabilities`].
 //!
 //! | Purpose | Items |
 //! |---|---|
 //! | The contract | [`LockBackend`], [`Session`], [`Queue`], [`Capabilities`], [`BackendError`] |
-//! | The contract over a store with transactions | [`store`] |
-//! | Connections that only read | [`read_only`] |
+//! | Building on a transactional store | [`store`] |
+//! | Read-only connections | [`read_only`] |
 //! | Keys and entries | [`KeyPath`], [`AttemptId`], [`Mode`], [`Contenders`], [`check_format`] |
 //! | Renewals | [`keep_renewed`], [`LivenessCell`], [`SessionTasks`] |
 //! | Local copies of queues | [`replica`] |
 //! | Servers and URLs | [`Endpoints`], [`Scheme`], [`ServiceUrl`], [`CredentialFile`] |
-//! | Further locks | [`work_ignoring_stop`], [`work_unless_stopped`], [`work_and_release`] |
+//! | Custom locks | [`work_ignoring_stop`], [`work_unless_stopped`], [`work_and_release`] |
 //! | The library's threads | [`driver_runtime`], [`timer_runtime`] |
-//! | Tries after a dropped guard | [`Withdrawals`] |
-//! | Proofs of death on Unix | `file_lock` |
+//! | Calling `try_lock` after dropping a guard | [`Withdrawals`] |
+//! | Detecting dead processes on Unix | `file_lock` |
 //! | Reports for `leasehold doctor` | [`ServerReport`] |
 //! | Tests | [`ManualClock`], [`WallClock`] |
 //!
 //! # Stability
 //!
-//! The items of this module may change in any version, and so may the methods elsewhere that link
-//! here. [`Capabilities`] and the re-exports from other modules are stable. [`BackendError`] is
-//! stable as an error type: an application can print it, and pass it on.
+//! The items in this module may change in any release. The same applies to any method elsewhere
+//! whose documentation links to this section. The exceptions are [`Capabilities`] and the
+//! re-exports from other modules, which are stable. Applications can also rely on being able to
+//! print and propagate a [`BackendError`].
 //!
 //! # Reconciliation
 //!
-//! A session can outlive a failover, a restore or a silent watch. So the engine compares what it
-//! believes with the state at the service, three times per TTL and after each reconnection. A
-//! backend only answers: [`Session::own_entries`], [`Queue::entry`], [`Queue::entries`] and
-//! [`Session::read`] ask the service, and never a cache. The engine replaces a doubtful cache with
+//! A session can stay alive but miss changes when the service fails over, a backup is restored or a
+//! watch stops delivering events. To catch up, the engine checks its own state against the service
+//! three times per TTL and after each reconnection. Your backend only has to answer the engine's
+//! queries: [`Session::own_entries`], [`Queue::entry`], [`Queue::entries`] and [`Session::read`]
+//! must go to the service, never to a cache. If the engine suspects that a cache is stale, it calls
 //! [`Queue::reload`] or [`Session::reload_register`].
 //!
-//! While the session lives and the service answers, the engine then gives three promises. Each is
-//! kept within one TTL, whatever happened to connections, watches or the service's data.
+//! As long as the session is alive and the service is responding, the engine guarantees that the
+//! following happen within one TTL, regardless of what went wrong with connections, watches or the
+//! service's data:
 //!
-//! 1. A holder is told if its entry is gone.
-//! 2. An entry of this session that no living attempt owns is removed.
-//! 3. A waiter that the rule would grant is granted. The same holds for waits on registers,
-//!    barriers and latches, and for observers. Only a missed change of a group member's value can
-//!    take longer: a third of the TTL for each member.
+//! 1. If a holder's entry has disappeared from the queue, the holder is told that it has lost the
+//!    lock.
+//! 2. If one of the session's entries no longer belongs to a live attempt, that entry is removed.
+//! 3. A waiter whose turn has come gets the lock. Observers also catch up on changes that they
+//!    missed, and so do tasks waiting on registers, barriers and latches. The only exception is a
+//!    missed change to a group member's value: detecting it can take a third of the TTL for each
+//!    member of the group.
 //!
 //! # Overload
 //!
-//! The engine limits a session's requests in flight, up to
-//! [`Capabilities::max_concurrent_requests`]. A backend needs no limit of its own. It applies the
-//! request timeout to each request, and sends its renewals without waiting for other requests.
+//! The engine caps each session's in-flight requests at no more than
+//! [`Capabilities::max_concurrent_requests`], so your backend doesn't need a limit of its own. It
+//! does need to apply the request timeout to each request and to send renewals without waiting for
+//! other requests.
 //!
 //! # Recipes in terms of the contract
 //!
-//! - **Mutex:** [`Mode::Exclusive`]. The first entry holds. Each waiter watches its predecessor.
+//! - **Mutex:** uses [`Mode::Exclusive`]. The first entry holds the lock, and each waiter watches
+//!   its predecessor.
 //! - **Read/write lock:** a reader waits for the nearest exclusive entry ahead. A downgrade is an
 //!   `update_entry` with a new mode.
-//! - **Semaphore:** an entry is granted if its permits, plus the permits of all entries ahead, do
-//!   not exceed the limit. The mode `p<count>of<limit>` exposes conflicting limits. The earliest
-//!   waiter of each session follows the queue in [`QueueScope::Observed`]. A view in
-//!   [`QueueScope::Whole`] then decides the grant.
-//! - **Election:** a mutex with values. The leader publishes a new value with `update_entry`.
-//!   Observers use [`QueueScope::Observed`], and `WatchTarget::Entry` with a version.
-//! - **Barrier, latch:** a register, compare-and-set and `register_changed`.
-//! - **Once:** a mutex queue and a register per occurrence, written with `if_held`. Each completion
-//!   lists a few `registers` and calls `delete` for the expired records.
+//! - **Semaphore:** an entry is granted if its permits, plus those of all entries ahead, do not
+//!   exceed the limit. Each entry's mode (`p<count>of<limit>`) includes the limit, so contenders
+//!   can tell when they disagree about it. Each session's earliest waiter watches the queue in
+//!   [`QueueScope::Observed`], but the grant itself is based on a view in [`QueueScope::Whole`].
+//! - **Election:** a mutex whose entries carry values. The leader publishes a new value with
+//!   `update_entry`. Observers use [`QueueScope::Observed`] and wait for new values by passing a
+//!   version in `WatchTarget::Entry`.
+//! - **Barrier, latch:** a register that is updated by compare-and-swap and watched with
+//!   `register_changed`.
+//! - **Once:** each occurrence has a mutex queue and a register, and the register is written with
+//!   `if_held`. Whenever a job completes, the recipe lists a few records with `registers` and calls
+//!   `delete` on those that have expired.
 //! - **Double barrier:** a group and a register. A party publishes `left` before withdrawing its
-//!   entry, to distinguish leaving from dying.
+//!   entry so that the others can tell that it left rather than crashed.
 //! - **Group, partitioner:** a queue without waiters. Observers also use `WatchTarget::Queue`.
 //! - **Register, counter:** `read`, and `write` with `if_version`. With `if_held`, a write succeeds
 //!   only while the granted entry exists and requests the same access.
-//! - **Multi-lock:** several queues, acquired in a fixed order. Each member has its own token.
-//! - **Administration:** `queues` and `entries`. A release request is an `update_entry` of the
-//!   holder's entry. A forced release also flags the entry, and then calls `withdraw`.
+//! - **Multi-lock:** several locks, each with its own queue and fencing token, acquired in a fixed
+//!   order.
+//! - **Administration:** uses `queues` and `entries`. A release request calls `update_entry` on the
+//!   holder's entry. A forced release also flags the entry and then calls `withdraw`.
 
 pub mod read_only;
 pub mod replica;
@@ -121,7 +134,7 @@ pub use crate::util::environment::{
 pub use crate::util::file_lock;
 pub use crate::util::withdrawals::{Withdrawal, Withdrawals};
 
-// Only for the command and for the tests of this repository.
+// Only for the CLI and this repository's tests.
 #[doc(hidden)]
 pub use crate::{
     contract::session_deadline::local_deadline,

@@ -30,10 +30,12 @@ use crate::url::service_url::ServiceUrl;
 use crate::util::environment::RandomSource;
 use crate::util::poll_hook::PollHook;
 
-/// The default connect and request timeout.
+/// The default value of both the connect timeout and the request timeout.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A builder for a [`Coordinator`]. Every option has a default.
+/// A builder for configuring and connecting a [`Coordinator`].
+///
+/// Every option has a default, so you only need to set the ones you want to change:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -53,6 +55,7 @@ pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 ///     .await?;
 /// # Ok(()) }
 /// ```
+#[doc(alias = "CuratorFrameworkFactory")]
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it connects"]
 pub struct CoordinatorBuilder {
@@ -73,13 +76,15 @@ pub struct CoordinatorBuilder {
 }
 
 impl Coordinator {
-    /// Returns a builder for a coordinator on `backend`.
+    /// Returns a builder for a coordinator that uses `backend`.
     pub fn builder(backend: impl LockBackend) -> CoordinatorBuilder {
         CoordinatorBuilder::new(Arc::new(backend))
     }
 
-    /// Returns a builder with this coordinator's backend and options. The new coordinator has its
-    /// own session, so it can have a different TTL.
+    /// Returns a builder with the same backend and options as this coordinator.
+    ///
+    /// The new coordinator gets its own session, which is useful if some of your locks need a
+    /// different TTL.
     pub fn to_builder(&self) -> CoordinatorBuilder {
         CoordinatorBuilder::from_engine(self.engine())
     }
@@ -124,119 +129,144 @@ impl CoordinatorBuilder {
         }
     }
 
-    /// Sets the prefix of all keys. The default is `leasehold`. Coordinators with different
-    /// namespaces never contend.
+    /// Sets the prefix for all keys.
+    ///
+    /// Coordinators in different namespaces never contend with each other. The default is
+    /// `leasehold`.
     pub fn namespace(mut self, namespace: Namespace) -> Self {
         self.namespace = namespace;
         self
     }
 
-    /// Sets how long the service keeps the locks of an unresponsive process. The default is
-    /// [the backend's](crate::backend::Capabilities::default_ttl): 15 s, and 30 s on ZooKeeper.
+    /// Sets how long the service keeps a process's locks after the session was last renewed.
     ///
-    /// The service may grant a different TTL: see [`Status::ttl`]. A shorter TTL causes the warning
-    /// `ttl shortened`. Connecting fails with [`ErrorKind::InvalidConfig`] if the TTL is zero,
-    /// exceeds a year, or the service cannot support it.
+    /// The default [depends on the backend](crate::backend::Capabilities::default_ttl): 30 s on
+    /// ZooKeeper and 15 s elsewhere.
+    ///
+    /// The service may grant a different TTL, which you can read from [`Status::ttl`]. If it is
+    /// shorter than the one you asked for, a `ttl shortened` warning is logged. Connecting fails
+    /// with [`ErrorKind::InvalidConfig`] if the TTL is zero, longer than a year, or not supported
+    /// by the service.
+    #[doc(alias("sessionTimeoutMs", "WithTTL"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// Sets the timeout for opening a session, including the lookup of the host names.
+    /// Sets the timeout for opening a session, including the time spent resolving host names.
     ///
-    /// The default is 5 s, and starts only when DNS has answered. With zero, connecting fails with
-    /// [`ErrorKind::InvalidConfig`]. A timeout above a year counts as a year.
+    /// If you don't set it, the timeout is 5 s and doesn't start until the host names have been
+    /// resolved. The value is capped at one year. If it is zero, connecting fails with
+    /// [`ErrorKind::InvalidConfig`].
+    #[doc(alias = "connectionTimeoutMs")]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_limit = ConnectLimit::Total(timeout);
         self
     }
 
-    /// Sets the timeout for each request. The default is 5 s. With zero, connecting fails with
-    /// [`ErrorKind::InvalidConfig`]. A timeout above a year counts as a year.
+    /// Sets the timeout for each request.
     ///
-    /// A session limits its requests in flight. The timeout starts when a request is sent, so a
-    /// call in a burst, or a call that needs several requests, can take longer.
+    /// The default is 5 s, and the value is capped at one year. If it is zero, connecting fails
+    /// with [`ErrorKind::InvalidConfig`].
+    ///
+    /// A call can take longer than this timeout if it needs several requests or is part of a burst.
+    /// During a burst, requests may have to queue because a session limits how many are in flight,
+    /// and a request's timeout doesn't start until it is sent.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// Sets the information stored in this process's entries, which all clients can read. The
-    /// default is the host name and process id.
+    /// Sets the information that identifies this process in its queue entries.
+    ///
+    /// Any client can read this information. The default is the host name and process id.
     pub fn holder(mut self, holder: HolderInfo) -> Self {
         self.holder = holder;
         self
     }
 
-    /// Sets the epoch of the fencing tokens. The default is 0.
+    /// Sets the epoch for fencing tokens, which is 0 by default.
     ///
-    /// Raise it on all processes at once when the service's order restarts: after a migration to
-    /// another service or a restore from backup.
+    /// The epoch is the most significant part of a token. Token numbering is reset when you migrate
+    /// to another service or restore from a backup. To keep new tokens higher than the old ones,
+    /// raise the epoch in all processes at the same time.
     pub fn epoch(mut self, epoch: u32) -> Self {
         self.epoch = epoch;
         self
     }
 
-    /// Sets whether the coordinator only reads. The default is `false`.
+    /// Sets whether the coordinator is read-only. The default is `false`.
     ///
-    /// A read-only coordinator stores nothing at the service, so it works with a read-only role and
-    /// on a full service. It can list, read and watch. Each watched name is read twice per second.
-    /// An acquisition or a write fails with [`ErrorKind::ReadOnly`].
+    /// A read-only coordinator can list, read and watch. Because it doesn't store anything, it only
+    /// needs read permissions, and works even when the service is out of space. Each name that you
+    /// watch is polled twice per second. Any attempt to acquire a lock or write a value fails with
+    /// [`ErrorKind::ReadOnly`].
     pub fn read_only(mut self, is_read_only: bool) -> Self {
         self.is_read_only = is_read_only;
         self
     }
 
-    /// Sets the directory for fast recovery after a crash, on Unix. By default there is none, and
-    /// the locks of a dead process stay taken for the TTL.
+    /// Enables fast crash recovery on Unix, using the given directory.
     ///
-    /// The coordinator keeps a kernel file lock in the directory while its process lives. A later
-    /// process with the same directory can take this file lock, which proves the death. It then
-    /// removes the dead process's entries from the queues that it uses. A hold is never resumed.
+    /// By default, the locks of a crashed process are unavailable until its TTL expires. A recovery
+    /// directory lets the restarted process free them sooner.
     ///
-    /// - A request that the dead process has sent can still arrive after the next grant. Check the
-    ///   [fencing token](crate::FencingToken).
-    /// - If child processes work under a lock, set [`include_children`](Self::include_children).
-    /// - Do not use the option on a machine that is cloned with its memory. The process must not
-    ///   close descriptors that it does not own.
-    /// - Entries with a [minimum hold](crate::Mutex::min_hold), or in another client's layout, wait
-    ///   for the TTL.
+    /// The coordinator holds a kernel file lock in the directory for as long as its process is
+    /// alive. If a second process that uses the same directory can take that file lock, it knows
+    /// that the first has died. It then removes the dead process's entries, but only for the locks
+    /// and other recipes that it uses itself. It never inherits the dead process's locks, and has
+    /// to acquire them in the usual way.
     ///
-    /// A missing directory is created with the mode 700. Connecting fails with
-    /// [`ErrorKind::InvalidConfig`] if another user can write the directory, or if it is on a
-    /// network file system. A read-only coordinator ignores the option.
+    /// There are a few things to keep in mind:
     ///
-    /// A free lock costs no further request. For some minutes after a death, each name with further
-    /// contenders costs a read.
+    /// - A request sent by the dead process can still arrive after the lock has been granted again,
+    ///   so have your resource check the [fencing token](crate::FencingToken).
+    /// - If child processes do any of the work that a lock protects, set
+    ///   [`include_children`](Self::include_children).
+    /// - Don't use this option on a machine that gets cloned along with its memory, or in a process
+    ///   that closes file descriptors it doesn't own.
+    /// - Entries that have a [minimum hold](crate::Mutex::min_hold) or use another client's layout
+    ///   aren't removed until the TTL expires.
+    ///
+    /// If the directory doesn't exist, it is created with mode 700. Connecting fails with
+    /// [`ErrorKind::InvalidConfig`] if the directory is writable by another user or is on a network
+    /// file system. Read-only coordinators ignore this option.
+    ///
+    /// Recovery doesn't add any requests for an uncontended lock. For a few minutes after a process
+    /// dies, recovery costs one extra read for each contended lock.
     pub fn recovery_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.recovery.directory = Some(directory.into());
         self
     }
 
-    /// Sets whether child processes work under this process's locks. The default is `false`.
+    /// Sets whether this process's locks also cover its child processes. The default is `false`.
     ///
-    /// On SQLite and with a [recovery directory](Self::recovery_dir), a file lock proves the death
-    /// of a process. With `true`, later children inherit this file lock. So the locks of a dead
-    /// process stay until these children have exited too, but not beyond the TTL. A release is not
-    /// affected. A child must not close or unlock the inherited descriptor.
+    /// On SQLite, or with a [recovery directory](Self::recovery_dir), leasehold uses a file lock to
+    /// detect that a process has died. If you enable this option, children spawned afterwards
+    /// inherit the file lock. If the parent then dies, its distributed locks stay held until those
+    /// children have also exited or the TTL expires, whichever comes first. Releasing a lock works
+    /// as usual.
+    ///
+    /// Child processes must not close or unlock the inherited descriptor.
     pub fn include_children(mut self, include: bool) -> Self {
         self.include_children = include;
         self
     }
 
-    /// Makes a [`JobRecord`](crate::backend::JobRecord) a part of the proof of death.
+    /// Prevents this process from being treated as dead until a
+    /// [`JobRecord`](crate::backend::JobRecord) confirms that its job has exited.
     #[doc(hidden)]
     pub fn supervised(mut self) -> Self {
         self.recovery.needs_job_record = true;
         self
     }
 
-    /// Applies the namespace and the options of the coordinator that `url` specifies.
+    /// Applies the namespace and coordinator options from `url`.
     ///
-    /// Belongs to the unstable [API for backends](crate::backend#stability).
+    /// This method is part of the unstable [backend API](crate::backend#stability).
     ///
     /// # Errors
-    /// As [`ServiceUrl::namespace`].
+    /// Returns the same errors as [`ServiceUrl::namespace`].
     pub fn apply_url(mut self, url: &ServiceUrl) -> Result<Self, BackendError> {
         self.namespace = url.namespace()?.unwrap_or(self.namespace);
         self.ttl = url.ttl.unwrap_or(self.ttl);
@@ -249,16 +279,17 @@ impl CoordinatorBuilder {
         Ok(self)
     }
 
-    /// Runs the background tasks on `runtime` instead of the library's driver thread. The runtime
-    /// needs timers enabled, and I/O for real services.
+    /// Runs the background tasks on `runtime` instead of leasehold's driver thread.
     ///
-    /// If the runtime is blocked for a TTL, the session is lost. The library's timer thread still
-    /// tells the holders at their deadline. But work on the blocked runtime is dropped only when
-    /// this runtime runs again.
+    /// The runtime must have timers enabled. To talk to a real service, it also needs I/O.
     ///
-    /// On a current-thread runtime, the coordinator also calls the `tracing` subscriber and the
-    /// metrics recorder directly, so a blocked log blocks the runtime. See
-    /// [Delivery](crate::observability#delivery).
+    /// If the runtime is blocked for a whole TTL, the session is lost. A separate timer thread
+    /// still notifies holders on time that they have lost their locks, but any work on the blocked
+    /// runtime can't be dropped until that runtime resumes.
+    ///
+    /// On a current-thread runtime, the coordinator calls the `tracing` subscriber and the metrics
+    /// recorder on the runtime's own thread, which means that a blocked logger blocks the runtime.
+    /// See [Delivery](crate::observability#delivery) for details.
     pub fn runtime(mut self, runtime: Handle) -> Self {
         self.runtime = Some(runtime);
         self
@@ -288,35 +319,37 @@ impl CoordinatorBuilder {
 
     /// Opens the first session and returns the coordinator.
     ///
-    /// After a failure that can pass, such as a refused connection or an election, the call tries
-    /// again until the connect timeout. A wrong password or certificate fails at once.
+    /// Transient failures, such as a refused connection or a leader election in the service, are
+    /// retried until the connect timeout expires. If the password or certificate is wrong, the call
+    /// fails immediately.
     ///
     /// # Errors
     /// - [`ErrorKind::Unavailable`] if the service does not reply within the connect timeout.
     /// - [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`]
-    ///   or [`ErrorKind::InvalidConfig`].
-    /// - [`ErrorKind::Unsupported`] if the backend does not support the service's version or kind.
-    /// - [`ErrorKind::DriverGone`] if a thread of the library cannot be started, or the configured
-    ///   [runtime](Self::runtime) shuts down.
+    ///   or [`ErrorKind::InvalidConfig`] if there is a problem with the certificates, credentials,
+    ///   permissions or configuration.
+    /// - [`ErrorKind::Unsupported`] if the backend doesn't support this version or kind of service.
+    /// - [`ErrorKind::DriverGone`] if leasehold can't start one of its threads, or if the
+    ///   configured [runtime](Self::runtime) shuts down.
     ///
     /// # Cancel safety
-    /// Dropping the future closes the session, or lets it expire within its TTL.
+    /// If you drop the future, the session is either closed or left to expire within its TTL.
     pub async fn connect(self) -> Result<Coordinator, Error> {
         let limit = self.connect_limit;
         self.open_first_session(limit).await
     }
 
-    /// Connects like [`connect`](Self::connect), but tries until `limit`, which includes the lookup
-    /// of the host names.
+    /// Like [`connect`](Self::connect), but keeps retrying for up to `limit`.
     ///
-    /// The connect timeout then applies to each try. After a timeout, the next try gets
-    /// twice the time, up to a minute.
+    /// `limit` covers the whole call, including the time spent resolving host names, whereas the
+    /// connect timeout applies to each individual attempt. Whenever an attempt times out, the next
+    /// one gets twice as long, up to a minute.
     ///
     /// # Errors
-    /// As [`connect`](Self::connect).
+    /// Returns the same errors as [`connect`](Self::connect).
     ///
     /// # Cancel safety
-    /// As [`connect`](Self::connect).
+    /// Dropping the future has the same effect as for [`connect`](Self::connect).
     pub async fn connect_within(self, limit: Duration) -> Result<Coordinator, Error> {
         self.open_first_session(ConnectLimit::Total(limit)).await
     }
@@ -334,15 +367,15 @@ impl CoordinatorBuilder {
         }
     }
 
-    /// Returns a coordinator immediately, and keeps trying to open a session in the background.
+    /// Returns a coordinator immediately and keeps trying to open a session in the background.
     ///
-    /// Acquisitions wait for the session, and report permanent errors of the service.
-    /// [`Coordinator::status`] shows the progress.
+    /// Calls that acquire a lock wait for the session to open, or fail if the service returns a
+    /// permanent error. Use [`Coordinator::status`] to check on the connection.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, the TTL exceeds a year, or
-    /// the recovery directory is refused.
-    /// [`ErrorKind::DriverGone`] if a thread of the library cannot be started.
+    /// - [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, the TTL exceeds a year, or
+    ///   the recovery directory can't be used.
+    /// - [`ErrorKind::DriverGone`] if leasehold can't start one of its threads.
     pub fn connect_lazy(self) -> Result<Coordinator, Error> {
         self.start(None)
     }
@@ -352,15 +385,16 @@ impl CoordinatorBuilder {
         self.backend.name()
     }
 
-    /// Returns the backend's servers, without secrets.
+    /// Returns the addresses of the backend's servers, with any secrets removed.
     pub fn endpoint(&self) -> String {
         self.backend.endpoint()
     }
 
-    /// Queries the servers for diagnostic reports. This works even if no session can be opened.
+    /// Queries the servers for diagnostic reports, even if a session can't be opened.
     ///
     /// # Errors
-    /// As [`Coordinator::server_reports`] and [`connect_lazy`](Self::connect_lazy).
+    /// Returns the same errors as [`Coordinator::server_reports`] and
+    /// [`connect_lazy`](Self::connect_lazy).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -391,12 +425,12 @@ impl CoordinatorBuilder {
                 return reports;
             }
 
-            // A server can name further hosts. Each name delays the call only once.
+            // A server can refer us to other hosts, but we only wait for DNS once per host name.
             names.wait().await;
         }
     }
 
-    /// Validates and limits the durations, and returns the driver.
+    /// Validates and caps the configured durations, then returns the driver.
     fn prepare(&mut self, operation: &'static str) -> Result<(Driver, Delivery), Error> {
         let backend = self.backend.name();
         let invalid =

@@ -1,4 +1,4 @@
-//! The coordinator: the owner of a session, and of the state that its recipes share.
+//! The coordinator, which owns a session and the state that its recipes share.
 
 use std::any::Any;
 use std::fmt;
@@ -23,15 +23,17 @@ use crate::engine::{Engine, shutdown};
 use crate::error::{Error, ErrorKind};
 use crate::observability::status::StatusReceiver;
 
-/// A client of a coordination service, which maintains a session and creates locks.
+/// A client that maintains a session with a coordination service and creates locks.
 ///
-/// Clones are cheap and share the session. A coordinator serves any number of locks and tasks, and
-/// can be stored in a `static` and used from several runtimes. The library's own thread renews the
-/// session, unless a [runtime](crate::CoordinatorBuilder::runtime) is configured.
+/// One coordinator can serve any number of locks and tasks. It is cheap to clone, and all clones
+/// share the same session. You can also store it in a `static` and use it from several runtimes.
+/// The session is renewed on leasehold's own thread, unless you configure a
+/// [runtime](crate::CoordinatorBuilder::runtime).
 ///
-/// When the last clone, lock and guard are dropped, the session closes in the background. Call
-/// [`Coordinator::shutdown`] before the process exits, to hand its locks over immediately.
-/// Otherwise waiters have to wait for the TTL.
+/// Once all clones, locks and guards have been dropped, the session is closed in the background.
+/// Call [`Coordinator::shutdown`] before your process exits so that its locks are handed over
+/// immediately. If you don't, other processes have to wait for the TTL to expire.
+#[doc(alias("CuratorFramework", "NewSession"))]
 #[derive(Clone)]
 pub struct Coordinator {
     shared: Arc<CoordinatorShared>,
@@ -75,40 +77,47 @@ impl Coordinator {
         self.shared.engine.backend_name
     }
 
-    /// Returns the namespace of all names.
+    /// Returns the namespace in which this coordinator stores its locks and other data.
     pub fn namespace(&self) -> &Namespace {
         &self.shared.engine.options.namespace
     }
 
-    /// Returns a receiver for the current status and its changes.
+    /// Returns a receiver for reading the coordinator's status and watching it for changes.
+    #[doc(alias = "ConnectionStateListener")]
     pub fn status(&self) -> StatusReceiver {
         StatusReceiver(self.shared.engine.status.subscribe())
     }
 
     /// Shuts the coordinator down gracefully.
     ///
-    /// 1. Rejects new acquisitions and ends all waits.
+    /// During a graceful shutdown, the coordinator:
+    ///
+    /// 1. Rejects new acquisitions and cancels all calls that are still waiting.
     /// 2. Asks the holders to stop, through their [cancellation
     ///    tokens](crate::Held::cancellation_token).
-    /// 3. Waits up to `grace` for the holders to release. Registers stay usable, so the work can
-    ///    write its final state.
+    /// 3. Waits up to `grace` for the holders to release their locks. Registers remain usable
+    ///    during this time, so your tasks can save their final state.
     /// 4. Closes the session.
-    /// 5. Waits up to a second for queued [events and metrics](crate::observability#delivery).
+    /// 5. Waits up to a second for queued [events and metrics](crate::observability#delivery) to be
+    ///    delivered.
     ///
-    /// A lock is not freed immediately under running work. If a guard remains after `grace`, its
-    /// hold is reported as [lost](crate::LossReason::ShutDown). The session is then closed a TTL
-    /// later, or expires after the process exits.
+    /// If a guard still exists after `grace`, its lock is reported as
+    /// [lost](crate::LossReason::ShutDown). The lock isn't freed immediately, because the code that
+    /// it protects may still be running. Instead, the session is closed one TTL later, or left to
+    /// expire if the process exits first.
     ///
-    /// The call takes at most `grace` plus the request timeout plus this second, even if the driver
-    /// is blocked. Concurrent calls share the first call's `grace` and result. Later calls return
+    /// This method takes at most `grace` plus the request timeout plus one second, even if the
+    /// thread or runtime that renews the session is blocked. Concurrent calls use the first call's
+    /// `grace` and get the same result. Once the shutdown is complete, calling it again returns
     /// `Ok` immediately.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if holds, unconfirmed releases or requests remain after `grace`.
-    /// The message states their number.
+    /// Returns [`ErrorKind::Unavailable`] if there are still held locks, unconfirmed releases or
+    /// pending requests after `grace`. The error message says how many remain.
     ///
     /// # Cancel safety
     /// After the first poll, the shutdown continues even if the future is dropped.
+    #[doc(alias = "close")]
     pub async fn shutdown(&self, grace: Duration) -> Result<(), Error> {
         let engine = self.engine();
         if engine.shutdown_result.initialized() {
@@ -118,7 +127,7 @@ impl Coordinator {
         let has_begun = self.shared.has_shutdown_begun.swap(true, Ordering::Relaxed);
         if !has_begun {
             shutdown::begin(engine, grace);
-            // A manager that is gone has set the result.
+            // If the manager is gone, it has already set the result.
             let _ = self.shared.commands.unbounded_send(ShutdownCommand { grace });
         }
 
@@ -155,7 +164,8 @@ impl Coordinator {
         self.shared.clone()
     }
 
-    /// Returns the places of the quorum locks that have the mutex at `path` as their first member.
+    /// Returns the queue places shared by all quorum locks whose first member is the mutex at
+    /// `path`.
     pub(crate) fn quorum_places(&self, path: &KeyPath) -> Arc<QueuePlaces> {
         self.shared.quorum_places.get_or_insert_with(path, QueuePlaces::default)
     }

@@ -5,14 +5,15 @@ use crate::contract::server_report::ServerReport;
 use crate::error::{Error, ErrorKind};
 
 impl Coordinator {
-    /// Queries the servers for diagnostic reports, within the request timeout.
+    /// Queries the servers for diagnostic reports, waiting no longer than the request timeout.
     ///
-    /// An unresponsive server gets a report with a finding. The list is empty if the backend has no
-    /// diagnostics.
+    /// If a server doesn't respond, the returned list still includes a report describing the
+    /// problem. The list is empty if the backend doesn't provide diagnostics.
     ///
     /// # Errors
-    /// [`ErrorKind::Unavailable`] if no server could be queried. [`ErrorKind::PermissionDenied`] or
-    /// similar if the service refuses. [`ErrorKind::Closed`] if the coordinator is shut down.
+    /// - [`ErrorKind::Unavailable`] if none of the servers could be queried.
+    /// - [`ErrorKind::PermissionDenied`] or a similar error if the service rejects the query.
+    /// - [`ErrorKind::Closed`] if the coordinator has been shut down.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

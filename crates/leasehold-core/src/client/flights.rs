@@ -3,10 +3,10 @@
 //! # Implementation
 //!
 //! 1. A single lock protects the table, and is never held across an await.
-//! 2. Each [`Seat`] counts in the row of its name, and the last seat removes the row. So concurrent
-//!    callers share a [`Flight`], and an unused name takes no memory.
-//! 3. Only seats have receivers, and a seat drops its receiver after leaving the row. So the
-//!    channel of a flight closes with the last seat, and never opens again.
+//! 2. Each name has a row that counts its [`Seat`]s, and the last seat to leave removes it. This
+//!    way, concurrent callers share a [`Flight`] and unused names don't take up memory.
+//! 3. Only seats have receivers, and a seat drops its receiver after leaving the row. A flight's
+//!    channel therefore closes when the last seat leaves, and never reopens.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,23 +32,25 @@ struct Row {
     flight: watch::Sender<Flight>,
 }
 
-/// The shared state of the callers that have missed the same name.
+/// The state shared by callers that had a cache miss on the same name.
 #[derive(Default)]
 pub(crate) struct Flight {
     pub(crate) phase: Phase,
     pub(crate) is_probing: bool,
-    /// The lock, between its grant and its delivery to the first of `waiters`.
+    /// The lock's guard, kept here until the first of `waiters` takes it.
     pub(crate) grant: Option<HeldGuard>,
-    /// The number of grants that were released because no waiter took them, since the last load.
+    /// How many times since the last load the lock was released because no waiter took it.
     pub(crate) untaken_grants: u32,
-    /// The tickets of the callers that are ready for a grant. Excludes the callers in a lookup.
+    /// The tickets of the callers that are ready to take the lock, excluding those in the middle of
+    /// a cache lookup.
     pub(crate) waiters: BTreeSet<u64>,
-    /// The tickets of the waiters that ignore hits, and so need a grant.
+    /// The tickets of the waiters that ignore cache hits and therefore need the lock.
     pub(crate) overdue: BTreeSet<u64>,
     pub(crate) next_ticket: u64,
-    /// The number of busy tries since the last grant, or the last hit without an overdue waiter.
+    /// How many attempts have found the lock busy. This is reset by a grant, or by a cache hit
+    /// while no waiter is overdue.
     pub(crate) busy_tries: u32,
-    /// The time of the first of `busy_tries`.
+    /// When the first attempt counted in `busy_tries` was made.
     pub(crate) busy_since: Option<Instant>,
     /// The time from `busy_since` to the last grant.
     pub(crate) waited: Duration,
@@ -63,13 +65,13 @@ pub(crate) enum Phase {
     /// No round is running.
     #[default]
     Idle,
-    /// The try has no reply yet.
+    /// The non-blocking attempt is waiting for its reply.
     Trying,
-    /// The lock is held, by this coordinator or by a different coordinator.
+    /// The lock is held, either by this coordinator or by another one.
     Held,
 }
 
-/// The numbers of a flight's events so far.
+/// A flight's event counts so far.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Events {
     pub(crate) replies: u64,

@@ -11,12 +11,13 @@ use crate::error::{Error, ErrorKind};
 
 const OPERATION: &str = "at";
 
-/// A verbatim path in another client's layout, created by [`Coordinator::at`].
+/// A path for sharing a lock with another client library, created by [`Coordinator::at`].
 ///
-/// Its methods return the usual recipes, with the same guarantees for guards, tokens, deadlines and
-/// losses. The other client reads and writes the same entries, so features it lacks are
-/// unavailable: entries do not identify their process, and a holder cannot be [asked to
-/// release](crate::admin::Admin::ask_to_release).
+/// Its methods return the usual recipes, such as a [`Mutex`](crate::Mutex), with the usual
+/// guarantees for guards, fencing tokens, deadlines and lost locks. Because the other client reads
+/// and writes the same queue entries, you can't use features that it lacks: entries don't record
+/// which process created them, and a holder can't be [asked to
+/// release](crate::admin::Admin::ask_to_release) the lock.
 ///
 /// You must ensure that all users of a path use the same layout and recipe.
 #[derive(Debug, Clone)]
@@ -69,15 +70,17 @@ impl ForeignPath {
 }
 
 impl Coordinator {
-    /// Returns a path in another client's layout, to share a lock with programs using that client.
+    /// Returns a path at which locks are stored in another client library's format (its *layout*),
+    /// so that you can share a lock with programs that use that library.
     ///
-    /// The path is used verbatim, after the URL's `root` and without the namespace. This method
-    /// sends no request. An invalid path or unsupported layout is reported when you create a
-    /// recipe. So is a ZooKeeper URL with a path and without `root`
-    /// ([`InvalidConfig`](ErrorKind::InvalidConfig)).
+    /// The path is appended verbatim to the `root` option in the connection URL, and the namespace
+    /// is not used. This method doesn't contact the service. An invalid path or unsupported layout
+    /// isn't reported until you create a recipe from the path, for example by calling `mutex`. On
+    /// ZooKeeper, creating a recipe also fails with [`InvalidConfig`](ErrorKind::InvalidConfig) if
+    /// the URL has a path component but no `root` option.
     ///
-    /// [`Capabilities::supports_layout`](crate::backend::Capabilities::supports_layout) tells the
-    /// supported layouts.
+    /// Use [`Capabilities::supports_layout`](crate::backend::Capabilities::supports_layout) to
+    /// check whether your backend supports a layout.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
@@ -87,7 +90,7 @@ impl Coordinator {
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// // The same lock as `etcdctl lock /app/backup`.
     /// let guard = coordinator.at(ClientLayout::EtcdV3, "/app/backup").mutex()?.lock().await?;
-    /// // The token's order is the revision that etcd's client uses for the lock.
+    /// // The token's `order()` is the revision that the etcd client uses for the lock.
     /// println!("under token {}", guard.fencing_token());
     /// guard.release().await?;
     /// # Ok(()) }

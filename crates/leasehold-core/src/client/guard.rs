@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! A [`SharedGuard`] is an `Arc` of the guard. Even if owners finish concurrently, exactly one is
-//! the last ([`Arc::into_inner`]). The last owner releases or drops the guard.
+//! A [`SharedGuard`] wraps the guard in an `Arc`. The last owner releases or drops the guard, and
+//! [`Arc::into_inner`] ensures that exactly one owner is last, even if several finish concurrently.
 
 use std::fmt;
 use std::ops::Deref;
@@ -12,10 +12,11 @@ use std::sync::Arc;
 use crate::engine::hold::{Hold, WorkFuture, work_ignoring_stop};
 use crate::error::{Error, ErrorKind};
 
-/// The guard of any lock, for generic code. Each guard also has these methods without the trait.
+/// A trait for writing code that works with any kind of lock guard.
 ///
-/// A guard dereferences to its [`Hold`]. To require a fencing token, write
-/// `G: Guard<Target = Held>`.
+/// You only need this trait in generic code, since each guard also has these methods as inherent
+/// methods. A guard dereferences to its [`Hold`]. If your function needs a fencing token, use the
+/// bound `G: Guard<Target = Held>`:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -31,34 +32,36 @@ use crate::error::{Error, ErrorKind};
 /// # Ok(()) }
 /// ```
 pub trait Guard: Deref<Target: Hold> + fmt::Debug + Sized + Send + Sync + 'static {
-    /// Returns a cloneable handle to the hold, for tasks that work under the lock.
+    /// Returns a cloneable handle that you can pass to tasks running under the lock.
     fn held(&self) -> Self::Target {
         (**self).clone()
     }
 
-    /// Releases the hold and waits for the service's confirmation.
+    /// Releases the lock and waits for the service to confirm it.
     ///
     /// # Errors
-    /// - [`Lost`](ErrorKind::Lost), with its [reason](Error::loss_reason), if the hold was lost
-    ///   before the release. The last work may have run without the lock.
+    /// - [`Lost`](ErrorKind::Lost), along with the [reason](Error::loss_reason), if the lock had
+    ///   already been lost. The last part of your critical section may have run without the lock.
     /// - [`Indeterminate`](ErrorKind::Indeterminate) if the service does not confirm within the
     ///   request timeout. The release continues in the background.
     ///
     /// # Cancel safety
     /// After the first poll, the release continues even if the future is dropped.
+    #[doc(alias = "unlock")]
     fn release(self) -> impl Future<Output = Result<(), Error>> + Send;
 
-    /// Runs `work` while the hold lasts, and then releases.
+    /// Runs `work` while the lock is held, then releases the lock.
     ///
-    /// If the hold is lost first, `work` is dropped at its current await point. If the hold is
-    /// already lost, `work` is not called.
+    /// If the lock is lost before `work` finishes, `work` is dropped at its current await point. If
+    /// the lock has already been lost, `work` isn't called at all.
     ///
     /// # Errors
-    /// [`Lost`](ErrorKind::Lost) if the hold was lost during `work` or before the release. A
-    /// release that is not confirmed in time is not an error, and continues in the background.
+    /// Returns [`Lost`](ErrorKind::Lost) if the lock was lost at any point before it was released.
+    /// If the service doesn't confirm the release in time, no error is returned and the release
+    /// continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and releases in the background.
+    /// Dropping the future drops `work` and releases the lock in the background.
     fn with<'a, F, W, T>(self, work: F) -> WorkFuture<'a, T>
     where
         F: FnOnce(Self::Target) -> W + Send + 'a,
@@ -68,19 +71,22 @@ pub trait Guard: Deref<Target: Hold> + fmt::Debug + Sized + Send + Sync + 'stati
         Box::pin(work_and_release(self, work))
     }
 
-    /// Converts this guard into a cloneable guard. The last clone releases the hold.
+    /// Converts this guard into a cloneable one that releases the lock when the last clone is gone.
     fn share(self) -> SharedGuard<Self> {
         SharedGuard { guard: Arc::new(self) }
     }
 }
 
-/// Implements [`Guard::with`], also for work that is not `Send`. For authors of a [`Guard`].
+/// Like [`Guard::with`], but doesn't require `work` to be `Send`.
+///
+/// This is useful when you implement your own [`Guard`].
 ///
 /// # Errors
-/// Same as [`Guard::with`].
+/// Returns the same errors as [`Guard::with`].
 ///
 /// # Cancel safety
-/// Same as [`Guard::with`].
+/// As with [`Guard::with`], dropping the future drops `work` and releases the lock in the
+/// background.
 pub async fn work_and_release<G, F, W>(guard: G, work: F) -> Result<W::Output, Error>
 where
     G: Guard,
@@ -94,10 +100,11 @@ where
     }
 }
 
-/// A cloneable guard. The clones share a hold, which is released with the last clone.
+/// A cloneable guard that releases its lock when the last clone is gone.
 ///
-/// Use it instead of a reentrant lock. A function takes a `SharedGuard`, or a reference, as proof
-/// of the hold, rather than locking a name its caller may have locked already:
+/// Use this where you would otherwise reach for a reentrant lock. Instead of acquiring a lock that
+/// its caller may already hold, a function takes a `SharedGuard`, or a reference to one, as proof
+/// that the lock was acquired:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -121,32 +128,37 @@ where
 /// }
 /// ```
 ///
-/// **This is not a reentrant lock.** The hold belongs to the clones, never to a task or thread:
-/// tasks move between threads, and a thread runs many tasks. Locking the same name again waits,
-/// even if the caller has a clone. The owners do not exclude each other and share the same fencing
-/// token.
+/// **This is not a reentrant lock.** The lock belongs to the clones rather than to a task or
+/// thread, because tasks move between threads and each thread runs many tasks. If you lock the same
+/// name again, the call waits even if you own a clone. There is no mutual exclusion between the
+/// clones, and they all have the same fencing token.
 ///
-/// A forgotten clone keeps the lock. A loss affects all clones at once.
+/// A clone that you forget to drop keeps the lock held. If the lock is lost, all clones lose it at
+/// the same time.
 #[must_use = "dropping the last clone of the guard releases the lock"]
 pub struct SharedGuard<G> {
     guard: Arc<G>,
 }
 
 impl<G: Guard> SharedGuard<G> {
-    /// Returns a cloneable handle that observes the hold without keeping the lock.
+    /// Returns a cloneable handle for observing the lock without keeping it held.
     pub fn held(&self) -> G::Target {
         (**self.guard).clone()
     }
 
-    /// Releases this clone. The last clone releases the lock and waits for the service's
-    /// confirmation. Any earlier clone returns immediately, and the hold continues.
+    /// Gives up this clone, and releases the lock if no other clones remain.
+    ///
+    /// If this is the last clone, the method waits for the service to confirm the release.
+    /// Otherwise, it returns immediately and the lock stays held.
     ///
     /// # Errors
-    /// Same as [`Guard::release`]. Every clone reports a loss that this process has noticed.
+    /// Returns the same errors as [`Guard::release`]. Once this process has noticed that the lock
+    /// is lost, releasing any clone returns an error, even if other clones remain.
     ///
     /// # Cancel safety
     /// After the first poll, the release continues even if the future is dropped. Dropping the
-    /// future earlier drops this clone.
+    /// future without polling it simply drops this clone.
+    #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<(), Error> {
         // Check first, because the last clone may release as soon as this clone is gone.
         let checked = self.check_ignoring_stop();
@@ -156,10 +168,10 @@ impl<G: Guard> SharedGuard<G> {
         }
     }
 
-    /// Runs `work` while the hold lasts, and then [releases](SharedGuard::release) this clone.
+    /// Runs `work` while the lock is held, then [releases](SharedGuard::release) this clone.
     ///
     /// # Errors
-    /// Same as [`Guard::with`].
+    /// Returns the same errors as [`Guard::with`].
     ///
     /// # Cancel safety
     /// Dropping the future drops `work` and this clone.
@@ -174,7 +186,7 @@ impl<G: Guard> SharedGuard<G> {
     /// Returns the inner guard if this is the only clone.
     ///
     /// # Errors
-    /// Returns `self` if more clones exist.
+    /// Returns `self` if there are other clones.
     pub fn try_unwrap(self) -> Result<G, Self> {
         Arc::try_unwrap(self.guard).map_err(|guard| Self { guard })
     }
@@ -206,31 +218,31 @@ impl<G: fmt::Debug> fmt::Debug for SharedGuard<G> {
     }
 }
 
-/// Implements [`Guard`], the same methods without the trait, `Debug` and `Deref`, for a struct with
-/// a field `inner` that has `held` and `release`. The default hold is [`Held`](crate::Held).
+/// Implements [`Guard`], the matching inherent methods, `Debug` and `Deref` for a struct whose
+/// `inner` field has `held` and `release` methods. The hold type defaults to [`Held`](crate::Held).
 macro_rules! guard_methods {
     ($guard:ident) => {
         $crate::client::guard::guard_methods!($guard, $crate::engine::held::Held);
     };
     ($guard:ident, $held:ty) => {
         impl $guard {
-            /// Returns a cloneable handle to the hold, for tasks that work under the lock.
+            /// Returns a cloneable handle that you can pass to tasks running under the lock.
             pub fn held(&self) -> $held {
                 self.inner.held().clone()
             }
 
-            /// Runs `work` while the hold lasts, and then releases.
+            /// Runs `work` while the lock is held, then releases the lock.
             ///
-            /// If the hold is lost first, `work` is dropped at its current await point. See
-            /// [`Mutex::try_lock_for`](crate::Mutex::try_lock_for) for an example.
+            /// If the lock is lost before `work` finishes, `work` is dropped at its current await
+            /// point. See [`Mutex::try_lock_for`](crate::Mutex::try_lock_for) for an example.
             ///
             /// # Errors
-            /// [`Lost`](crate::ErrorKind::Lost) if the hold was lost during `work` or before the
-            /// release. A release that is not confirmed in time is not an error, and continues in
-            /// the background.
+            /// Returns [`Lost`](crate::ErrorKind::Lost) if the lock was lost at any point before it
+            /// was released. If the service doesn't confirm the release in time, no error is
+            /// returned and the release continues in the background.
             ///
             /// # Cancel safety
-            /// Dropping the future drops `work`, and releases in the background.
+            /// Dropping the future drops `work` and releases the lock in the background.
             pub async fn with<F, W>(self, work: F) -> Result<W::Output, $crate::error::Error>
             where
                 F: FnOnce($held) -> W,
@@ -239,20 +251,22 @@ macro_rules! guard_methods {
                 $crate::client::guard::work_and_release(self, work).await
             }
 
-            /// Releases the hold and waits for the service's confirmation.
+            /// Releases the lock and waits for the service to confirm it.
             ///
             /// # Errors
-            /// - [`Lost`](crate::ErrorKind::Lost) if the hold was lost before the release.
+            /// - [`Lost`](crate::ErrorKind::Lost) if the lock had already been lost.
             /// - [`Indeterminate`](crate::ErrorKind::Indeterminate) if the service does not confirm
             ///   within the request timeout. The release continues in the background.
             ///
             /// # Cancel safety
             /// After the first poll, the release continues even if the future is dropped.
+            #[doc(alias = "unlock")]
             pub async fn release(self) -> Result<(), $crate::error::Error> {
                 self.inner.release().await
             }
 
-            /// Converts this guard into a cloneable guard. The last clone releases the hold.
+            /// Converts this guard into a cloneable one that releases the lock when the last clone
+            /// is gone.
             pub fn share(self) -> $crate::client::guard::SharedGuard<Self> {
                 $crate::client::guard::Guard::share(self)
             }

@@ -1,4 +1,4 @@
-//! The guard inside the public guards of the recipes.
+//! The inner guard that each recipe's public guard wraps.
 
 use std::fmt;
 use std::ops::Deref;

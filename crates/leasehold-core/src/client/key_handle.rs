@@ -1,6 +1,6 @@
 //! The handle through which a recipe reaches its queue or register.
 //!
-//! [`requests`](super::requests) and [`register`](super::register) add further methods.
+//! More methods are defined in [`requests`](super::requests) and [`register`](super::register).
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::contract::loss::LossReason;
 use crate::engine::acquisition::{AcquireOptions, AcquireRequest};
 use crate::error::{Error, ErrorKind};
 
-/// A name of a given kind on a coordinator. Creating it sends no request; the first operation
-/// reports an invalid name.
+/// A name and its kind, bound to a coordinator. Creating a handle doesn't contact the service, and
+/// an invalid name is only reported by the first operation.
 #[derive(Clone)]
 pub(crate) struct KeyHandle {
     coordinator: Coordinator,
     name: Arc<str>,
     path: Result<KeyPath, NameError>,
-    /// Set in a handle for the requests of an [`UpdateTurn`].
+    /// Set if this handle sends requests on behalf of an [`UpdateTurn`].
     activity: Option<Activity>,
 }
 
@@ -41,8 +41,8 @@ impl KeyHandle {
         &self.coordinator
     }
 
-    /// Waits for the turn to update the register at `path`. Also returns the handle through which
-    /// the requests count as the turn's activity.
+    /// Waits for a turn to update the register at `path`. Also returns a handle whose requests keep
+    /// that turn active.
     pub(super) async fn take_turn(&self, path: &KeyPath, deadline: Option<Instant>) -> (UpdateTurn, Self) {
         let driver = &self.coordinator.engine().driver;
         let turn = self.coordinator.update_turns().take(driver, path, deadline).await;
@@ -83,10 +83,11 @@ impl KeyHandle {
         Ok(AcquireRequest { name: self.name.clone(), path, options, _keep_alive })
     }
 
-    /// Acquires for the application.
+    /// Acquires the lock on behalf of the application.
     ///
     /// # Errors
-    /// [`ErrorKind::Busy`] if the lock stayed busy until the timeout, and the engine's errors.
+    /// Returns [`ErrorKind::Busy`] if the lock stayed busy until the timeout, or any error from the
+    /// engine.
     pub(crate) async fn acquire(&self, options: AcquireOptions) -> Result<HeldGuard, Error> {
         let operation = options.operation;
         let Some(guard) = self.acquire_internal(options).await? else {
@@ -97,8 +98,9 @@ impl KeyHandle {
         Ok(guard)
     }
 
-    /// Acquires part of a larger acquisition, to be [delivered](HeldGuard::mark_delivered) later.
-    /// Returns `None` if the lock stayed busy until the timeout.
+    /// Acquires the lock as one step of a larger acquisition, to be
+    /// [delivered](HeldGuard::mark_delivered) later. Returns `None` if the lock stayed busy until
+    /// the timeout.
     pub(crate) async fn acquire_internal(&self, options: AcquireOptions) -> Result<Option<HeldGuard>, Error> {
         let grant = self.coordinator.acquire(self.request(options)?).await?;
         Ok(grant.map(|grant| HeldGuard::new(grant, self.coordinator.clone())))

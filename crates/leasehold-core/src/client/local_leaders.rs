@@ -1,17 +1,19 @@
-//! The leaderships of a coordinator, by election.
+//! Tracks which elections a coordinator is leading.
 //!
 //! # Implementation
 //!
-//! 1. An election has a slot while a [`Registration`] or a waiter owns the slot. The
-//!    [`PathCache`] has only weak references.
-//! 2. A campaign registers in the poll that returns its guard, and the guard owns the registration.
-//!    So a campaign that is dropped after its grant never registers.
-//! 3. A slot stores holds, and no flag. Each query asks the holds, which check the local deadline.
-//! 4. A slot can have several holds, because a guard outlives its loss, and a late campaign can
-//!    register a lost hold. If several are held, the older holds have not noticed their removal.
-//! 5. An ended hold never resumes, so only a registration can end a wait. A waiter subscribes
-//!    before its first check, and each registration wakes the waiters of its slot.
-//! 6. Checking a hold can report its loss to the application, so no lock is held meanwhile.
+//! 1. An election's slot exists for as long as a [`Registration`] or a waiter owns it. The
+//!    [`PathCache`] only keeps weak references.
+//! 2. A campaign registers in the same poll that returns its guard, and the guard owns the
+//!    registration. A campaign that is dropped after its grant therefore never registers.
+//! 3. A slot stores holds rather than a flag, so every query checks the local deadline.
+//! 4. A slot can contain several holds, because a guard lives on after losing its lock and a late
+//!    campaign can register a hold that is already lost. If more than one appears to be held, the
+//!    older ones haven't yet noticed that they were removed.
+//! 5. Since a hold never resumes once it has ended, only a new registration can satisfy a waiter.
+//!    Waiters subscribe before their first check, and each registration wakes those on its slot.
+//! 6. Checking a hold can report its loss to the application, so we don't hold any lock during the
+//!    check.
 
 use std::sync::Arc;
 
@@ -30,7 +32,7 @@ struct ElectionSlot {
     holds: watch::Sender<Vec<Held>>,
 }
 
-/// A leadership's place in [`LocalLeaders`], until dropped.
+/// Keeps a leadership registered in [`LocalLeaders`] until dropped.
 pub(crate) struct Registration {
     slot: Arc<ElectionSlot>,
     held: Held,
@@ -49,7 +51,7 @@ impl LocalLeaders {
         self.0.find(path)?.held()
     }
 
-    /// Waits until a leadership at `path` is held.
+    /// Waits until this coordinator leads the election at `path`.
     pub(crate) async fn wait(&self, path: &KeyPath) -> Held {
         let slot = self.slot(path);
         let mut changes = slot.holds.subscribe();

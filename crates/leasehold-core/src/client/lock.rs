@@ -1,4 +1,4 @@
-//! The interface of all exclusive locks.
+//! The interface shared by all exclusive locks.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,11 +7,12 @@ use crate::client::guard::{Guard, work_and_release};
 use crate::engine::hold::{Hold, WorkFuture};
 use crate::error::Error;
 
-/// Any lock with a single holder, for generic code. Each lock documents its own guarantees.
+/// A trait for writing code that works with any exclusive lock.
 ///
-/// An [`RwLock`](crate::RwLock) is a `Lock` through its write side. A
-/// [`Semaphore`](crate::Semaphore) admits several holders, so it is not a `Lock`; its permit is a
-/// [`Guard`]. To require a fencing token, write `L: Lock<Hold = Held>`.
+/// The guarantees depend on the lock type, so refer to its documentation. [`RwLock`](crate::RwLock)
+/// implements this trait by taking the write lock. [`Semaphore`](crate::Semaphore) allows several
+/// holders and therefore doesn't implement `Lock`, although its permits do implement [`Guard`]. If
+/// your function needs a fencing token, use the bound `L: Lock<Hold = Held>`.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -26,48 +27,52 @@ use crate::error::Error;
 /// compact(&coordinator.rw_lock("index")).await?;
 /// # Ok(()) }
 /// ```
+#[doc(alias = "InterProcessLock")]
 pub trait Lock: Clone + fmt::Debug + Send + Sync + 'static {
-    /// The handle that the work receives.
+    /// The handle that is passed to your closure.
     type Hold: Hold;
-    /// The guard that keeps the lock.
+    /// The guard that keeps the lock held.
     type Guard: Guard<Target = Self::Hold>;
 
-    /// Acquires the lock, waiting without a timeout.
+    /// Acquires the lock, waiting for as long as it takes.
     ///
     /// # Errors
-    /// Same as the lock's own method, such as [`Mutex::lock`](crate::Mutex::lock).
+    /// Returns the same errors as the corresponding inherent method, such as
+    /// [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
-    /// Dropping the future ends the wait, and nothing stays held.
+    /// Dropping the future cancels the acquisition without leaving the lock held.
     fn lock(&self) -> impl Future<Output = Result<Self::Guard, Error>> + Send;
 
     /// Acquires the lock if it is free.
     ///
     /// # Errors
-    /// [`Busy`](crate::ErrorKind::Busy) if the lock is busy. The further errors are those of the
-    /// lock's own method, such as [`Mutex::try_lock`](crate::Mutex::try_lock).
+    /// Returns [`Busy`](crate::ErrorKind::Busy) if the lock is busy. For other errors, see the
+    /// corresponding inherent method, such as [`Mutex::try_lock`](crate::Mutex::try_lock).
     ///
     /// # Cancel safety
-    /// Same as [`Lock::lock`].
+    /// Dropping the future has the same effect as for [`Lock::lock`].
     fn try_lock(&self) -> impl Future<Output = Result<Self::Guard, Error>> + Send;
 
     /// Acquires the lock, waiting at most `timeout`.
     ///
     /// # Errors
-    /// [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy. The further errors are those of
-    /// the lock's own method, such as [`Mutex::try_lock_for`](crate::Mutex::try_lock_for).
+    /// Returns [`Busy`](crate::ErrorKind::Busy) if the lock is still busy after `timeout`. For
+    /// other errors, see the corresponding inherent method, such as
+    /// [`Mutex::try_lock_for`](crate::Mutex::try_lock_for).
     ///
     /// # Cancel safety
-    /// Same as [`Lock::lock`].
+    /// Dropping the future has the same effect as for [`Lock::lock`].
     fn try_lock_for(&self, timeout: Duration) -> impl Future<Output = Result<Self::Guard, Error>> + Send;
 
-    /// Acquires the lock, runs `work` while the lock is held, and releases.
+    /// Acquires the lock, runs `work` while holding it, and then releases it.
     ///
     /// # Errors
-    /// Same as [`Lock::lock`] and [`Guard::with`].
+    /// Returns the same errors as [`Lock::lock`] and [`Guard::with`].
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and ends the wait or releases in the background.
+    /// Dropping the future drops `work`. If the call has already acquired the lock, the lock is
+    /// released in the background. Otherwise, the acquisition is cancelled.
     fn with<'a, F, W, T>(&'a self, work: F) -> WorkFuture<'a, T>
     where
         F: FnOnce(Self::Hold) -> W + Send + 'a,
@@ -78,7 +83,8 @@ pub trait Lock: Clone + fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// Implements [`Lock`] through the lock's own methods. By default, they have the trait's names.
+/// Implements [`Lock`] by forwarding to the lock's inherent methods, which by default have the same
+/// names as in the trait.
 macro_rules! impl_lock {
     ($type:ty, $guard:ty) => {
         $crate::client::lock::impl_lock!($type, $guard, lock, try_lock, try_lock_for);

@@ -6,16 +6,18 @@
 //!    for a live session. It retries within a single timeout if the session is lost or the service
 //!    is unreachable.
 //! 2. A *read* is also retried after a lost reply. Dropping the caller's future aborts the task.
-//! 3. A *write* is retried only if it was certainly not applied. A lost reply gives
-//!    [`ErrorKind::Indeterminate`]. If the caller's future is dropped, the write continues until
-//!    its timeout, with an unknown outcome. A shutdown waits for it. Only a write that waits for
-//!    the [window](crate::engine::window) is given up, so a backlog has no abandoned writes.
+//! 3. A *write* is retried only if it definitely wasn't applied, and a lost reply results in
+//!    [`ErrorKind::Indeterminate`]. If the caller's future is dropped, the write carries on until
+//!    its timeout, with an unknown outcome, and a shutdown waits for it. The exception is a write
+//!    that is still waiting for the [window](crate::engine::window), which is cancelled to keep
+//!    abandoned writes out of the backlog.
 //! 4. A *wait* lasts until its condition is met, its timeout expires, the caller drops it, or the
 //!    coordinator drains. It survives outages.
-//! 5. A draining coordinator serves reads and writes while its session lasts, so work under a guard
-//!    can write its final state. It opens no new session.
-//! 6. No retry starts after the timeout, and the retry of a read is then dropped. The first try is
-//!    awaited: it may wait for the window or need several requests, and each has its own timeout.
+//! 5. A draining coordinator serves reads and writes for as long as its session lasts, so that
+//!    holders can save their final state. It doesn't open a new session.
+//! 6. Once the timeout expires, no more retries start, and a read that is being retried is dropped.
+//!    The first attempt is allowed to finish, since it may have to wait for the window or send
+//!    several requests, each with its own timeout.
 //! 7. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
 //!    and its outcome is then unknown.
 
@@ -41,7 +43,7 @@ use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// The reason why a request failed.
+/// Why a request failed.
 pub(crate) enum RequestError {
     Backend(Arc<BackendError>),
     Closed,
@@ -62,7 +64,7 @@ impl RequestError {
         }
     }
 
-    /// Replaces `Indeterminate` with `TimedOut`, because a read has no uncertain effect.
+    /// Replaces `Indeterminate` with `TimedOut`, because a read can't have changed anything.
     pub(crate) fn for_read_only(self) -> Self {
         if self.is_indeterminate() { Self::TimedOut } else { self }
     }
@@ -94,7 +96,7 @@ impl KeyHandle {
     /// Reads all entries of a queue from the service, in queue order.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`].
+    /// The same errors as [`KeyHandle::read_with_retry`].
     pub(crate) async fn entries(&self, operation: &'static str, queue: KeyPath) -> Result<Vec<Entry>, Error> {
         let read = move |live: Arc<LiveSession>| {
             let queue = live.session.queue(&queue);
@@ -144,7 +146,8 @@ impl KeyHandle {
     /// Waits until `condition` is met.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] if the coordinator shuts down, or a permanent error of the service.
+    /// Returns [`ErrorKind::Closed`] if the coordinator shuts down, or any permanent error from the
+    /// service.
     pub(crate) async fn wait_for<S: Condition>(
         &self,
         operation: &'static str,
@@ -160,7 +163,7 @@ impl KeyHandle {
     /// Waits until `condition` is met. Returns `None` if the deadline passes first.
     ///
     /// # Errors
-    /// As [`KeyHandle::wait_for`].
+    /// The same errors as [`KeyHandle::wait_for`].
     pub(crate) async fn wait_for_with_deadline<S: Condition>(
         &self,
         operation: &'static str,
@@ -179,11 +182,12 @@ impl KeyHandle {
         self.map_request_error(operation, answer)
     }
 
-    /// Runs a sequence of requests to its end, even if the caller is dropped. A shutdown waits for
-    /// the sequence.
+    /// Runs a sequence of requests to completion, even if the caller is dropped. A shutdown waits
+    /// for it.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`], and [`ErrorKind::Indeterminate`] if a write got no reply.
+    /// The same errors as [`KeyHandle::read_with_retry`], and [`ErrorKind::Indeterminate`] if a
+    /// write got no reply.
     pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         operation: &'static str,
@@ -193,8 +197,8 @@ impl KeyHandle {
         self.map_request_error(operation, answer)
     }
 
-    /// Waits until the entries of this coordinator's dropped guards have left the queue, or for the
-    /// request timeout.
+    /// Waits up to the request timeout for the entries of this coordinator's dropped guards to
+    /// leave the queue.
     pub(crate) async fn wait_for_withdrawals(&self, queue: &KeyPath) {
         let engine = self.coordinator().engine();
         tokio::select! {
@@ -204,7 +208,7 @@ impl KeyHandle {
         }
     }
 
-    /// Sleeps on the driver, so the caller needs no tokio runtime.
+    /// Sleeps on the driver, so the caller doesn't need a tokio runtime.
     pub(crate) async fn sleep(&self, time: Duration) {
         let driver = &self.coordinator().engine().driver;
         let active = self.keep_turn();
@@ -253,7 +257,7 @@ impl KeyHandle {
 /// A condition to wait for.
 ///
 /// `check_or_wait` may be dropped at any await and called again, even on another session. It is
-/// also called again after a transient error. So state kept between calls must stay valid in these
+/// also called again after a transient error. Any state kept between calls must stay valid in these
 /// cases.
 #[async_trait]
 pub(crate) trait Condition: Send + 'static {
@@ -307,7 +311,7 @@ fn no_session(error: NoSession) -> RequestError {
     }
 }
 
-/// Waits for a live session. A draining coordinator gets no new session.
+/// Waits for a live session. A coordinator that is shutting down doesn't open a new one.
 async fn session(engine: &Engine) -> Result<Arc<LiveSession>, RequestError> {
     tokio::select! {
         biased;
@@ -340,7 +344,7 @@ where
 {
     let deadline = deadline_after(Instant::now(), timeout);
     let mut backoff = transient_backoff(&engine.random_source);
-    // The error to report at the timeout.
+    // The error to report if we time out.
     let mut last = RequestError::TimedOut;
     let mut is_retry = false;
 
@@ -377,7 +381,7 @@ where
     }
 }
 
-/// The meaning of a failed try.
+/// Whether a failed attempt can be retried.
 enum Failure {
     /// The request may be retried. Contains the error to report if no time is left.
     Retryable(RequestError),
@@ -385,7 +389,7 @@ enum Failure {
     Final(RequestError),
 }
 
-/// Classifies the error of a try, and marks a lost session as ended.
+/// Classifies an attempt's error and, if the session was lost, marks it as ended.
 fn handle_error(live: &LiveSession, error: BackendError, idempotency: Idempotency) -> Failure {
     match error.kind() {
         // The request was not applied, and may succeed on the next session.

@@ -2,12 +2,13 @@
 //!
 //! # Implementation
 //!
-//! 1. **The first call installs the handlers**, under a lock, so no call returns before they exist.
-//!    After a failure, the next call tries again.
-//! 2. **A thread of its own receives the signals.** So the caller needs no runtime, and a blocked
-//!    driver cannot make the process ignore them. Nor can a blocked log: the event is queued.
-//! 3. **A signal cancels a token of the process**, which stays cancelled. A future only waits for
-//!    this token, so a drop loses no signal. Nothing else cancels the token.
+//! 1. **The first call installs the handlers.** It does so under a lock, so that no call returns
+//!    before they exist. If it fails, the next call tries again.
+//! 2. **A dedicated thread receives the signals.** The caller therefore doesn't need a runtime, and
+//!    a blocked driver can't make the process ignore them. Neither can a blocked logger, because
+//!    the event is queued.
+//! 3. **A signal cancels a process-wide token**, which stays cancelled. The futures only wait for
+//!    that token, so dropping one can't lose a signal. Nothing else cancels the token.
 
 use std::io;
 use std::sync::LazyLock;
@@ -23,12 +24,15 @@ static SIGNAL_THREAD: LibraryThread = LibraryThread::new("leasehold-signal", Bui
 static IS_INSTALLED: Mutex<bool> = Mutex::new(false);
 static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::new);
 
-/// Returns a future that resolves at SIGTERM or Ctrl-C (SIGINT). Needs the feature `signal`.
+/// Returns a future that resolves when the process receives SIGTERM or Ctrl-C (SIGINT).
 ///
-/// systemd, Docker and Kubernetes stop a process with SIGTERM. Pass the future to a
-/// [leader](crate::Election::lead), a [schedule](crate::Schedule::run) or a
-/// [partition](crate::group::Partition::run), so that a deploy hands the work over at once. The
-/// future needs no runtime, so it also works with the blocking API. Windows has only Ctrl-C.
+/// systemd, Docker and Kubernetes all stop a process by sending it SIGTERM. For a graceful
+/// shutdown, pass this future to a [leader](crate::Election::lead), a
+/// [schedule](crate::Schedule::run) or a [partition](crate::group::Partition::run). When a
+/// deployment stops your process, the recipe hands its work over to another process right away.
+///
+/// This function requires the `signal` feature. The future doesn't need a runtime, so it also works
+/// with the blocking API. On Windows, only Ctrl-C is supported.
 ///
 /// ```no_run
 /// # extern crate leasehold_core as leasehold;
@@ -43,23 +47,28 @@ static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::
 /// # }
 /// ```
 ///
-/// # The whole process
+/// # Process-wide effects
 ///
-/// **The call takes over both signals for the whole process, and for ever.** From then on, neither
-/// signal ends the process, even if it is repeated or the future is dropped. Your program must exit
-/// by itself. Further listeners, such as those of `tokio::signal`, still get each signal.
+/// **Calling this function permanently takes over both signals for the whole process.** From then
+/// on, neither signal terminates the process, even if the signal is repeated or you drop the
+/// future. It is up to your program to exit. Other listeners, such as those from `tokio::signal`,
+/// still receive every signal.
 ///
-/// A signal is logged as `shutdown signal received`. A loop then waits for its work. To limit this
-/// wait, use a [grace period](crate::Election::grace) or a [timeout](crate::Schedule::timeout).
+/// When a signal arrives, leasehold logs `shutdown signal received`. If you passed the future to a
+/// leader, schedule or partition, that recipe then waits for your closure to return. You can limit
+/// how long it waits with a [grace period](crate::Election::grace) or a
+/// [timeout](crate::Schedule::timeout).
 ///
-/// The handlers are installed by the call, and not by the first poll. A signal resolves all these
-/// futures, also those of later calls. So each loop can make its own call.
+/// The signal handlers are installed when you call this function, not when the future is first
+/// polled. You can call the function as often as you like. A single signal resolves all of the
+/// returned futures, including any that you create after it arrives.
 ///
-/// The future never resolves because of an error. If the system refuses a handler or its thread,
-/// the call logs the warning `signal handler failed`, and the signal keeps its former effect.
+/// An error never causes the future to resolve. If leasehold can't install a signal handler or
+/// start the thread that listens for signals, a `signal handler failed` warning is logged and the
+/// signal behaves as it did before.
 ///
 /// # Cancel safety
-/// Dropping the future loses no signal.
+/// No signals are lost if you drop the future.
 pub fn shutdown_signal() -> impl Future<Output = ()> + Send + 'static {
     if let Err(error) = install_once() {
         observability::signal_handler_failed(error);
@@ -90,7 +99,8 @@ fn install_once() -> io::Result<()> {
     Ok(())
 }
 
-/// Installs a handler per item. The iterator is lazy, so an error leaves no handler without a task.
+/// Installs one signal handler for each item yielded. Because the iterator is lazy, an error can't
+/// leave a handler installed with no task listening to it.
 #[cfg(unix)]
 fn listeners() -> impl Iterator<Item = io::Result<tokio::signal::unix::Signal>> {
     use tokio::signal::unix::{SignalKind, signal};

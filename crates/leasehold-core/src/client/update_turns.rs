@@ -1,7 +1,7 @@
-//! The turns in which the tasks of a coordinator update a register.
+//! Makes a coordinator's tasks take turns when they update a register.
 //!
-//! Concurrent updates conflict, and each conflict costs the service a commit. Turns only save this
-//! cost: compare-and-set still protects every update.
+//! Concurrent updates conflict, and each conflict costs the service a commit. Taking turns is only
+//! an optimisation: every update is still protected by compare-and-set.
 //!
 //! # Implementation
 //!
@@ -9,11 +9,11 @@
 //!    holds the lock for each caller, because the caller's own future may never be polled again.
 //! 2. The caller's requests count as its [`Activity`]. The turn ends when the caller is gone and
 //!    its last request has ended.
-//! 3. A caller that is inactive for [`MAX_IDLE_TIME`], or gets no reply, *dissolves* the line. All
-//!    its callers then try at once, and join a new line after a conflict. So any number of blocked
-//!    callers or failed requests delays the others only once.
-//! 4. A waiting task ends with its caller, at the caller's deadline, or with the driver. The caller
-//!    then tries without a turn. The last task removes the line.
+//! 3. A caller that is inactive for [`MAX_IDLE_TIME`] or doesn't get a reply *dissolves* the line.
+//!    Everyone in it then goes ahead at the same time, and joins a new line after a conflict.
+//!    However many callers block or requests fail, the others are only delayed once.
+//! 4. A waiting task exits when its caller is dropped, the caller's deadline passes or the driver
+//!    stops. The caller then goes ahead without a turn. The last task removes the line.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +41,8 @@ struct UpdateLine {
 }
 
 impl UpdateLine {
-    /// Waits until the caller with the activity `counts` is gone. Dissolves the line instead if the
-    /// caller stays inactive.
+    /// Waits until the caller whose activity is tracked by `counts` is gone, or dissolves the line
+    /// if that caller stays inactive.
     async fn wait_for_end_of_turn(&self, counts: &mut watch::Receiver<usize>) {
         loop {
             let is_idle = *counts.borrow_and_update() == 0;
@@ -60,11 +60,11 @@ impl UpdateLine {
     }
 }
 
-/// The number of a caller's running requests and pauses.
+/// Counts how many requests and pauses a caller has in progress.
 #[derive(Clone)]
 pub(crate) struct Activity(watch::Sender<usize>);
 
-/// A part of an [`Activity`], until dropped.
+/// A guard that counts towards an [`Activity`] until it is dropped.
 pub(crate) struct Active(Activity);
 
 impl Activity {

@@ -1,11 +1,12 @@
-//! A single run of the application's work under a hold, and the report of how the run ended.
+//! Runs the application's work once under a lock and reports how it ended.
 //!
 //! # Implementation
 //!
-//! 1. **Nothing is inferred.** The ending depends only on the work's result, and on the state of
-//!    the hold when the work returns. An error is never inspected, because wrappers hide its type.
-//! 2. **The hold is asked before the release**, because a release cancels the token too.
-//! 3. The caller's future polls the work. A loss, a panic or a drop of this future drops the work.
+//! 1. **Nothing is inferred.** The outcome depends only on the work's result and on the state of
+//!    the hold when it returns. We never inspect errors, because wrappers can hide their type.
+//! 2. **The hold is checked before it is released**, because releasing it also cancels the token.
+//! 3. The caller's future polls the work, which is dropped if the lock is lost, if it panics, or if
+//!    that future is dropped.
 
 use std::any::Any;
 use std::error::Error as StdError;
@@ -20,17 +21,17 @@ use crate::engine::hold::work_ignoring_stop;
 use crate::error::Error;
 use crate::observability::WorkFailure;
 
-/// The maximum number of causes in the report of an error. A chain of causes can have a cycle.
+/// The maximum number of causes to report for an error, since the chain may contain a cycle.
 const MAX_CAUSES: usize = 16;
 
-/// The way in which a run of the work has ended.
+/// How a run ended.
 pub(crate) enum Ending<T, E> {
-    /// The work has returned without a stop request.
+    /// The work returned without being asked to stop.
     Returned(Result<T, E>),
-    /// The work has returned after a stop request.
+    /// The work returned after a stop request.
     Stopped(Result<T, E>),
     Panicked(Box<dyn Any + Send>),
-    /// The hold has ended first. The work was dropped, or never called.
+    /// The hold ended first, so the work was dropped or never called.
     Lost(Error),
 }
 
@@ -40,7 +41,8 @@ where
     F: FnOnce(Held) -> W,
     W: Future<Output = Result<T, E>>,
 {
-    // After a panic, the work is gone. As with a spawned task, shared state may be half changed.
+    // The work is never resumed after a panic. As with a spawned task, it may leave shared state
+    // partly updated.
     AssertUnwindSafe(work_ignoring_stop(held, work)).catch_unwind().map(|outcome| match outcome {
         Ok(Ok(result)) if held.state().stop_token().is_cancelled() => Ending::Stopped(result),
         Ok(Ok(result)) => Ending::Returned(result),

@@ -1,5 +1,5 @@
-//! The loop that runs work under a lock until a stop: for a leader, and for each item of a
-//! partition.
+//! The loop that keeps running work under a lock until it is asked to stop. Leaders use it, as does
+//! each item of a partition.
 //!
 //! ```text
 //! acquire → work → release → pause ─┐
@@ -8,18 +8,20 @@
 //!
 //! # Implementation
 //!
-//! 1. **Every ending of the work leads to the next round.** Only the loop's token ends the loop, or
-//!    an error that the acquisition does not [wait out](crate::engine::stall).
-//! 2. **A stop** ends an acquisition or a pause at once. During the work, it cancels the hold's
-//!    token, and the hold's task [enforces the grace period](crate::engine::hold_task). The loop
-//!    sees the end of this period as a loss.
-//! 3. **The work ends before the release.** The loop's future owns both the guard and the work, and
-//!    a drop drops the work first.
-//! 4. **A pause follows the release**, so it blocks no contender. It also limits the rate of
-//!    acquisitions if the work returns at once. A long run does so itself, so its pause is short.
+//! 1. **However the work ends, another round follows.** The loop only exits when its token is
+//!    cancelled, or on an error that the acquisition doesn't [keep retrying](crate::engine::stall).
+//! 2. **A stop request** immediately interrupts an acquisition or a pause. If the work is running,
+//!    it cancels the hold's token, and the hold's task [enforces the grace
+//!    period](crate::engine::hold_task). When that period expires, the loop sees it as a lost lock.
+//! 3. **The work ends before the lock is released.** The loop's future owns both the guard and the
+//!    work, and drops the work first if it is cancelled.
+//! 4. **The loop pauses after releasing the lock**, so that it doesn't block other contenders. The
+//!    pause also limits the rate of acquisitions if the work returns immediately. A long run
+//!    already has that effect, and is followed by only a short pause.
 //! 5. **The application's shutdown future is polled before the work**, so it gets its share of
-//!    Tokio's budget even if the work uses up the rest. It is exempt from the budget only if a
-//!    neighbour in its task has left none, because an exempt future with a backlog never yields.
+//!    Tokio's cooperative scheduling budget even if the work uses up the rest. We only exempt the
+//!    shutdown future from that budget if another future in the same task has exhausted it, because
+//!    an exempt future with a backlog never yields.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -37,19 +39,20 @@ use crate::engine::held::Held;
 use crate::error::{BoxError, Error, ErrorKind};
 use crate::util::environment::{Backoff, RandomSource};
 
-/// The default time that the work of a loop gets to return after a stop request.
+/// The default grace period, which is how long your closure is given to return after it is asked to
+/// stop.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(20);
 
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-/// The duration of a run up to which its pause has the full length.
+/// Runs up to this long are followed by the full pause.
 const SHORT_RUN: Duration = Duration::from_secs(1);
 
-/// The further duration of a run that halves its pause.
+/// The pause is halved each time a run lasts this much longer.
 const HALVING_TIME: Duration = Duration::from_secs(2);
 
-/// The duration of a run after which the pauses start afresh.
+/// A run of at least this length resets the backoff.
 const LONG_RUN: Duration = MAX_PAUSE;
 
 /// Runs `work` under each guard from `acquire`, until `stop` is cancelled. Calls `on_end` after
@@ -58,7 +61,7 @@ const LONG_RUN: Duration = MAX_PAUSE;
 /// The acquisitions must have `stop` in their [policy](crate::engine::hold_task::StopPolicy).
 ///
 /// # Errors
-/// The error of an acquisition, unless a shutdown has caused it.
+/// Returns the acquisition's error, unless it was caused by a shutdown.
 pub(crate) async fn run_until_stopped<A, G, F, W>(
     lock: &KeyHandle,
     stop: &CancellationToken,
@@ -103,7 +106,7 @@ where
     F: FnOnce(Held) -> W,
     W: Future<Output = Result<(), BoxError>>,
 {
-    // The error's methods are code of the application, so they count as part of the work.
+    // The error's methods are application code, so they count as part of the work.
     let work = async move |held| work(held).await.map_err(|error| describe_chain(&*error));
 
     let engine = lock.coordinator().engine();
@@ -118,13 +121,13 @@ where
             held.state().reporter().work_stopped(held.fencing_token(), description)
         }
         Ending::Stopped(Ok(())) => {}
-        // The hold has reported its loss.
+        // The hold has already reported that the lock was lost.
         Ending::Lost(_) => {}
     }
     end
 }
 
-/// Runs `running` to its end, and cancels `stop` when `shutdown` resolves.
+/// Runs `running` to completion, cancelling `stop` when `shutdown` resolves.
 pub(crate) async fn stop_on<T>(
     shutdown: impl Future,
     stop: &CancellationToken,
@@ -142,12 +145,12 @@ pub(crate) async fn stop_on<T>(
     .await
 }
 
-/// The end of a run, without the work's result.
+/// How a run ended, without the work's result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunEnd {
-    /// The work has returned `Ok` without a stop request.
+    /// The work returned `Ok` without being asked to stop.
     Success,
-    /// The work has panicked, or has returned an error without a stop request.
+    /// The work panicked, or returned an error without being asked to stop.
     Failure,
     Stop,
     Loss,
@@ -168,7 +171,7 @@ impl RunEnd {
 struct Pauses {
     random_source: RandomSource,
     backoff: Backoff,
-    /// The end of the previous run since the pauses started afresh.
+    /// How the previous run ended, if there has been one since the backoff was reset.
     previous: Option<RunEnd>,
 }
 
@@ -178,7 +181,7 @@ impl Pauses {
         Self { random_source, backoff, previous: None }
     }
 
-    /// Returns the pause after a run of this `duration`, if any.
+    /// Returns how long to pause, if at all, after a run that lasted `duration`.
     fn after(&mut self, end: RunEnd, duration: Duration) -> Option<Duration> {
         if duration >= LONG_RUN {
             *self = Self::new(self.random_source.clone());

@@ -1,4 +1,4 @@
-//! The contract of a backend, and its capabilities.
+//! The backend contract and capabilities.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,34 +13,37 @@ use crate::contract::server_report::ServerReport;
 use crate::contract::session::Session;
 use crate::util::environment::{Clock, RandomSource};
 
-/// An adapter for a coordination service, which opens [`Session`]s.
+/// An adapter that opens [`Session`]s on a coordination service.
 ///
 /// # Contract
 ///
-/// 1. The engine calls all methods of the backend, its sessions and its queues in the context of
-///    the driver: the tokio runtime for the session's background tasks. The methods may use
-///    `tokio::spawn`, and must assume nothing else about the caller.
-/// 2. `open_session` returns within the connect timeout. If it fails or is dropped, it leaves only
-///    the format version, and state that expires after a TTL.
-/// 3. Every operation ends once the service has not answered it for the request timeout. An
-///    operation of several requests may take longer in all. The result is done, certainly not
-///    applied, or [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). Only `wait`,
-///    `register_changed` and the reloads wait longer. The engine limits the operations in flight.
+/// 1. The engine always calls backend, session and queue methods from the driver, the Tokio runtime
+///    that runs the session's background tasks. These methods may use `tokio::spawn` but must not
+///    assume anything else about the caller.
+/// 2. `open_session` returns within the connect timeout. If it fails or its future is dropped,
+///    anything that it leaves in the service expires after one TTL, apart from the stored format
+///    version.
+/// 3. An operation gives up if the service doesn't reply within the request timeout, although one
+///    that makes several requests may take longer overall. Only `wait`, `register_changed` and the
+///    reload methods are exempt from this timeout. Every operation reports that it succeeded, that
+///    it was definitely not applied, or that the outcome is
+///    [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). The engine limits the
+///    number of operations in flight.
 /// 4. `Debug` output and errors never contain a secret.
-/// 5. If different builds can reach the service, `open_session` ends with
-///    [`check_format`](crate::backend::check_format).
+/// 5. If different builds of the backend could connect to the same service, `open_session` calls
+///    [`check_format`](crate::backend::check_format) as its last step.
 ///
 /// # Wrapping a backend
 ///
 /// `server_reports` and `open_read_only` have default implementations. A wrapper that forgets to
-/// forward them still compiles, but loses its diagnostics and read-only connections. To catch this,
-/// put `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
+/// forward them still compiles, but provides neither diagnostics nor read-only connections. To
+/// catch this, put `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
 #[async_trait]
 pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
-    /// Returns the backend's name for errors, such as `memory`, `etcd` or `zookeeper`.
+    /// Returns the backend's name as shown in errors, such as `memory`, `etcd` or `zookeeper`.
     fn name(&self) -> &'static str;
 
-    /// Returns the service's address without secrets, for errors and status.
+    /// Returns the service's address, with secrets removed, for use in errors and status reports.
     fn endpoint(&self) -> String;
 
     /// Returns the backend's guarantees and limits.
@@ -52,14 +55,14 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// the backend it wraps, or a holder could miss its deadline in a test with paused time.
     fn clock(&self) -> Clock;
 
-    /// Queries the servers for diagnostic reports within `limit`. See
+    /// Queries the servers for diagnostic reports, taking no longer than `limit`. See
     /// [`Coordinator::server_reports`](crate::Coordinator::server_reports).
     ///
-    /// An unresponsive server gets a report with a finding. A backend without diagnostics returns
-    /// an empty list.
+    /// If a server doesn't respond, the list still includes a report describing the problem. A
+    /// backend without diagnostics returns an empty list.
     ///
     /// # Errors
-    /// As [`LockBackend::open_session`].
+    /// Returns the same errors as [`LockBackend::open_session`].
     ///
     /// # Cancel safety
     /// Dropping the future changes nothing.
@@ -70,20 +73,21 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// Opens a session over a verified connection.
     ///
     /// # Errors
-    /// `Unavailable` (no server replies), `Untrusted`, `Unauthenticated`, `PermissionDenied`,
-    /// `InvalidConfig`, or `Unsupported` (the server is too old, or the format differs). A session
-    /// that ends while opening may be reported as `SessionLost`, which the engine treats as
-    /// `Unavailable`.
+    /// Fails with `Unavailable` (no server replied), `Untrusted`, `Unauthenticated`,
+    /// `PermissionDenied`, `InvalidConfig` or `Unsupported` (the server is too old or its data has
+    /// a different format version). If the session is lost while it is being opened, you may return
+    /// `SessionLost`, which the engine treats as `Unavailable`.
     ///
     /// # Cancel safety
-    /// Any remaining state expires after a TTL (clause 2).
+    /// If the future is dropped, any state it leaves behind expires after one TTL (clause 2).
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError>;
 
-    /// Opens a connection that changes nothing at the service. See
+    /// Opens a connection that never modifies the service's data. See
     /// [`read_only`](crate::backend::read_only).
     ///
     /// # Errors
-    /// As [`LockBackend::open_session`]. The default is `Unsupported`.
+    /// Returns the same errors as [`LockBackend::open_session`]. The default implementation always
+    /// fails with `Unsupported`.
     ///
     /// # Cancel safety
     /// Dropping the future changes nothing.
@@ -93,10 +97,11 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     }
 }
 
-/// Returns 32 random hexadecimal digits, for an id that must never occur twice.
+/// Returns 32 random hexadecimal digits for an id that must never repeat.
 ///
 /// # Errors
-/// [`Unavailable`](BackendErrorKind::Unavailable) if the operating system has no random numbers.
+/// Returns [`Unavailable`](BackendErrorKind::Unavailable) if the operating system cannot provide
+/// random numbers.
 pub fn random_id() -> Result<String, BackendError> {
     let system = RandomSource::system();
     let unavailable = |error: std::io::Error| {
@@ -109,16 +114,16 @@ pub fn random_id() -> Result<String, BackendError> {
     Ok(format!("{high:016x}{low:016x}"))
 }
 
-/// The default TTL of a session, unless the backend [names its own](Capabilities::default_ttl).
+/// The default session TTL, unless the backend [overrides it](Capabilities::default_ttl).
 pub const DEFAULT_TTL: Duration = Duration::from_secs(15);
 
-/// The longest TTL, connect timeout and request timeout: a year.
+/// The upper limit (one year) for the TTL, the connect timeout and the request timeout.
 pub const MAX_SESSION_TIME: Duration = Duration::from_secs(366 * 24 * 3600);
 
 /// The options for opening a session.
 ///
-/// A coordinator passes durations above zero and up to [`MAX_SESSION_TIME`]. So a backend can add
-/// them to the current time without a check for overflow.
+/// The coordinator only passes durations that are non-zero and at most [`MAX_SESSION_TIME`], so you
+/// can add them to the current time without checking for overflow.
 #[derive(Debug, Clone)]
 pub struct SessionOptions {
     /// The prefix of all keys that the session writes, except for entries in another client's
@@ -128,13 +133,14 @@ pub struct SessionOptions {
     pub ttl: Duration,
     /// The timeout for opening the session.
     pub connect_timeout: Duration,
-    /// The timeout for each request to the service. The backend must enforce it, because the core
-    /// does not cut off an operation that may need several requests.
+    /// The timeout for each request to the service. The backend must enforce it. The engine doesn't
+    /// apply this timeout itself, because a single operation may need several requests.
     pub request_timeout: Duration,
     /// The clock for local deadlines.
     pub clock: Clock,
-    /// `true` if child processes work under the session's locks. A backend that ends a session at
-    /// the death of its process must then wait for the children too.
+    /// Whether child processes rely on the session's locks. Some backends end a session as soon as
+    /// its process dies. If this field is `true`, they must also wait for the child processes to
+    /// exit.
     pub include_children: bool,
 }
 
@@ -170,52 +176,61 @@ impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
     }
 }
 
-/// The guarantees and limits of a backend. Differences between services are declared here, never
-/// hidden.
+/// The guarantees and limits of a backend.
+///
+/// Services differ in what they can promise. Each backend declares those differences here rather
+/// than hiding them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
     /// `true` if fencing tokens keep increasing across restarts and failovers of the service.
     pub durable_tokens: bool,
-    /// `true` if the service cannot reassign a lock before the local deadline of a living holder,
-    /// except for the server bugs listed in the backend's documentation. A backend that can prove
-    /// the death of a process may free its locks at once.
+    /// `true` if the service cannot reassign a lock before a live holder's local deadline, barring
+    /// the server bugs listed in the backend's documentation. If a backend can prove that a process
+    /// has died, it may free that process's locks immediately.
     pub safe_deadline: bool,
-    /// `true` if only a client with the right to write can cause a notification. Otherwise the
-    /// engine checks a lasting grant against the service, if the grant rests on notifications.
+    /// `true` if only clients with write permission can trigger a notification. If this is `false`,
+    /// notifications could be forged. In that case, if the engine grants a lock based on
+    /// notifications, it double-checks with the service once the lock has been held for a while.
     pub trusted_notifications: bool,
-    /// `true` if a read of a register is as new as every earlier reply to any session. Otherwise
-    /// the engine [confirms a read](Session::read_confirmed) before it skips a change.
+    /// `true` if reading a register returns a state at least as recent as any reply that the
+    /// service has already sent to any session. If this is `false`, the engine [confirms the value
+    /// it read](Session::read_confirmed) before concluding that no change is needed.
     ///
-    /// A backend built on a [`Store`](crate::backend::store::Store) must leave this set.
+    /// A backend built on a [`Store`](crate::backend::store::Store) must leave this field set to
+    /// `true`.
     pub fresh_reads: bool,
     /// The smallest TTL that the service grants, or zero if unknown in advance.
     pub min_ttl: Duration,
-    /// The TTL that a session requests by default. With the service's usual settings, a session
-    /// with this TTL should outlive the death of any one server.
+    /// The TTL that a session requests by default. With the service's usual settings, it should be
+    /// long enough for the session to survive the failure of any one server.
     pub default_ttl: Duration,
-    /// The largest value of an entry or a register, in bytes.
+    /// The maximum size of an entry or register value, in bytes.
     pub max_value_bytes: usize,
-    /// The most requests of each kind that a coordinator has in flight: new work, upkeep and
-    /// releases. It sends fewer while the service is slow.
+    /// The maximum number of requests that a coordinator has in flight at once. The limit applies
+    /// separately to requests that start new operations, requests that keep existing ones going,
+    /// reads of the session's own entries, and releases. The coordinator sends fewer requests while
+    /// the service is slow.
     pub max_concurrent_requests: usize,
-    /// The supported layouts of third-party clients. See
+    /// The third-party client layouts that the backend supports. See
     /// [`Coordinator::at`](crate::Coordinator::at).
     ///
-    /// Belongs to the unstable [API for backends](crate::backend#stability). An application calls
-    /// [`Capabilities::supports_layout`].
+    /// This field is part of the unstable [backend API](crate::backend#stability). Applications
+    /// should call [`Capabilities::supports_layout`] instead.
     pub client_layouts: &'static [(ClientLayout, KeyKind)],
-    /// `true` if the URL has a path that third-party clients would take for their root, and does
-    /// not name the root. Their locks are then refused, because two nodes may be meant.
+    /// `true` if the URL has a path but no `root` option, and third-party clients would treat that
+    /// path as a chroot. Because leasehold treats it as a namespace instead, a lock's path could
+    /// refer to either of two nodes. Attempts to share a lock with those clients are therefore
+    /// rejected.
     pub has_ambiguous_root: bool,
 }
 
 impl Capabilities {
     /// Returns capabilities with all guarantees, the [`DEFAULT_TTL`], and no client layouts.
     ///
-    /// A backend clears the guarantees it cannot give.
+    /// Start from this value and clear any guarantees that your backend cannot provide.
     ///
-    /// Belongs to the unstable [API for backends](crate::backend#stability).
+    /// This method is part of the unstable [backend API](crate::backend#stability).
     pub const fn full(min_ttl: Duration, max_value_bytes: usize) -> Self {
         Self {
             durable_tokens: true,

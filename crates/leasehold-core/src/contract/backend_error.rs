@@ -1,14 +1,14 @@
-//! The errors of backend operations.
+//! Errors returned by backends.
 
 use std::error::Error as StdError;
 use std::fmt;
 
-/// The category of a [`BackendError`], which determines how the engine continues.
+/// The category of a [`BackendError`], which determines what the engine does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendErrorKind {
-    /// The service was unreachable, is full, or rejected the request early. The request was
-    /// certainly not applied and can be retried.
+    /// The service was unreachable, was at capacity or rejected the request before processing it.
+    /// The request was definitely not applied and can be retried.
     Unavailable,
     /// The reply was lost. The request may have been applied, or may still be applied later.
     Indeterminate,
@@ -20,17 +20,19 @@ pub enum BackendErrorKind {
     NoEntry,
     /// The server's certificate was rejected.
     Untrusted,
-    /// The service does not accept the credentials.
+    /// The service rejected the credentials.
     Unauthenticated,
-    /// The service denies this user the operation.
+    /// The user does not have permission to perform the operation.
     PermissionDenied,
     /// The connection is [read-only](crate::backend::read_only). The request was not sent.
     ReadOnly,
     /// A value exceeds the service's size limit.
     TooLarge,
-    /// The session has reached its maximum number of entries. A withdrawal makes room.
+    /// The session has reached its maximum number of entries. Withdrawing one makes room for
+    /// another.
     SessionFull,
-    /// The configuration is invalid, such as a malformed host name or a TTL the service rejects.
+    /// The configuration is invalid, for example because a host name is malformed or the service
+    /// rejects the TTL.
     InvalidConfig,
     /// The service violated its protocol, or stores data that leasehold did not write.
     Corrupt,
@@ -43,14 +45,14 @@ pub enum BackendErrorKind {
 pub enum Idempotency {
     /// The request changes nothing.
     ReadOnly,
-    /// The request changes data. The caller repeats it until a reply arrives.
+    /// The request changes data, and the caller retries it until a reply arrives.
     Idempotent,
-    /// The request changes data. It is repeated only if it was certainly not applied.
+    /// The request changes data and is only retried if it was definitely not applied.
     AtMostOnce,
 }
 
 impl Idempotency {
-    /// Returns the error kind for a request without a reply.
+    /// Returns the error kind to report when a request gets no reply.
     pub fn no_response_kind(self) -> BackendErrorKind {
         match self {
             Idempotency::ReadOnly => BackendErrorKind::Unavailable,
@@ -59,13 +61,15 @@ impl Idempotency {
     }
 }
 
-/// The failure of a backend's operation.
+/// The error returned by a backend operation.
 ///
-/// A backend maps every client error explicitly. If the request may have been applied, the kind is
-/// [`BackendErrorKind::Indeterminate`], never [`BackendErrorKind::Unavailable`].
+/// A backend must map each of its client library's errors explicitly to a [`BackendErrorKind`]. If
+/// the request may have been applied, use [`BackendErrorKind::Indeterminate`], never
+/// [`BackendErrorKind::Unavailable`].
 ///
-/// `Display` prints one line of at most 300 characters. It omits the middle of a longer message,
-/// such as a long list of hosts, but never a part of the advice. `Debug` omits nothing.
+/// `Display` prints one line of at most 300 characters. A longer message, such as one that lists
+/// many hosts, is shortened in the middle, but the suggested fix is always kept intact. `Debug`
+/// prints everything.
 pub struct BackendError {
     kind: BackendErrorKind,
     message: String,
@@ -73,13 +77,13 @@ pub struct BackendError {
     source: Option<Box<dyn StdError + Send + Sync>>,
 }
 
-/// The maximum length of an error's line, in characters.
+/// The maximum length of an error's `Display` output, in characters.
 const MAX_LINE_CHARS: usize = 300;
 
-/// The characters that remain of a message, even beside very long advice.
+/// The number of characters reserved for the message, no matter how long the suggested fix is.
 const MIN_MESSAGE_CHARS: usize = 100;
 
-/// Fragments of connection errors from operating systems and client crates, with their remedies.
+/// Fragments of connection errors from operating systems and client crates, with suggested fixes.
 const CONNECT_REMEDIES: [(&str, &str); 7] = [
     ("failed to lookup address", "check the spelling of the host name and its DNS record"),
     ("tls handshake eof", NO_TLS_REMEDY),
@@ -96,27 +100,28 @@ const WRONG_PROTOCOL_REMEDY: &str =
     "check which program is listening on this port; for TLS, append an s to the URL's scheme";
 
 impl BackendError {
-    /// Creates an error. `message` names the operation and the failure, and must contain no secret.
+    /// Creates an error. `message` should say which operation failed and why, and must not contain
+    /// secrets.
     pub fn new(kind: BackendErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into(), remedy: None, source: None }
     }
 
-    /// Creates the error for an operation on an ended session.
+    /// Creates the error for an operation on a session that has ended.
     pub fn session_ended(operation: &str) -> Self {
         Self::new(BackendErrorKind::SessionLost, format!("{operation}: the session has ended"))
     }
 
-    /// Creates the error for a change through a read-only connection.
+    /// Creates the error for an attempt to write through a read-only connection.
     pub fn read_only(operation: &str) -> Self {
         let kind = BackendErrorKind::ReadOnly;
         Self::new(kind, format!("{operation}: the connection is read-only"))
             .with_remedy(kind, "connect without the read_only option")
     }
 
-    /// Checks that `value` has at most `max_bytes` bytes.
+    /// Checks that `value` is at most `max_bytes` bytes long.
     ///
     /// # Errors
-    /// [`TooLarge`](BackendErrorKind::TooLarge).
+    /// Returns [`TooLarge`](BackendErrorKind::TooLarge) if it is longer.
     pub fn check_size(operation: &str, value: &[u8], max_bytes: usize) -> Result<(), Self> {
         if value.len() <= max_bytes {
             return Ok(());
@@ -136,7 +141,7 @@ impl BackendError {
         self
     }
 
-    /// Sets the advice shown after the message, if the error has the given kind.
+    /// Sets the suggested fix shown after the message, if the error is of the given kind.
     #[must_use]
     pub fn with_remedy(mut self, kind: BackendErrorKind, remedy: &str) -> Self {
         if self.kind == kind && !remedy.is_empty() {
@@ -145,7 +150,7 @@ impl BackendError {
         self
     }
 
-    /// Adds advice for a known connection error, unless the error already has advice.
+    /// Suggests a fix for a known connection error, unless the error already has one.
     #[must_use]
     pub(crate) fn with_connect_remedy(mut self) -> Self {
         let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.message.contains(words));
@@ -155,13 +160,13 @@ impl BackendError {
         self
     }
 
-    /// Changes the kind to `Unavailable`, for a request that was certainly not applied.
+    /// Changes the kind to `Unavailable`, for a request that was definitely not applied.
     #[must_use]
     pub(crate) fn into_unavailable(self) -> Self {
         Self { kind: BackendErrorKind::Unavailable, ..self }
     }
 
-    /// Returns the whole message, without the advice.
+    /// Returns the full message without the suggested fix.
     pub fn message(&self) -> &str {
         &self.message
     }
@@ -172,13 +177,13 @@ impl BackendError {
         self.reworded(self.kind, &self.message)
     }
 
-    /// Returns an error with the same advice, but another kind and message, and no source.
+    /// Returns an error with a new kind and message, keeping the suggested fix but not the source.
     #[must_use]
     pub fn reworded(&self, kind: BackendErrorKind, message: impl Into<String>) -> Self {
         Self { remedy: self.remedy.clone(), ..Self::new(kind, message) }
     }
 
-    /// Returns the backend's advice, if any.
+    /// Returns the backend's suggested fix, if there is one.
     pub fn remedy(&self) -> Option<&str> {
         self.remedy.as_deref()
     }
@@ -211,8 +216,8 @@ impl fmt::Display for BackendError {
     }
 }
 
-/// Returns at most `limit` characters of `text`. Keeps whole words at the start, which names the
-/// operation, and at the end, which names the cause.
+/// Shortens `text` to at most `limit` characters by cutting words from the middle. This preserves
+/// the operation at the start and the cause at the end.
 fn shorten(text: &str, limit: usize) -> String {
     const GAP: &str = " … ";
     const SEPARATORS: [char; 2] = [' ', ','];
@@ -268,7 +273,7 @@ mod tests {
         assert_eq!(BackendError::new(kind, &longest).to_string(), longest);
     }
 
-    /// Redis at `maxclients` resets the connection during the handshake.
+    /// When Redis has reached `maxclients`, it resets the connection during the handshake.
     #[test]
     fn a_reset_during_the_tls_handshake_names_the_connection_limit() {
         let message = "the connection ended before it was secured: Connection reset by peer";

@@ -7,8 +7,8 @@ use crate::contract::key_path::KeyKind;
 
 /// The format in which a third-party client stores its locks.
 ///
-/// These clients do not know leasehold. To share a lock with them, leasehold uses their path and
-/// format: see [`Coordinator::at`](crate::Coordinator::at).
+/// These clients know nothing about leasehold, so to share a lock with them, leasehold adopts their
+/// path and format. See [`Coordinator::at`](crate::Coordinator::at).
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -19,12 +19,12 @@ use crate::contract::key_path::KeyKind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ClientLayout {
-    /// etcd: Go's `concurrency` package, `etcdctl lock` and `elect`, and the server's lock and
-    /// election API.
+    /// The etcd layout used by the Go `concurrency` package, `etcdctl lock`, `etcdctl elect` and
+    /// the server's lock and election APIs.
     EtcdV3,
-    /// ZooKeeper: Apache Curator's recipes.
+    /// The ZooKeeper layout used by Apache Curator's recipes.
     Curator,
-    /// ZooKeeper: kazoo's recipes.
+    /// The ZooKeeper layout used by kazoo's recipes.
     Kazoo,
 }
 
@@ -48,7 +48,7 @@ impl ClientLayout {
         }
     }
 
-    /// Returns the reason if `path` is invalid in this layout.
+    /// Returns the reason why `path` is invalid in this layout, or `None` if it is valid.
     pub(crate) fn invalid_path_reason(self, path: &str) -> Option<&'static str> {
         match self {
             // Any key may be the prefix.
@@ -76,7 +76,7 @@ impl fmt::Display for ClientLayout {
     }
 }
 
-/// The error from parsing an invalid [`ClientLayout`].
+/// The error returned when a string is not a valid [`ClientLayout`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the client layout must be etcd-v3, curator or kazoo")]
 pub struct ParseClientLayoutError;
@@ -89,7 +89,7 @@ impl FromStr for ClientLayout {
     }
 }
 
-/// The layout of a queue at a verbatim path. Backends get it from
+/// The layout of a queue that is shared with a third-party client. Backends get it from
 /// [`KeyPath::foreign_layout`](crate::backend::KeyPath::foreign_layout).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -98,14 +98,16 @@ pub struct ForeignQueueLayout {
     pub client: ClientLayout,
     /// The kind of queue. A mutex and a semaphore at the same path have different queues.
     pub kind: KeyKind,
-    /// The semaphore's number of permits, which the client's entries do not store.
+    /// The semaphore's total number of permits. The third-party client doesn't store this number in
+    /// its entries.
     pub limit: Option<u32>,
-    /// `true` for the queue's gate lock, which contenders hold to enter the queue one at a time.
+    /// `true` if this layout describes the queue's *gate lock*, a separate lock that contenders
+    /// take so that they enter the queue one at a time.
     pub is_gate_lock: bool,
 }
 
 impl ForeignQueueLayout {
-    /// Creates the layout of a queue without permits.
+    /// Creates a queue layout with no permit limit set.
     pub const fn new(client: ClientLayout, kind: KeyKind) -> Self {
         Self { client, kind, limit: None, is_gate_lock: false }
     }

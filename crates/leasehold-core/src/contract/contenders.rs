@@ -9,21 +9,22 @@ use siphasher::sip::SipHasher24;
 
 use crate::util::environment::RandomSource;
 
-/// The parts of an entry that decide grants.
+/// The parts of an entry that determine whether it is granted the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Contender {
     /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// The place in the queue, smallest first. Comparable only within the same queue.
+    /// The entry's position in the queue, lowest first. Positions from different queues cannot be
+    /// compared.
     pub position: u64,
     /// The requested access.
     pub mode: Mode,
 }
 
-/// The contenders of a queue, in order.
+/// An ordered list of the contenders in a queue.
 ///
-/// Finding an attempt or its neighbour costs O(log n), so handoffs stay fast in long queues. A
-/// backend maintains this value as a replica, or builds it from a listing.
+/// Finding an attempt or its neighbour takes O(log n) time, which keeps handoffs fast in long
+/// queues. A backend either maintains this list as a replica or builds it by listing the queue.
 #[derive(Debug, Clone, Default)]
 pub struct Contenders {
     by_position: BTreeMap<(u64, AttemptId), Mode>,
@@ -32,14 +33,15 @@ pub struct Contenders {
 }
 
 impl Contenders {
-    /// Returns a queue with a single entry. `order` is its position and the queue's revision.
+    /// Returns a queue with a single entry. `order` is used both as the entry's position and as the
+    /// queue's revision.
     pub fn single(attempt: AttemptId, order: u64, mode: Mode) -> Self {
         let mut contenders = Self { revision: order, ..Self::default() };
         contenders.insert(Contender { attempt, position: order, mode });
         contenders
     }
 
-    /// Adds an entry, replacing any entry of the same attempt.
+    /// Adds an entry, replacing any existing entry for the same attempt.
     pub fn insert(&mut self, contender: Contender) {
         self.remove(contender.attempt);
         self.positions.insert(contender.attempt, contender.position);
@@ -69,7 +71,7 @@ impl Contenders {
         self.by_position.iter().map(as_contender)
     }
 
-    /// Returns the entries ahead of `attempt`, nearest first. Empty if `attempt` has no entry.
+    /// Returns the entries ahead of `attempt`, nearest first, or nothing if `attempt` has no entry.
     pub fn ahead_of(&self, attempt: AttemptId) -> impl Iterator<Item = Contender> + '_ {
         let position = self.positions.get(&attempt).copied();
         position
@@ -88,11 +90,12 @@ impl Contenders {
         self.by_position.is_empty()
     }
 
-    /// Returns `true` if a new contender with `mode` would be granted immediately. This is the
-    /// condition of `only_if_free`.
+    /// Returns `true` if a new contender with `mode` would be granted access immediately. This is
+    /// the condition that `only_if_free` checks.
     ///
-    /// A request for permits is admitted if all entries request permits, and their total is within
-    /// their smallest limit. The total and the smallest limit include `mode`.
+    /// A request for semaphore permits is admitted if every existing entry also requests permits,
+    /// and the total requested does not exceed the smallest `limit` that any contender specifies.
+    /// The new request is included when calculating both the total and the smallest limit.
     pub fn admits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self.is_empty(),
@@ -101,7 +104,8 @@ impl Contenders {
         }
     }
 
-    /// Returns the revision of this state, which increases with every change of membership or mode.
+    /// Returns the revision of this state. The revision increases whenever an entry is added, is
+    /// removed or changes mode.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -142,16 +146,18 @@ impl FromIterator<Contender> for Contenders {
 pub enum Mode {
     /// Exclusive access.
     Exclusive,
-    /// Access together with other shared contenders.
+    /// Access that can be shared with other `Shared` contenders.
     Shared,
-    /// `count` of a semaphore's `limit` permits, where `1 <= count <= limit`.
+    /// A request for `count` permits from a semaphore that has `limit` in total, where
+    /// `1 <= count <= limit`.
     Permits {
         /// The number of requested permits.
         count: u32,
-        /// The semaphore's total permits, as configured by this contender.
+        /// The semaphore's total number of permits, as configured by this contender.
         limit: u32,
-        /// A marker that has no effect on which entries are granted. A party to a double barrier
-        /// sets it when it leaves; semaphores never set it. It is stored as a trailing `g`.
+        /// A flag that has no effect on which entries are granted. A party sets the flag when
+        /// leaving a double barrier, and semaphores never set it. In the mode's text form, it
+        /// appears as a trailing `g`.
         marked: bool,
     },
 }
@@ -171,15 +177,15 @@ impl Mode {
     }
 }
 
-/// Returns `true` if the total permits of `modes` are within their smallest limit. Stops at the
-/// first mode that does not fit.
+/// Returns `true` if the permits requested by `modes` add up to no more than the smallest of their
+/// limits. Stops at the first mode that does not fit.
 pub(crate) fn permits_fit(modes: impl Iterator<Item = Mode>) -> bool {
     let mut taken = 0;
     let mut smallest_limit = u32::MAX;
     for mode in modes {
         let (count, limit) = match mode {
             Mode::Permits { count, limit, .. } => (count, limit),
-            // No permit is granted alongside the entry of another recipe.
+            // Permits are never granted alongside another recipe's entry.
             Mode::Exclusive | Mode::Shared => (1, 1),
         };
 
@@ -205,7 +211,7 @@ impl fmt::Display for Mode {
     }
 }
 
-/// The error from parsing an invalid [`Mode`].
+/// The error returned when a string is not a valid [`Mode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a mode must be x, s, p<count>of<limit> or p<count>of<limit>g")]
 pub struct ParseModeError;
@@ -236,15 +242,16 @@ fn parse_permits(text: &str) -> Option<Mode> {
         return None;
     }
 
-    // Only the canonical text counts: "p+1of8" and "p01of8" would be second spellings.
+    // Accept only the canonical form, not alternative spellings like "p+1of8" or "p01of8".
     let mode = Mode::Permits { count, limit, marked };
     if mode.to_string() == text { Some(mode) } else { None }
 }
 
 /// The unique id of an acquisition attempt and of its entry.
 ///
-/// It consists of the session's nonce and a sequence number, and is never reused, even after a
-/// withdrawal. The text form is 32 lower-case hexadecimal digits.
+/// An id consists of a random number that identifies the session (its *nonce*) and a sequence
+/// number. Ids are never reused, even after the attempt is withdrawn. The text form is 32
+/// lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct AttemptId {
     session_nonce: u64,
@@ -258,8 +265,8 @@ impl AttemptId {
     }
 
     /// Derives an id for another client's entry in a foreign
-    /// [layout](crate::backend::ForeignQueueLayout). The id is stable and unique for the entry's
-    /// `key` and creation `order`.
+    /// [layout](crate::backend::ForeignQueueLayout). Each combination of `key` and creation `order`
+    /// has its own id, which is the same on every call.
     pub fn for_foreign_entry(key: &[u8], order: u64) -> Self {
         Self { session_nonce: SipHasher24::new_with_keys(0, 0).hash(key), number: order }
     }
@@ -277,7 +284,7 @@ impl fmt::Debug for AttemptId {
     }
 }
 
-/// The error from parsing an invalid [`AttemptId`].
+/// The error returned when a string is not a valid [`AttemptId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an attempt id must be 32 lower-case hexadecimal digits")]
 pub struct ParseAttemptIdError;
@@ -298,7 +305,7 @@ impl FromStr for AttemptId {
     }
 }
 
-/// The generator of a session's attempt ids.
+/// Generates attempt ids for a session.
 #[derive(Debug)]
 pub struct AttemptIds {
     session_nonce: u64,
@@ -309,7 +316,7 @@ impl AttemptIds {
     /// Creates a generator with a random nonce.
     ///
     /// # Errors
-    /// If the operating system provides no random numbers.
+    /// Fails if the operating system cannot provide random numbers.
     pub fn new() -> std::io::Result<Self> {
         Self::with_random_source(&RandomSource::system())
     }
@@ -317,7 +324,7 @@ impl AttemptIds {
     /// Creates a generator with a nonce from `random_source`.
     ///
     /// # Errors
-    /// As [`AttemptIds::new`].
+    /// Returns the same errors as [`AttemptIds::new`].
     pub(crate) fn with_random_source(random_source: &RandomSource) -> std::io::Result<Self> {
         Ok(Self { session_nonce: random_source.next_u64()?, next: AtomicU64::new(1) })
     }

@@ -3,28 +3,31 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A number that strictly increases over all grants of one name, in grant order.
+/// A number that strictly increases each time a given lock is granted.
 ///
-/// The holder passes the token to the protected resource. The resource durably stores the highest
-/// token it has seen, and rejects reads and writes with a lower token. This stops a paused or
-/// partitioned former holder from doing harm. No lease-based lock can guarantee this without tokens
-/// (Kleppmann, "How to do distributed locking", 2016). See [`fencing`](crate::fencing) for the
-/// resource's side.
+/// Fencing tokens stop a former holder from doing damage after a pause or a network partition. No
+/// lease-based lock can provide that protection on its own (Kleppmann, "How to do distributed
+/// locking", 2016). Pass the token along whenever you access the protected resource. The resource
+/// must durably store the highest token it has seen and reject reads and writes that carry a lower
+/// one. The [`fencing`](crate::fencing) module shows how to implement that check.
 ///
-/// Tokens increase unless the service loses data.
-/// [`durable_tokens`](crate::backend::Capabilities::durable_tokens) states whether they keep
-/// increasing across restarts and failovers. For the tokens of concurrent readers and permits, see
-/// [`RwLock`](crate::RwLock) and [`SemaphorePermit`](crate::SemaphorePermit).
+/// Tokens keep increasing as long as the service doesn't lose data. Check
+/// [`durable_tokens`](crate::backend::Capabilities::durable_tokens) to find out whether they keep
+/// increasing across restarts and failovers. See [`RwLock`](crate::RwLock) and
+/// [`SemaphorePermit`](crate::SemaphorePermit) for how tokens work when there are several holders
+/// at once.
 ///
-/// A token has 128 bits:
+/// A token is 128 bits long and has three parts:
 ///
-/// - The *epoch* (32 bits). The operator raises it when the service's order restarts, after a
-///   migration to another service or a restore from backup.
-/// - The backend's *order* (64 bits).
-/// - The *sub-order* (32 bits), which counts handovers that the service does not see.
+/// - The *epoch* (32 bits) is set by an operator. Raising it keeps tokens increasing when the
+///   service's numbering restarts after you restore a backup or migrate to another service.
+/// - The *order* (64 bits) is a sequence number that comes from the backend.
+/// - The *sub-order* (32 bits) increases when the lock passes between tasks without the service
+///   being involved.
 ///
-/// The text and byte forms have a fixed width and sort like the token. With the feature `serde`, a
-/// token is serialized as its text, because many JSON parsers round large numbers.
+/// The text and byte encodings have a fixed width and sort in the same order as the tokens. With
+/// the `serde` feature, a token is serialised as a string, because many JSON parsers round large
+/// numbers.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -49,25 +52,27 @@ impl FencingToken {
         (self.0 >> 96) as u32
     }
 
-    /// Returns the backend's order: an etcd revision, a ZooKeeper transaction id, or a counter.
+    /// Returns the order, the part of the token that comes from the backend. It is an etcd
+    /// revision, a ZooKeeper transaction id, or the value of a counter.
     pub fn order(self) -> u64 {
         (self.0 >> 32) as u64
     }
 
-    /// Returns the sub-order within the entry.
+    /// Returns the sub-order, which distinguishes successive holders that share one queue entry.
     pub fn sub_order(self) -> u32 {
         self.0 as u32
     }
 
-    /// Returns the order alone, for a resource with only 64-bit columns.
+    /// Returns just the token's [order](FencingToken::order), for resources that can only store
+    /// 64-bit integers.
     ///
-    /// Returns `None` unless epoch and sub-order are 0 and the order fits an `i64`. The returned
-    /// numbers compare like their tokens.
+    /// The results compare the same way as the tokens they came from. Returns `None` if the epoch
+    /// or sub-order is non-zero, or if the order doesn't fit in an `i64`.
     pub fn as_i64(self) -> Option<i64> {
         if self.epoch() == 0 && self.sub_order() == 0 { i64::try_from(self.order()).ok() } else { None }
     }
 
-    /// Returns the token as 16 big-endian bytes, which sort like the token.
+    /// Encodes the token as 16 big-endian bytes, preserving its sort order.
     pub fn to_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
@@ -90,7 +95,7 @@ impl fmt::Debug for FencingToken {
     }
 }
 
-/// The error from parsing an invalid [`FencingToken`].
+/// The error returned when a string is not a valid [`FencingToken`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a fencing token must be 32 lower-case hexadecimal digits")]
 pub struct ParseTokenError;

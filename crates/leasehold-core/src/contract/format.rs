@@ -2,12 +2,13 @@
 //!
 //! # Implementation
 //!
-//! 1. The register `<namespace>/!format` has the format version, a space, and the name of the build
-//!    that wrote it. All future formats must keep this register readable.
-//! 2. A session writes the register only if it is absent. So of several first sessions exactly one
-//!    write succeeds, even if a write arrives late.
-//! 3. After a failed write or a lost reply, the session reads again.
-//! 4. The session reaches the engine only after the check. So a refused session has no entry.
+//! 1. The `<namespace>/!format` register contains the format version, a space and the name of the
+//!    build that wrote it. All future formats must keep this register readable.
+//! 2. A session only writes the register if it doesn't exist. When several sessions race to create
+//!    it, exactly one write succeeds, even if a write arrives late.
+//! 3. After a failed write or a lost reply, the session reads the register again.
+//! 4. The session is not handed to the engine until the check has passed, so a rejected session
+//!    never has any entries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,18 +25,20 @@ const THIS_BUILD: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The length to which an error shortens the stored name of a build.
+/// Error messages truncate the stored build name to this length.
 const MAX_WRITER_CHARS: usize = 60;
 
-/// Returns `session` if its namespace has the format `version`. A new namespace gets this version.
+/// Checks that the namespace uses format `version`, and returns `session` if it does.
 ///
-/// A backend for a server calls this function as the last step of
-/// [`open_session`](crate::backend::LockBackend::open_session), with the rest of the connect
-/// timeout as `limit`. The backend raises `version` when older builds can no longer share its data.
+/// A new namespace is initialised with this version. If your backend talks to a server, call this
+/// function as the last step of [`open_session`](crate::backend::LockBackend::open_session),
+/// passing what is left of the connect timeout as `limit`. Increase `version` whenever you change
+/// the stored data in a way that is incompatible with older builds.
 ///
 /// # Errors
-/// `Unsupported` for another format, `Corrupt` for an unreadable version, `Unavailable` after
-/// `limit`, and the permanent errors of [`Session`]. The session is then closed, or expires.
+/// Returns `Unsupported` if the format differs, `Corrupt` if the version is unreadable and
+/// `Unavailable` if `limit` elapses. Permanent [`Session`] errors are passed on. In each case the
+/// session is closed or left to expire.
 ///
 /// # Cancel safety
 /// Dropping the future drops the session. The version may still be written.
@@ -82,11 +85,12 @@ pub async fn check_format(
     }
 }
 
-/// Checks that [`Session::delete`] may delete `register`. Every backend calls this function first.
+/// Checks that [`Session::delete`] may delete `register`. Every backend calls this function before
+/// deleting a register.
 ///
 /// # Errors
-/// `Unsupported` for the format version. Without it, an incompatible build could join the running
-/// sessions.
+/// Returns `Unsupported` for the register that stores the format version, since deleting it would
+/// let an incompatible build use the namespace alongside the sessions that are already running.
 pub fn check_deletable(register: &KeyPath) -> Result<(), BackendError> {
     if register.last_segment() != FORMAT_SEGMENT {
         return Ok(());

@@ -1,19 +1,21 @@
 //! Information about the process behind an entry.
 
-/// Information about a holder, stored in its entry for people and tools. It never affects grants.
+/// Information that helps operators and tools identify who holds a lock.
+///
+/// It is stored in the holder's entry and never affects who is granted the lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HolderInfo {
-    /// The host's name.
+    /// The host name.
     pub host: String,
     /// The process id.
     pub pid: u32,
-    /// The application's description of the lock's purpose. May be empty.
+    /// The application's description of what the lock is for, which may be empty.
     pub purpose: String,
 }
 
 impl HolderInfo {
-    /// Creates the information about a process, without a purpose.
+    /// Creates a `HolderInfo` for the given process, with an empty purpose.
     pub fn new(host: impl Into<String>, pid: u32) -> Self {
         Self { host: host.into(), pid, purpose: String::new() }
     }

@@ -21,7 +21,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
-    /// The name has no characters.
+    /// The name is empty.
     #[error("a name must have at least one character")]
     Empty,
     /// The name is longer than [`MAX_NAME_BYTES`].
@@ -43,22 +43,25 @@ pub enum NameError {
         /// The reason.
         why: &'static str,
     },
-    /// A verbatim path is inside the coordinator's namespace, or contains the namespace.
+    /// The path of a lock shared with another client is inside the coordinator's namespace, or is
+    /// an ancestor of that namespace.
     #[error("the path would share keys with the coordinator's own namespace {0:?}")]
     OwnNamespace(String),
 }
 
-/// The prefix of every key that a coordinator writes: one or more path segments.
+/// A prefix of one or more path segments for every key that a coordinator writes.
 ///
-/// Coordinators with different namespaces never contend, even for the same name.
+/// Coordinators in different namespaces never contend with each other, even if they use the same
+/// lock name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Namespace(String);
 
 impl Namespace {
-    /// Parses a namespace such as `prod` or `team/prod`. Ignores leading and trailing slashes.
+    /// Parses a namespace such as `prod` or `team/prod`, ignoring leading and trailing slashes.
     ///
     /// # Errors
-    /// [`NameError`] if the text has an empty segment or a control character, or is too long.
+    /// Returns a [`NameError`] if the text is too long or contains an empty segment or a control
+    /// character.
     pub fn parse(text: &str) -> Result<Self, NameError> {
         let text = text.trim_matches('/');
         check_name(text)?;
@@ -86,10 +89,11 @@ impl Default for Namespace {
     }
 }
 
-/// The kind of object stored at a key. Kinds separate equal names of different recipes.
+/// The kind of object stored at a key. Each kind has its own keys, which lets different recipes use
+/// the same name.
 ///
-/// A backend asks a kind for its properties, such as [`KeyKind::is_hashed`]. It names a variant
-/// only to implement the layout of another client.
+/// Backends should query a kind's properties, such as [`KeyKind::is_hashed`], and only match on
+/// specific variants when implementing another client's layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum KeyKind {
@@ -105,23 +109,24 @@ pub enum KeyKind {
     Group,
     /// The items that a group divides among its members.
     Partition,
-    /// The registers of barriers.
+    /// Barrier registers.
     Barrier,
-    /// The parties of double barriers.
+    /// The parties at a double barrier.
     DoubleBarrier,
-    /// The registers for the rounds of double barriers.
+    /// The registers that track double barrier rounds.
     DoubleBarrierRound,
-    /// The registers of count-down latches.
+    /// Countdown latch registers.
     Latch,
-    /// The records of `Once`: a register for each completed occurrence, and a pointer per job.
+    /// `Once` records: one register per completed occurrence, plus one per job that points to the
+    /// job's latest non-expiring record.
     Once,
-    /// The queues of contenders to run the work of a `Once`.
+    /// Queues of processes contending to run a `Once` job.
     OnceRun,
     /// Versioned registers, and counters.
     Register,
-    /// The queues of the processes that run schedules.
+    /// Queues of processes that run a schedule.
     Schedule,
-    /// The registers of schedules.
+    /// The registers that store schedule state.
     ScheduleState,
 }
 
@@ -170,51 +175,57 @@ impl KeyKind {
         }
     }
 
-    /// Returns `true` if the last segment of a path starts with eight hexadecimal digits of the
-    /// name's hash, and `!`.
+    /// Returns `true` if the last path segment starts with a hash of the name (eight hexadecimal
+    /// digits) followed by `!`.
     ///
-    /// Such a kind has many registers. The registers after any path are a random sample, and a
-    /// backend can split them by the first digits.
+    /// Hashing is used for kinds that have many registers. Because the paths sort by hash, listing
+    /// the registers from any starting point gives a random sample. A backend can also shard the
+    /// registers by the leading digits of the hash.
     pub fn is_hashed(self) -> bool {
         matches!(self, KeyKind::Once)
     }
 
-    /// Returns `true` if the queues of this kind are only observed: no entry waits, and no grant
-    /// depends on a read.
+    /// Returns `true` if queues of this kind are only used to observe who is present. Their entries
+    /// never wait, and granting an entry doesn't depend on reading the queue.
     ///
-    /// A backend may then keep the values that come with notifications, and trust its cache after a
-    /// restore.
+    /// For such a queue, a backend may cache the values that arrive in notifications, and may keep
+    /// trusting its cache after the service is restored from a backup.
     pub fn is_only_observed(self) -> bool {
         matches!(self, KeyKind::Group)
     }
 
-    /// Returns `true` if the kind promises its observers that an entry never changes its mode.
+    /// Returns `true` if observers can rely on entries of this kind never changing mode.
     pub fn has_fixed_modes(self) -> bool {
         matches!(self, KeyKind::Group | KeyKind::Election)
     }
 
-    /// Returns `true` if readers and writers share the queues of this kind. Every waiter in such a
-    /// queue views all of it, even a writer.
+    /// Returns `true` if readers and writers share queues of this kind. Every waiter in such a
+    /// queue, even a writer, uses a view of the whole queue.
     #[doc(hidden)]
     pub fn has_readers(self) -> bool {
         matches!(self, KeyKind::RwLock)
     }
 
-    /// Returns `true` if a session enters as many queues of this kind as the backend accepts.
+    /// Returns `true` if a session may keep joining queues of this kind until it reaches the
+    /// backend's limit.
     ///
-    /// A backend that limits the entries of a session must keep some room for the remaining kinds.
+    /// A backend that limits the number of entries per session must reserve some room for the other
+    /// kinds.
     pub fn fills_session(self) -> bool {
         matches!(self, KeyKind::Partition)
     }
 }
 
-/// Joins two parts into a name, such as a job and its occurrence into the name of their lock and
-/// record. Different pairs give different names.
+/// Joins two parts into a single name, such that different pairs always produce different names.
+///
+/// For example, `Once` joins the names of a job and an occurrence to form the name of that
+/// occurrence's lock and record.
 pub fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
 }
 
-/// Reverses [`join_names`]. Returns `None` if no pair gives `name`.
+/// Splits a name produced by [`join_names`] into its two parts. Returns `None` if `join_names`
+/// could not have produced `name`.
 pub fn split_names(name: &str) -> Option<(String, &str)> {
     let (first, second) = name.split_once('/')?;
     let first = first.replace("%2F", "/").replace("%25", "%");
@@ -223,13 +234,13 @@ pub fn split_names(name: &str) -> Option<(String, &str)> {
 
 /// The location of a queue or register in the service.
 ///
-/// A normal path is `<namespace>/<kind>/<escaped name>`. Each name is escaped to a distinct single
-/// segment, so no name's path is a parent of another (`a` and `a/b` are siblings). A path contains
-/// only ASCII letters, digits, `-_.~%!` and slashes between segments. It has no leading or trailing
-/// slash, and no segment is `.` or `..`.
+/// A normal path is `<namespace>/<kind>/<escaped name>`. Escaping turns each name into a single,
+/// unique segment, so no name's path is a parent of another (`a` and `a/b` are siblings). A path
+/// contains only ASCII letters, digits, `-_.~%!` and slashes between segments. It has no leading or
+/// trailing slash, and no segment is `.` or `..`.
 ///
 /// Escaping can triple the length of the namespace and the name, so a backend must be able to store
-/// paths of up to 1,600 bytes. It must compare them byte by byte, including their case.
+/// paths of up to 1,600 bytes. Path comparisons must be byte-for-byte and case-sensitive.
 ///
 /// These rules do not apply to a path with a [`ForeignQueueLayout`]. Such a path is taken verbatim
 /// from another client, lies outside the namespace, and always names a queue.
@@ -243,14 +254,14 @@ impl KeyPath {
     /// Returns the path of `name`.
     ///
     /// # Errors
-    /// [`NameError`] if the name is empty, is longer than [`MAX_NAME_BYTES`], or contains a control
-    /// character.
+    /// Returns a [`NameError`] if the name is empty, is longer than [`MAX_NAME_BYTES`] or contains
+    /// a control character.
     pub fn new(namespace: &Namespace, kind: KeyKind, name: &str) -> Result<Self, NameError> {
         check_name(name)?;
 
         let mut text = Self::prefix(namespace, kind);
         if kind.is_hashed() {
-            // The hash is part of the stored format, so `std`'s unspecified hasher does not serve.
+            // The hash is part of the stored format, so we can't use `std`'s unspecified hasher.
             let mut hasher = SipHasher24::new();
             hasher.write(name.as_bytes());
             text += &format!("{:08x}!", hasher.finish() >> 32);
@@ -259,12 +270,14 @@ impl KeyPath {
         Ok(Self { text: text + &escape(name), foreign_layout: None })
     }
 
-    /// Returns the path of a queue in another client's layout. Pass `path` exactly as that client
-    /// gets it. The queue must share no keys with the coordinator's `namespace`.
+    /// Returns the path of a queue in another client's layout.
+    ///
+    /// Pass `path` exactly as you would to that client. The queue must not share any keys with the
+    /// coordinator's `namespace`.
     ///
     /// # Errors
-    /// [`NameError`] as for [`KeyPath::new`], if the path is invalid in the layout, or if it is
-    /// inside or above the namespace.
+    /// Returns a [`NameError`] in the same cases as [`KeyPath::new`], and also if the path is
+    /// invalid in the layout or lies inside or above the namespace.
     pub fn verbatim(
         namespace: &Namespace,
         layout: ForeignQueueLayout,
@@ -286,13 +299,13 @@ impl KeyPath {
         Ok(Self { text: path.to_owned(), foreign_layout: Some(layout) })
     }
 
-    /// Returns the path of the register for the [format version](crate::backend::check_format). No
-    /// name has this path, because `!` is escaped in names.
+    /// Returns the path of the [format version](crate::backend::check_format) register. It cannot
+    /// collide with a name, because `!` is escaped in names.
     pub fn format_version(namespace: &Namespace) -> Self {
         Self { text: format!("{}/{FORMAT_SEGMENT}", namespace.as_str()), foreign_layout: None }
     }
 
-    /// Returns the path of the register for the times of recent completions of `Once`.
+    /// Returns the path of the register that stores recent `Once` completion times.
     pub(crate) fn recent_times(namespace: &Namespace) -> Self {
         Self { text: format!("{}/!times", namespace.as_str()), foreign_layout: None }
     }
@@ -302,7 +315,7 @@ impl KeyPath {
         self.foreign_layout
     }
 
-    /// Returns the path segment of the queue's kind.
+    /// Returns the path segment that identifies the kind of queue.
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     pub(crate) fn kind_segment(&self) -> &'static str {
         let kind = match self.foreign_layout {
@@ -316,10 +329,10 @@ impl KeyPath {
         }
     }
 
-    /// Returns the text with which the last segment of a path starts, if its name starts with
-    /// `name_prefix`. Further names may match too.
+    /// Returns a prefix to match against the last segment of a path. It matches every name that
+    /// starts with `name_prefix`, and possibly others.
     pub(crate) fn segment_prefix(kind: KeyKind, name_prefix: &str) -> String {
-        // A name of only dots has another escape.
+        // A name that consists only of dots is escaped differently.
         if kind.is_hashed() || name_prefix.bytes().all(|byte| byte == b'.') {
             String::new()
         } else {
@@ -327,8 +340,7 @@ impl KeyPath {
         }
     }
 
-    /// Returns the kind of a path in leasehold's own layout. Returns `None` for the path of another
-    /// client.
+    /// Returns the path's kind, or `None` if the path is in another client's layout.
     pub fn native_kind(&self) -> Option<KeyKind> {
         if self.foreign_layout.is_some() {
             return None;
@@ -350,7 +362,7 @@ impl KeyPath {
         &self.text
     }
 
-    /// Returns the unescaped name. The name of a verbatim path is the whole path.
+    /// Returns the unescaped name. For a path in another client's layout, returns the whole path.
     pub fn name(&self) -> String {
         if self.foreign_layout.is_some() {
             return self.text.clone();
@@ -360,14 +372,14 @@ impl KeyPath {
     }
 
     /// Rebuilds a path from the escaped last segment in a listing. Returns `None` if
-    /// [`KeyPath::new`] cannot have produced the segment.
+    /// [`KeyPath::new`] could not have produced the segment.
     pub fn from_listing(namespace: &Namespace, kind: KeyKind, segment: &str) -> Option<Self> {
         let name = unescape(segment).decode_utf8().ok()?;
         let path = Self::new(namespace, kind, &name).ok()?;
         if path.last_segment() == segment { Some(path) } else { None }
     }
 
-    /// Parses the text of a queue's path in `namespace`. Returns `None` for any other text.
+    /// Parses the path of a queue in `namespace`, returning `None` for anything else.
     pub fn parse_queue(namespace: &Namespace, text: &str) -> Option<Self> {
         let relative = text.strip_prefix(namespace.as_str())?.strip_prefix('/')?;
         let (kind, name) = relative.split_once('/')?;
@@ -410,15 +422,15 @@ fn check_name(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// Escapes a segment reversibly. If the segment has only dots, escapes the first dot too, because
-/// services treat `.` and `..` as relative paths.
+/// Escapes a segment reversibly. If the segment consists entirely of dots, the first one is
+/// escaped, because services treat `.` and `..` as relative paths.
 fn escape(segment: &str) -> String {
     let escaped = utf8_percent_encode(segment, ESCAPED).to_string();
     let has_only_dots = escaped.bytes().all(|byte| byte == b'.');
     if has_only_dots { format!("%2E{}", &escaped[1..]) } else { escaped }
 }
 
-/// Decodes the name in a last segment, which follows the hash, if any.
+/// Decodes the name from a path's last segment, skipping the hash if there is one.
 fn unescape(segment: &str) -> PercentDecode<'_> {
     let name = match segment.split_once('!') {
         Some((_hash, name)) => name,

@@ -1,4 +1,4 @@
-//! The end of a hold or a session, and its explanation.
+//! Types that explain why a lock or session was lost.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,27 +10,32 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LossReason {
-    /// The local deadline passed without an acknowledged renewal. See [`Loss::cause`].
+    /// The local deadline passed before a renewal was acknowledged. See [`Loss::cause`] to find out
+    /// why.
     DeadlinePassed,
-    /// The service no longer has the session: the session expired, an administrator ended it, or
-    /// the service lost its data.
+    /// The service no longer has the session, either because it expired or was revoked by an
+    /// administrator, or because the service lost its data.
     SessionEnded,
-    /// The entry is gone although its session still appears alive. An administrator deleted the
-    /// entry, changed its mode, or has just ended the session.
+    /// The holder's entry is gone from the lock's queue, although its session still appears to be
+    /// alive. This happens when an administrator deletes the entry or changes its mode, or has only
+    /// just revoked the session.
     EntryRemoved,
-    /// An administrator or another process released the lock by force. See [`Loss::released_by`].
+    /// An administrator or another process forcibly released the lock. See [`Loss::released_by`].
     ForceReleased,
-    /// The grant rested on a false notification: the service has other contenders ahead.
+    /// The lock was granted because of a false notification. When leasehold checked with the
+    /// service, other contenders were still ahead in the queue.
     FalseGrant,
-    /// The maximum hold time has passed.
+    /// The maximum hold time was exceeded.
     MaxHoldPassed,
-    /// The work of a leader or of an item did not return within its [grace
-    /// period](crate::Election::grace) after a stop request. The lock becomes free a TTL later.
+    /// A task that was running as a leader or working on a partition item was asked to stop, but
+    /// did not return within its [grace period](crate::Election::grace). The lock becomes free one
+    /// TTL later.
     GracePassed,
-    /// The application did not poll a [schedule](crate::Schedule::run) for a minute, after the
-    /// grant or while a run was due. No work was running, and a standby takes over at once.
+    /// The application didn't poll a [schedule's future](crate::Schedule::run) for a minute, either
+    /// after this replica became the leader or while a run was due. No job was running at the time.
+    /// A standby replica takes over immediately.
     NotPolled,
-    /// The coordinator was shut down, or its last handle was dropped, during the hold.
+    /// The coordinator was shut down, or its last handle was dropped, while the lock was held.
     ShutDown,
     /// The guard was released or dropped.
     Released,
@@ -75,23 +80,23 @@ impl fmt::Display for LossReason {
     }
 }
 
-/// The observed obstacle to the renewals of a session.
+/// What prevented a session from being renewed, as far as this process could tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum LossCause {
-    /// This process did not run.
+    /// The whole process was paused.
     Paused,
-    /// This process ran, but the renewals did not: the library's driver thread or a custom
-    /// [runtime](crate::CoordinatorBuilder::runtime) was blocked.
+    /// The process was running but could not send renewals, because the driver thread or your
+    /// custom [runtime](crate::CoordinatorBuilder::runtime) was blocked.
     DriverBlocked,
-    /// The service was silent, unreachable, or unable to serve requests.
+    /// The service was unresponsive, unreachable or unable to serve requests.
     NoAnswer,
-    /// The server's host refused the connection: no program listens at the port.
+    /// The host refused the connection because nothing is listening on the port.
     ConnectionRefused,
-    /// The service did not accept the credentials.
+    /// The service rejected the credentials.
     LoginRefused,
-    /// A lasting error kept the session from being renewed, such as a missing permission or a
-    /// rejected certificate.
+    /// Renewal failed with a permanent error, such as a missing permission or a rejected
+    /// certificate.
     RenewalRefused,
 }
 
@@ -108,10 +113,11 @@ impl LossCause {
     }
 }
 
-/// The end of a hold or a session, with the facts that this process has observed.
+/// Describes why a lock is no longer held, or why a session ended, based on what this process
+/// observed.
 ///
-/// `Display` writes a single line, which ends with the [remedy](Loss::remedy). A loss can be
-/// compared with its [`LossReason`].
+/// You can compare a `Loss` directly with a [`LossReason`]. Its `Display` output is a single line
+/// that ends with the [suggested fix](Loss::remedy).
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -137,12 +143,12 @@ struct Facts {
     cause: Option<(LossCause, Duration)>,
     released_by: Option<String>,
     description: String,
-    /// The backend's advice, which replaces the general remedy.
+    /// The backend's suggested fix, which overrides the generic one.
     remedy: Option<String>,
 }
 
 impl Loss {
-    /// Creates the loss of a session with failed renewals.
+    /// Creates the `Loss` for a session that could not be renewed.
     pub(crate) fn observed(
         reason: LossReason,
         cause: LossCause,
@@ -169,26 +175,29 @@ impl Loss {
         self.reason
     }
 
-    /// Returns the obstacle to the renewals, if the loss is due to failed renewals.
+    /// Returns what prevented the session from being renewed, if that is why it was lost.
     pub fn cause(&self) -> Option<LossCause> {
         let (cause, _) = self.facts.as_ref()?.cause?;
         Some(cause)
     }
 
-    /// Returns the duration of the [cause](Loss::cause): the time since the last answer to a
-    /// renewal, or the time for which the process or the driver did not run. The latter can have
-    /// been up to a second longer.
+    /// Returns how long the [underlying problem](Loss::cause) lasted.
+    ///
+    /// Depending on the cause, this is either the time since the service last answered a renewal,
+    /// or how long the process or driver was paused. A pause may have lasted up to a second longer
+    /// than reported.
     pub fn duration(&self) -> Option<Duration> {
         let (_, duration) = self.facts.as_ref()?.cause?;
         Some(duration)
     }
 
-    /// Returns the name that the requester of a forced release gave. The name is not verified.
+    /// Returns the name of whoever forced the release. They supply this name themselves, and it is
+    /// not verified.
     pub fn released_by(&self) -> Option<&str> {
         self.facts.as_ref()?.released_by.as_deref()
     }
 
-    /// Returns the advice for an operator, or `None` after a release.
+    /// Returns a suggested fix for the operator, or `None` if the lock was released normally.
     pub fn remedy(&self) -> Option<&str> {
         if let Some(facts) = &self.facts
             && let Some(of_backend) = &facts.remedy
@@ -227,7 +236,7 @@ impl PartialEq<LossReason> for Loss {
 
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A backend's error keeps the line short, and free of control characters.
+        // Formatting as a backend error keeps the line short and free of control characters.
         self.to_backend_error().fmt(f)
     }
 }

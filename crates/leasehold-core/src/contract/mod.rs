@@ -1,6 +1,6 @@
 //! The traits that a backend implements, and the values that pass through them.
 //!
-//! [`backend`], [`session`] and [`queue`] have the numbered clauses.
+//! The contract's numbered clauses are in [`backend`], [`session`] and [`queue`].
 
 pub(crate) mod backend;
 pub(crate) mod backend_error;

@@ -7,14 +7,14 @@ use std::sync::{Arc, Weak};
 use crate::contract::key_path::KeyPath;
 use crate::util::sync::Mutex;
 
-/// A weak map from paths to values, through which the [queue
-/// handles](crate::backend::Session::queue) for a path share state. A value stays available while
-/// it is referenced.
+/// A weak map that lets all [queue handles](crate::backend::Session::queue) for a path share state.
+///
+/// A value stays available for as long as something references it.
 pub struct PathCache<T>(Mutex<PathTable<T>>);
 
 struct PathTable<T> {
     entries: HashMap<KeyPath, Weak<T>>,
-    /// The size above which unreferenced values are evicted.
+    /// Unreferenced values are evicted once the table grows beyond this size.
     sweep_at: usize,
 }
 
@@ -44,7 +44,8 @@ impl<T> PathCache<T> {
                 return found;
             }
 
-            // A lock that is taken repeatedly saves the copy of its path, and a second lookup.
+            // Reusing the slot saves a path copy and a second lookup when a lock is taken
+            // repeatedly.
             let made = Arc::new(make());
             *slot = Arc::downgrade(&made);
             return made;
@@ -60,7 +61,7 @@ impl<T> PathCache<T> {
         made
     }
 
-    /// Returns the value for `path`, if still referenced.
+    /// Returns the value for `path`, if something still references it.
     pub fn find(&self, path: &KeyPath) -> Option<Arc<T>> {
         self.0.lock().entries.get(path)?.upgrade()
     }

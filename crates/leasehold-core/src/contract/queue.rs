@@ -1,4 +1,4 @@
-//! The contract of a queue.
+//! The queue contract.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -9,86 +9,98 @@ use bytes::Bytes;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
 
-/// A session's handle to the ordered contenders for a name.
+/// A session's handle to the queue of contenders for one name.
 ///
 /// Each acquisition attempt has a unique [`AttemptId`] and adds an *entry* to the queue. The
-/// backend stores and watches the entries. The engine decides from their order and [`Mode`]s which
-/// entries hold the lock.
+/// backend stores and watches the entries, while the engine uses their order and [`Mode`]s to
+/// decide which of them hold the lock.
 ///
 /// # Contract
 ///
-/// 1. `enqueue` appends an entry that belongs to the session: atomically and in a single round
-///    trip, if the service allows. It is idempotent: repeating an attempt id returns the same
-///    place. The entry's `order` is greater than 0 and greater than the order of every earlier
-///    entry of the queue. This includes removed entries, even of the same attempt. Entries become
-///    visible in order: once `enqueue` has returned, no entry may appear ahead of the new one.
-/// 2. With `only_if_free`, `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no entry, unless
-///    the existing contenders [admit](Contenders::admits) the mode. If the service can check this
-///    in a transaction, nothing is written to a busy queue.
-/// 3. `view` shows a state at least as new as every completed `enqueue`, `withdraw` and
-///    `update_entry` of this session, and as every completed `wait` in the same scope. It sends no
-///    request if the backend keeps a [replica](crate::backend::replica) of the queue. A state that
-///    shows a removal also shows every earlier removal of this session's entries.
-/// 4. `wait` never misses a change: it registers first and then checks. It may return early. It
-///    survives disconnections, compaction and one-shot watches, and fails only if further waiting
-///    cannot succeed. A change wakes only the waiters that watch it, and costs the service O(1)
-///    events per process. In [`QueueScope::Own`], a backend may also watch the entry two ahead, so
-///    a release may cost the second waiter an event and a read.
-/// 5. `withdraw` removes exactly the given attempt's entry, even from another session. A withdrawal
-///    is final: with [`EnqueueStatus::Unknown`], the backend also prevents an enqueue still in
-///    flight from creating the entry later. No request affects the entry of another attempt, even
-///    if the service has lost data and repeats its numbers.
-/// 6. `update_entry` changes the mode or value in place. Position and order stay the same. An
-///    entry's version starts at its order and increases with every change. Any session can update
-///    an entry's value while keeping the mode. A backend may refuse to change the mode of another
-///    session's entry (`Unsupported`). The engine never returns an entry to an earlier mode, so an
-///    operation may miss an entry whose mode changes and changes back while the operation runs.
+/// 1. `enqueue` appends an entry owned by the session. If the service allows, it does so atomically
+///    and in a single round trip. It is idempotent: calling it again with the same attempt id
+///    returns the same place in the queue. The entry's `order` is greater than 0 and greater than
+///    that of every earlier entry in the queue. Earlier entries include those that have been
+///    removed, even if they belonged to the same attempt. Entries become visible in order: once
+///    `enqueue` has returned, no entry may appear ahead of the new one.
+/// 2. If `only_if_free` is set and the new entry would not be [granted
+///    immediately](Contenders::admits), `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no
+///    entry behind. If the service can make that check in a transaction, nothing is written to a
+///    busy queue.
+/// 3. The state that `view` shows reflects every `enqueue`, `withdraw` and `update_entry` that this
+///    session has completed. It is also at least as recent as the state seen by any completed
+///    `wait` in the same scope. If the backend keeps a [replica](crate::backend::replica) of the
+///    queue, `view` doesn't send a request. If a view shows that an entry was removed, it also
+///    shows every earlier removal of this session's entries.
+/// 4. `wait` never misses a change, because it subscribes to changes before it checks the current
+///    state. It may return even if nothing has changed. It keeps working across disconnections and
+///    compaction, and on services whose watches fire only once. It fails only if waiting any longer
+///    would be futile. A change wakes only the waiters that are watching for it, and the service
+///    sends O(1) events per process. In [`QueueScope::Own`], a backend may also watch the entry two
+///    places ahead of a waiter. In that case, a release may cause the second waiter in the queue to
+///    receive an event and make a read request.
+/// 5. `withdraw` removes the given attempt's entry and no other, even when called from another
+///    session. Withdrawal is final: with [`EnqueueStatus::Unknown`], the backend also prevents an
+///    enqueue that is still in flight from creating the entry later. A request never affects
+///    another attempt's entry, even if the service has lost data and is reusing sequence numbers.
+/// 6. `update_entry` changes an entry's mode or value in place, keeping its position and order. An
+///    entry's version is initially equal to its order and increases with every change. Any session
+///    can update an entry's value as long as it keeps the mode the same, but a backend may refuse
+///    to change the mode of another session's entry (`Unsupported`). An operation is allowed to
+///    overlook an entry whose mode changes and then changes back during the operation, because the
+///    engine never reverts an entry to an earlier mode.
 /// 7. Keys or nodes that are not in leasehold's format are ignored. The exception is a path in
 ///    another client's [layout](crate::backend::ForeignQueueLayout):
-///    - Everything the client counts as a contender is a contender. It gets a [derived attempt
-///      id](AttemptId::for_foreign_entry) and the mode given by the client's rules.
-///    - Data the client would consider invalid is refused.
+///    - Anything that the other client treats as a contender also counts as a contender here. It
+///      gets a [derived attempt id](AttemptId::for_foreign_entry) and a mode that follows that
+///      client's rules.
+///    - Data that the other client would consider invalid is rejected.
 ///    - An entry stores exactly the value from [`NewEntry`].
-/// 8. Dropping an operation's future leaves at most a request with an unknown outcome.
-/// 9. `entry` and `entries` ask the service. After `reload` returns, no other read or wait uses a
-///    state that the session cached before the call. None of them needs a working watch.
-/// 10. If a failover can lose acknowledged writes, `confirm_grant` may make each grant wait until
-///     it is safe from a failover.
-/// 11. A session's withdrawal of its own entry may be acknowledged before the withdrawal is
-///     durable. A crash or failover can then bring the entry back. Such an entry grants nothing,
-///     because its attempt has ended, and delays later entries until the
-///     [reconciliation](crate::backend#reconciliation) or the end of the session removes the entry.
-///     Enqueues, updates, tombstones and withdrawals by another session are as durable as
-///     [`durable_tokens`](crate::backend::Capabilities::durable_tokens) says.
-/// 12. A session may have to observe a dead session for a TTL before removing its entries. Then
-///     `pending_expiry` reports the remaining time, so that a series of short-lived sessions does
-///     not find the queue busy for ever.
+/// 8. Dropping an operation's future leaves behind, at worst, a request whose outcome is unknown.
+/// 9. `entry` and `entries` query the service. Once `reload` has returned, no other read or `wait`
+///    uses state that the session cached before the call. None of these three methods depends on a
+///    working watch.
+/// 10. If a failover can lose acknowledged writes, `confirm_grant` may delay each grant until it is
+///     safe from such a failover.
+/// 11. When a session withdraws its own entry, the service may acknowledge the withdrawal before
+///     making it durable, which means that a crash or failover can bring the entry back. Nobody
+///     gets the lock through such an entry, because its attempt is over. However, it blocks the
+///     entries behind it until [reconciliation](crate::backend#reconciliation) removes it or the
+///     session ends. Enqueues, updates, tombstones (records that block a late enqueue) and
+///     withdrawals of another session's entries are all as durable as
+///     [`durable_tokens`](crate::backend::Capabilities::durable_tokens) indicates.
+/// 12. A session may have to observe a dead session for one TTL before it can remove the dead
+///     session's entries. In that case, `pending_expiry` reports the time remaining so that the
+///     engine can wait for it. Without this, short-lived sessions would each give up too early, and
+///     the queue could stay busy forever.
 ///
 /// # Errors
-/// The general kinds listed for [`Session`](crate::backend::Session), unless stated otherwise.
+/// Unless stated otherwise, methods fail with the general errors listed under
+/// [`Session`](crate::backend::Session).
 ///
 /// # Cancel safety
-/// See clause 8. Dropping a read or a wait has no effect.
+/// See clause 8. Dropping a future that only reads or waits has no effect.
 #[async_trait]
 pub trait Queue: Send + Sync + 'static {
-    /// Creates the entry of an attempt.
+    /// Adds an entry for an attempt.
     ///
     /// # Errors
-    /// `Withdrawn` if the attempt was withdrawn, `SessionLost` if the session has ended, and the
-    /// general kinds.
+    /// In addition to the general errors, returns `Withdrawn` if the attempt was withdrawn and
+    /// `SessionLost` if the session has ended.
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError>;
 
     /// Passes the contenders in `scope` to `visit`. On `Ok`, `visit` was called exactly once.
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError>;
 
-    /// Waits until the queue or entry differs from the state in `target`, which the caller has seen
-    /// in `scope`.
+    /// Waits until the queue or entry differs from the state in `target`. `scope` is the scope in
+    /// which the caller saw that state.
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError>;
 
-    /// Removes the entry of an attempt.
+    /// Removes an attempt's entry.
     ///
     /// # Errors
-    /// `SessionLost` if the session's own entry has ended with the session, and the general kinds.
+    /// In addition to the general errors, returns `SessionLost` if the entry belonged to this
+    /// session and went away when the session ended.
     async fn withdraw(
         &self,
         attempt: AttemptId,
@@ -98,46 +110,50 @@ pub trait Queue: Send + Sync + 'static {
     /// Changes an existing entry.
     ///
     /// # Errors
-    /// `NoEntry` if the entry does not exist, and the general kinds.
+    /// In addition to the general errors, returns `NoEntry` if the entry does not exist.
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError>;
 
     /// Reads an entry with its value, or returns `None` if there is no entry. The result is at
     /// least as new as everything this session has observed about the entry.
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError>;
 
-    /// Returns an entry as of the last view in [`QueueScope::Observed`] or later, if a notification
-    /// has carried its value. This only saves an observer the read. Sends no request.
+    /// Returns the entry if its value arrived in a notification. This doesn't send a request.
     ///
-    /// It is always safe to return `None`.
+    /// The result is at least as recent as the last view in [`QueueScope::Observed`]. It is always
+    /// safe to return `None`, because this method exists only to save observers a read request.
     fn notified_entry(&self, attempt: AttemptId) -> Option<Entry>;
 
-    /// Reads all entries with their values, in order. May cost a request per entry, so it is meant
-    /// for inspection and for recipes with values.
+    /// Reads all entries with their values, in order.
+    ///
+    /// This may take one request per entry, so it is meant for inspection and for recipes that need
+    /// the values.
     async fn entries(&self) -> Result<Vec<Entry>, BackendError>;
 
-    /// Replaces the cached state of the queue, because a notification may have been missed. Does
-    /// nothing if the session has no such state.
+    /// Refreshes the queue's cached state, if there is any, in case a notification was missed.
     ///
-    /// May wait until the service answers. If the future is dropped after its first poll, the
-    /// reload continues. A failure is reported to the next read or wait.
+    /// This method may wait until the service replies. Once you have polled the future, dropping it
+    /// doesn't stop the reload. If the reload fails, the next read or `wait` reports the error.
     async fn reload(&self);
 
-    /// Returns a request that must succeed before the engine reports the grant of `attempt`, or
-    /// `None` if grants need no confirmation.
+    /// Returns a request that must succeed before the engine reports `attempt` as granted, or
+    /// `None` if grants don't need to be confirmed.
     ///
-    /// The request asks the service for the attempt's entry and all entries ahead, with their
-    /// orders as positions. It returns when enough servers have this state. The engine then applies
-    /// the rule again. After a transient error the entry stays, and the engine asks again.
+    /// The request fetches the attempt's entry and all entries ahead of it, with each entry's
+    /// position set to its order. It completes once enough servers have stored that state. The
+    /// engine then uses the result to check again that the attempt is entitled to the lock. After a
+    /// transient error, the entry stays in the queue and the engine retries the request.
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>>;
 
-    /// Returns the time until this session can remove the sessions that look dead, if they have
-    /// entries and the queue does not admit `mode`. Sends no request.
+    /// Returns how long it will be until this session can remove sessions that appear to be dead.
     ///
-    /// An acquisition that would give up earlier first waits until the result is `None`.
+    /// Returns `None` unless those sessions have entries and a new entry with `mode` would have to
+    /// wait. This method doesn't send a request. If a lock attempt would give up within the
+    /// returned duration, the engine postpones the attempt until this method returns `None`. It
+    /// waits no longer than that duration plus one request timeout.
     fn pending_expiry(&self, mode: Mode) -> Option<Duration>;
 }
 
-/// The request of [`Queue::confirm_grant`].
+/// The future returned by [`Queue::confirm_grant`].
 pub type GrantConfirmation<'a> = Pin<Box<dyn Future<Output = Result<Contenders, BackendError>> + Send + 'a>>;
 
 /// A callback that reads the contenders. It runs under a backend lock, so it must never wait and
@@ -162,54 +178,64 @@ pub struct NewEntry {
 pub enum EnqueueOutcome {
     /// The entry exists.
     Placed {
-        /// The order of the entry, for its fencing token.
+        /// The entry's order, as used in its fencing token.
         order: u64,
-        /// The contenders at or after the enqueue, if the reply included them.
+        /// The queue's contenders at the time of the enqueue or later, if the service's reply
+        /// included them.
         contenders: Option<Contenders>,
     },
-    /// The queue was not free, and no entry was left in it.
+    /// The queue was busy, and the attempt left no entry behind.
     Busy,
 }
 
-/// The part of a queue that a caller depends on. A backend may serve any scope like
-/// [`Whole`](QueueScope::Whole). The smaller scopes let it save events and requests.
+/// The part of a queue that a caller depends on.
+///
+/// The narrower scopes allow for fewer events and requests, but a backend is free to treat any
+/// scope as [`Whole`](QueueScope::Whole).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueScope {
     /// All entries.
     Whole,
-    /// The entry of this attempt, which was created through this handle. So the service can notify
-    /// each session only about its own entries. An entry of any mode can wait for its own changes.
-    /// Only an exclusive entry uses views and other targets.
+    /// This attempt's entry, which was created through this handle.
     ///
-    /// In a view, the entry comes first if no entry is ahead of it. Otherwise it directly follows
-    /// an entry that is or was ahead. The remaining entries may be missing, or may be shown after
-    /// their removal. A wait for that predecessor ends at the latest when no entry is ahead any
-    /// more.
+    /// This scope lets the service notify each session only about its own entries. The engine may
+    /// use it to wait for changes to the entry itself, whatever the entry's mode. If the entry
+    /// isn't exclusive, the engine never calls `view` or watches other targets in this scope.
+    ///
+    /// A view in this scope must list the attempt's entry first if nothing is ahead of it in the
+    /// queue. Otherwise, the entry must directly follow a *predecessor*: any entry that is, or once
+    /// was, ahead of it. A `wait` on that predecessor must return by the time there are no entries
+    /// left ahead. All other entries may be missing from the view, or may still appear after they
+    /// have been removed.
     Own(AttemptId),
-    /// All entries, for an observer that keeps their values, and for the wake-ups of a semaphore.
+    /// All entries. This scope is used by observers that track the entries' values. It is also used
+    /// to wake semaphore waiters.
+    ///
     /// No grant depends on this scope, so a view may lag behind the session's own changes until the
     /// next [`Queue::reload`].
     ///
-    /// The observer keeps a wait for each entry, with the version that it has read after a view.
-    /// A change should cost it an event and the read of a single entry. A waiter of a semaphore
-    /// takes a view after each change, which should send no request.
+    /// An observer calls `view`, reads each entry's version, and then keeps one `wait` pending per
+    /// entry for that version to change. To follow a change, the observer should need only one
+    /// event and one read of a single entry. A semaphore waiter calls `view` after every change, so
+    /// `view` should not have to send a request.
     Observed,
 }
 
 /// The object to watch, with the state the caller last saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WatchTarget {
-    /// An entry. The watch fires when the entry is removed, or its mode or given version differs.
+    /// An entry. The watch fires when the entry is removed, when its mode differs from `mode`, or
+    /// when `version` is set and the entry has a different version.
     Entry {
         /// The attempt that owns the entry.
         attempt: AttemptId,
         /// The last seen mode.
         mode: Mode,
-        /// The last seen version, or `None` to ignore changes of the value.
+        /// The last seen version, or `None` to ignore changes to the value.
         version: Option<u64>,
     },
-    /// The queue. The watch fires when entries or modes differ from the state at this
-    /// [`Contenders::revision`].
+    /// The whole queue. The watch fires when the set of entries or their modes differ from what
+    /// they were at the given [`Contenders::revision`].
     Queue {
         /// The last seen revision.
         revision: u64,
@@ -219,11 +245,13 @@ pub enum WatchTarget {
 /// The outcome of [`Queue::wait`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum WaitOutcome {
-    /// The exclusive entry of [`QueueScope::Own`] still existed, with its mode, when no entry was
-    /// ahead any more. If views cost a request, this outcome saves the view before the grant.
+    /// The exclusive entry identified by [`QueueScope::Own`] reached the front of the queue: it
+    /// still existed, with its mode unchanged, at a point when there were no entries ahead of it.
+    /// The engine can then grant the lock without calling `view` again, which helps if `view` has
+    /// to send a request.
     ///
-    /// A cached state without the predecessor is no such proof: another client may have removed the
-    /// entry first.
+    /// Don't return this outcome just because the entry ahead has disappeared from a cached state.
+    /// Another client may have removed the waiter's own entry before that happened.
     First,
     /// The queue may have changed.
     #[default]
@@ -233,9 +261,9 @@ pub enum WaitOutcome {
 /// The state of an attempt's enqueue requests, for [`Queue::withdraw`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EnqueueStatus {
-    /// Every enqueue of the attempt got a reply.
+    /// Every enqueue request for the attempt was answered.
     Confirmed,
-    /// An enqueue of the attempt got no reply and may be applied later.
+    /// An enqueue request for the attempt went unanswered and may still be applied.
     Unknown,
 }
 
@@ -248,7 +276,7 @@ pub enum WithdrawOutcome {
     NotFound,
 }
 
-/// A change of an entry.
+/// A change to an entry.
 #[derive(Debug, Clone)]
 pub struct UpdateEntry {
     /// The attempt that owns the entry.
@@ -269,7 +297,7 @@ pub enum UpdateEntryOutcome {
         /// The new version.
         version: u64,
     },
-    /// Nothing was changed, because the version differs.
+    /// Nothing was changed, because the entry's version doesn't match `if_version`.
     VersionDiffers,
 }
 
@@ -284,6 +312,7 @@ pub struct Entry {
     pub mode: Mode,
     /// The stored value.
     pub value: Bytes,
-    /// The version of mode and value. Starts at `order` and increases with every change.
+    /// The entry's version, which starts at `order` and increases with every change to the mode or
+    /// value.
     pub version: u64,
 }

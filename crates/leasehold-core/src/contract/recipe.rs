@@ -4,9 +4,9 @@ use std::fmt;
 
 use crate::contract::key_path::KeyKind;
 
-/// A recipe with a queue of contenders, for [`Admin`](crate::admin::Admin).
+/// Identifies a recipe that has a queue of contenders, for use with [`Admin`](crate::admin::Admin).
 ///
-/// Equal names in different recipes are independent.
+/// Different recipes can use the same name without affecting each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Recipe {
@@ -16,17 +16,18 @@ pub enum Recipe {
     RwLock,
     /// Semaphores.
     Semaphore,
-    /// Elections: the candidates.
+    /// Elections, whose contenders are the candidates.
     Election,
-    /// Groups: the members, which are all holders.
+    /// Groups, in which every member is a holder.
     Group,
-    /// Partitions: the owner of an item.
+    /// Partitions, in which an item's owner is the holder.
     Partition,
-    /// Double barriers: the parties, which are all holders.
+    /// Double barriers, in which every party is a holder.
     DoubleBarrier,
-    /// `Once`: the process running the work.
+    /// `Once` jobs, whose holder is the process running the job.
     Once,
-    /// Schedules: the replicas. The holder runs the occurrences.
+    /// Schedules, whose contenders are the replicas. The holder is the replica that runs the job
+    /// when it is due.
     Schedule,
 }
 

@@ -1,37 +1,39 @@
-//! Listing of registers, for a service with sorted keys.
+//! Lists registers on a service that keeps its keys sorted.
 
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 
-/// The fewest keys per request, so a few foreign keys cost no second request.
+/// The minimum page size, which keeps a few unrelated keys from forcing a second request.
 const MIN_PAGE_SIZE: usize = 16;
 
-/// The most keys per request.
+/// The maximum number of keys per request.
 const MAX_PAGE_SIZE: usize = 1000;
 
-/// A page of the keys of a kind. All keys are relative to the kind's [prefix](KeyPath::prefix), and
-/// are compared by bytes.
+/// A request for one page of keys of a given kind.
+///
+/// Keys are relative to the kind's [prefix](KeyPath::prefix) and are compared byte by byte.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPage {
-    /// The page starts above this key.
+    /// The page starts after this key.
     pub after: Vec<u8>,
-    /// The listing ends below this key. A backend that cannot stop there may return later keys.
+    /// The listing stops before this key. A backend that cannot stop there may return later keys.
     pub before: String,
-    /// The number of keys. Only the last page has fewer.
+    /// The number of keys to return. Only the last page may have fewer.
     pub limit: usize,
 }
 
 /// Implements [`Session::registers`](crate::backend::Session::registers) over a sorted range of
 /// keys.
 ///
-/// `read_keys` returns the sorted keys of a page. The scan ignores foreign keys, and jumps over the
-/// rest of a nested namespace.
+/// `read_keys` must return one page of keys in sorted order. The scan ignores keys that are not in
+/// leasehold's format. If it runs into another namespace nested inside this one, it skips that
+/// namespace's remaining keys.
 ///
 /// # Errors
-/// The errors of `read_keys`.
+/// Returns any error from `read_keys`.
 ///
 /// # Cancel safety
-/// Dropping the future drops the pending call of `read_keys`.
+/// Dropping the future cancels the pending call to `read_keys`.
 pub async fn scan_registers<F>(
     namespace: &Namespace,
     kind: KeyKind,
@@ -79,7 +81,7 @@ where
     Ok(found)
 }
 
-/// Returns a key below `prefix`, such that no escaped path lies between the two.
+/// Returns a key that sorts just before `prefix`, with no escaped path in between.
 fn just_below(prefix: &str) -> Vec<u8> {
     let mut key = prefix.as_bytes().to_vec();
     if let Some(last) = key.pop() {

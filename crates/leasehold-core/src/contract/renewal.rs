@@ -1,22 +1,24 @@
-//! The renewal loop for a session, or for a hold without a session.
+//! The renewal loop for a session, or for a lock that is held without one.
 //!
 //! # Implementation
 //!
 //! [`keep_renewed`] is the only code that records renewals in its [`LivenessCell`].
 //!
-//! 1. A renewal is due a third of the TTL after the newest acknowledged renewal was sent. It is due
-//!    immediately when `renew_now` is notified, and soon after a failure.
-//! 2. Until a reply arrives, another renewal is sent every `resend_interval`. Earlier requests stay
-//!    in flight. So a session survives a broken connection, a slow service, and a service that
-//!    renews only intermittently.
+//! 1. A renewal is due a third of the TTL after the most recent acknowledged one was sent. It is
+//!    also due immediately when `renew_now` is notified, and shortly after a failure.
+//! 2. Until a reply arrives, another renewal is sent every `resend_interval`, and the earlier
+//!    requests stay in flight. This lets a session survive a broken connection, a slow service, or
+//!    a service that only accepts renewals intermittently.
 //! 3. The session becomes suspect after an error, or at the first resend after the
 //!    [timeout](renewal_timeout).
-//! 4. An acknowledgement counts the granted time from just before its own request was sent.
-//! 5. A reply is *stale* if a later renewal is already acknowledged. A stale reply never moves the
-//!    deadline or ends the session. A stale acknowledgement clears the suspect state, a stale error
-//!    is ignored, and a stale "session ended" triggers an immediate renewal.
+//! 4. When a renewal is acknowledged, the granted time is measured from just before that particular
+//!    request was sent.
+//! 5. A reply is *stale* if a later renewal has already been acknowledged. A stale reply never
+//!    moves the deadline or ends the session. A stale acknowledgement clears the suspect state, a
+//!    stale error is ignored, and a stale "session ended" triggers an immediate renewal.
 //!
-//! The loop ends with the session. Dropping it leaves only the requests already sent.
+//! The loop exits when the session ends. Dropping it leaves nothing behind except requests that
+//! were already sent.
 
 use std::time::Duration;
 
@@ -29,9 +31,9 @@ use crate::contract::loss::LossReason;
 use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::util::environment::Backoff;
 
-/// Returns the time after which a renewal without a reply makes its session suspect.
+/// Returns how long a renewal can go unanswered before its session becomes suspect.
 pub fn renewal_timeout(ttl: Duration) -> Duration {
-    // A busy machine needs more than a round trip now and then.
+    // A busy machine occasionally takes longer than a round trip.
     const MIN_TIMEOUT: Duration = Duration::from_millis(250);
     (ttl / 6).max(MIN_TIMEOUT)
 }
@@ -39,23 +41,25 @@ pub fn renewal_timeout(ttl: Duration) -> Duration {
 /// The service's reply to a renewal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// The session lasts this long from the arrival of the request. A proxy can grant less than the
-    /// TTL.
+    /// The session will last this long, measured from when the request arrived. A proxy may grant
+    /// less than the full TTL.
     Granted(Duration),
     /// The session has ended.
     Ended(LossReason),
 }
 
-/// Renews a session until it is lost, for services that need explicit renewal requests.
+/// Keeps renewing a session until it is lost. Use this if your service needs explicit renewal
+/// requests.
 ///
-/// `renew` sends a renewal, and should wait up to a TTL for the reply. After the
-/// [timeout](renewal_timeout), later requests should stop using the silent connection.
+/// `renew` sends one renewal and should wait up to one TTL for the reply. If no reply arrives
+/// within the shorter [renewal timeout](renewal_timeout), later requests should stop using that
+/// connection.
 ///
 /// Notify `renew_now` to renew immediately, for example after a connection breaks.
 ///
-/// `resend_interval` is the delay between renewals while no reply arrives. Pass [`renewal_timeout`]
-/// if the service replies in order. A shorter interval helps only if renewals can overtake each
-/// other.
+/// `resend_interval` is how often to send another renewal while waiting for a reply. If the service
+/// answers requests in order, pass the result of [`renewal_timeout`]. A shorter interval helps only
+/// if a later renewal can overtake an earlier one.
 ///
 /// # Cancel safety
 /// Dropping the future stops the renewals. A renewal already sent may still arrive.
@@ -90,11 +94,11 @@ pub async fn keep_renewed<R>(
                     waits_since = None;
                     backoff = Backoff::between_renewals(ttl);
 
-                    // Without the lower bound, each slow reply would trigger a renewal at once.
+                    // Without the lower bound, every slow reply would trigger an immediate renewal.
                     let earliest = sent + resend_interval.min(ttl / 6);
                     next = next_renewal_at(liveness, ttl).max(earliest);
                 }
-                // A replaced server may have stale data. The next renewal confirms a real end.
+                // A replaced server may have stale data, so confirm with another renewal.
                 Ok(Renewal::Ended(_)) if answered > Some(sent_at) => next = Instant::now(),
                 Ok(Renewal::Ended(reason)) => return liveness.end(reason),
                 Err(_) if answered > Some(sent_at) => {}
@@ -124,7 +128,7 @@ pub async fn keep_renewed<R>(
     }
 }
 
-/// Returns the time when two thirds of the TTL remain until the local deadline.
+/// Returns when the next renewal is due: two thirds of a TTL before the local deadline.
 fn next_renewal_at(liveness: &LivenessCell, ttl: Duration) -> Instant {
     let left = match liveness.current() {
         Liveness::Live { until } | Liveness::Suspect { until } => {
@@ -251,7 +255,8 @@ mod tests {
         assert!(lived < TTL && sent < 10, "{lived:?}, {sent} renewals");
     }
 
-    /// The renewal timeout is too long to pace renewals at these TTLs.
+    /// With TTLs this short, the renewal timeout is too long to use as the interval between
+    /// renewals.
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {

@@ -1,12 +1,14 @@
-//! The observations that explain why a session is not renewed. They never affect the deadline.
+//! Observations that explain why a session could not be renewed. They never affect the deadline.
 //!
-//! 1. The timers that enforce the deadline also show that their threads run. A late timer is a
-//!    *pause* of its thread.
-//! 2. A renewal is due two thirds of a TTL before the deadline. A pause of the driver is the cause
-//!    if it took most of the time that the failed renewal had. A shorter pause is only mentioned.
-//! 3. The driver is blamed only if the timer thread ran for most of this pause. Otherwise the whole
-//!    process was paused.
-//! 4. A timeout often follows a refusal, and says less. So a refusal counts for half a TTL.
+//! 1. The timers that enforce the deadline double as heartbeats for their threads. A timer that
+//!    fires late indicates a *pause* in its thread.
+//! 2. A renewal is due two thirds of a TTL before the deadline. A driver pause is reported as the
+//!    cause if it used up most of the time available for the failed renewal. A shorter pause is
+//!    mentioned, but not as the cause.
+//! 3. The driver is only blamed if the timer thread kept running for most of that pause. Otherwise,
+//!    the whole process was paused.
+//! 4. A refusal is often followed by a less informative timeout, so the refusal takes precedence
+//!    for half a TTL.
 
 use std::error::Error;
 use std::io;
@@ -16,8 +18,8 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossCause, LossReason};
 use crate::util::environment::Timestamp;
 
-/// The longest interval of a timer. Timers stop while the machine is suspended, but the
-/// deadline's clock keeps running.
+/// The longest that a timer may sleep. We need a limit because timers stop while the machine is
+/// suspended, whereas the deadline's clock keeps running.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// The start and the end of a period.
@@ -37,12 +39,12 @@ pub(super) struct RenewalRecord {
     driver: Runs,
     timer: Runs,
     answered_at: Timestamp,
-    /// `true` if the last answer left less than half of the TTL.
+    /// `true` if less than half of the TTL remained after the last reply.
     is_answered_late: bool,
     failure: Option<Failure>,
 }
 
-/// The signs of life of a thread.
+/// A thread's heartbeat.
 #[derive(Debug)]
 struct Runs {
     ttl: Duration,
@@ -59,7 +61,8 @@ impl Runs {
         (self.ttl / 8).min(MAX_SLEEP)
     }
 
-    /// Returns the pause that has taken most of the TTL before `until`, including a present pause.
+    /// Returns the pause that overlaps most with the last TTL before `until`. It may still be
+    /// ongoing.
     fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
         let due = self.last + self.interval();
         let is_paused = now > due + self.interval();
@@ -91,7 +94,7 @@ impl RenewalRecord {
         }
     }
 
-    /// Records that `thread` runs, and returns the longest time until its next run.
+    /// Records that `thread` is running, and returns how soon it must run again.
     pub(super) fn record_run(&mut self, thread: Thread, now: Timestamp, until: Timestamp) -> Duration {
         let runs = match thread {
             Thread::Driver => &mut self.driver,
@@ -109,7 +112,7 @@ impl RenewalRecord {
         self.failure = None;
     }
 
-    /// Returns `true` if the error gives a new cause.
+    /// Records a failed renewal, and returns `true` if the known cause of failure has changed.
     pub(super) fn record_failure(&mut self, now: Timestamp, error: &BackendError) -> bool {
         let cause = cause_of(error);
         let known = self.refusal(now);
@@ -120,7 +123,7 @@ impl RenewalRecord {
         self.refusal(now) != known
     }
 
-    /// Describes the failure of the renewals, for a session with the deadline `until`.
+    /// Explains why renewal failed for a session whose deadline is `until`.
     pub(super) fn explain(&self, reason: LossReason, now: Timestamp, until: Timestamp) -> Loss {
         let end = now.min(until);
         let pause = self.driver.longest_pause(now, until);
@@ -209,8 +212,9 @@ mod tests {
     use super::*;
     use crate::util::environment::Clock;
 
-    /// Returns the loss of a session with a TTL of 15 s. `script` has a letter for each second:
-    /// the process runs (`.`), is paused (` `), runs without its driver (`-`), or sees an error.
+    /// Simulates a session with a 15 s TTL and returns the resulting `Loss`. `script` has one
+    /// character for each second: the process runs (`.`), is paused (` `), runs without its driver
+    /// (`-`), or sees an error.
     fn loss_after(script: &str) -> Loss {
         let start = Clock::manual().0.now();
         let ttl = Duration::from_secs(15);

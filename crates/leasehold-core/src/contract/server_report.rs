@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 
-/// A diagnostic report about a server. The library bases no decision on it.
+/// A diagnostic report about a server.
+///
+/// Reports are purely informational and never affect the library's behaviour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerReport {
@@ -15,7 +17,7 @@ pub struct ServerReport {
     pub version: Option<String>,
     /// The server's role, such as `leader`, if reported.
     pub role: Option<String>,
-    /// The offset of the server's wall clock, if reported.
+    /// How far the server's wall clock is from this machine's, if the server reported its time.
     pub clock_skew: Option<ClockSkew>,
     /// The findings, usually the most severe first.
     pub findings: Vec<Finding>,
@@ -28,10 +30,10 @@ impl ServerReport {
     }
 }
 
-/// The offset of a server's wall clock from this machine's, measured with a request.
+/// How far a server's wall clock is from this machine's, measured over one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockSkew {
-    /// The clocks agree within the duration of the request.
+    /// The clocks agree to within the request's round-trip time.
     InSync,
     /// The server's clock is ahead by at least this duration.
     Ahead(Duration),
@@ -67,7 +69,7 @@ impl ClockSkew {
     }
 }
 
-/// An issue found on a server, with its remedy.
+/// An issue found on a server, with a suggested fix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
@@ -85,9 +87,9 @@ impl Finding {
         Self { severity, description: description.into(), remedy: remedy.into() }
     }
 
-    /// Creates a finding, with a remedy, for a server that could not be queried.
+    /// Creates a finding, with a suggested fix, for a server that could not be queried.
     ///
-    /// Belongs to the unstable [API for backends](crate::backend#stability).
+    /// This method is part of the unstable [backend API](crate::backend#stability).
     pub fn from_error(error: BackendError) -> Self {
         let error = error.with_connect_remedy();
         if let Some(remedy) = error.remedy() {
@@ -117,9 +119,9 @@ impl Finding {
 pub enum Severity {
     /// Information only.
     Note,
-    /// A guarantee does not hold, now or in the future.
+    /// One of leasehold's guarantees does not hold, or will stop holding in the future.
     Warning,
-    /// The server or its configuration does not work.
+    /// The server is not working, or its configuration is unusable.
     Problem,
 }
 

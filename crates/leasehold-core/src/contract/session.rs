@@ -1,4 +1,4 @@
-//! The contract of a session and its registers.
+//! The contract for sessions and their registers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,7 @@ use crate::contract::queue::Queue;
 use crate::contract::server_report::Finding;
 use crate::contract::session_deadline::LivenessCell;
 
-/// A lease at the service that expires unless renewed, such as an etcd lease or a ZooKeeper
-/// session.
+/// A lease that expires unless it is renewed, such as an etcd lease or a ZooKeeper session.
 ///
 /// A session gives access to [`Queue`]s and to *registers*, which are versioned values.
 ///
@@ -23,101 +22,114 @@ use crate::contract::session_deadline::LivenessCell;
 ///
 /// # Contract
 ///
-/// 1. Every entry belongs to a session. When the session has ended, the entry is removed: by the
-///    service on etcd and ZooKeeper, and by the remaining sessions on a
-///    [store](crate::backend::store). Without a remaining session, a store keeps the entry until
-///    the next session finds it expired, which [can take a TTL](Queue::pending_expiry).
+/// 1. Every entry belongs to a session and is removed after that session ends. On etcd and
+///    ZooKeeper, the service removes the entry. On a [store](crate::backend::store), the remaining
+///    sessions remove it. If no sessions remain, the entry stays until a new session finds that the
+///    old one has expired, which [can take one TTL](Queue::pending_expiry).
 /// 2. The session renews itself until it is closed or dropped, and updates its [`LivenessCell`]:
-///    - It records each acknowledged renewal with the time *before the request was sent*.
-///    - It marks the cell as suspect as soon as a problem occurs, and passes each error to it.
-///    - It records [`SessionEnded`](crate::LossReason::SessionEnded) when the service reports the
-///      end of the session.
+///    - It records each acknowledged renewal, using a timestamp taken *before the request was
+///      sent*.
+///    - It marks the cell as suspect as soon as a problem occurs, and reports each error to the
+///      cell.
+///    - It records [`SessionEnded`](crate::LossReason::SessionEnded) when the service reports that
+///      the session has ended.
 ///    - It records each [reconnection](LivenessCell::mark_reconnected).
 /// 3. A session uses a single connection (and a single watch stream, if the service has them) for
 ///    any number of queues and waiters.
 /// 4. When `close` returns, the service has removed the session and its entries. If the service was
-///    unreachable, they expire after the TTL. A dropped session stops renewing and may end
-///    immediately. The liveness must end before the entries are removed.
-/// 5. An absent register has version 0. Each write gives a version above all earlier versions of
-///    the register, also after a deletion. A `read_confirmed` is at least as new as everything
-///    that any session observed before the call, and so is the reason for a `VersionDiffers`. With
-///    [`fresh_reads`](crate::backend::Capabilities::fresh_reads), this also holds for a `read`.
-///    Otherwise a `read` is only as new as every earlier reply to this session.
-/// 6. `write` checks its conditions and writes in a single transaction of the service. If the reply
-///    is lost, the backend returns `Indeterminate` and never repeats the write. `if_held` is met
-///    only by an entry that [matches](HeldEntry::matches), whichever session sends the write.
+///    unreachable, they expire after the TTL instead. A dropped session stops renewing and may end
+///    immediately. The liveness cell must be marked as lost before the entries are removed.
+/// 5. A register that doesn't exist has version 0. Each write produces a version higher than all of
+///    the register's earlier versions, even after a deletion. The result of `read_confirmed` is at
+///    least as recent as anything that any session observed before the call. A `VersionDiffers`
+///    outcome must be based on equally recent state. If the backend declares
+///    [`fresh_reads`](crate::backend::Capabilities::fresh_reads), `read` must give the same
+///    guarantee. Otherwise, the result of `read` only has to be as recent as every reply that this
+///    session has already received.
+/// 6. `write` checks its conditions and writes the value in a single server-side transaction. If
+///    the reply is lost, the backend returns `Indeterminate` and never retries the write. No matter
+///    which session sends the write, `if_held` is satisfied only by a
+///    [matching](HeldEntry::matches) entry.
 /// 7. `own_entries` lists the entries that the service has for this session, in any layout. This
 ///    includes entries that the session has withdrawn, if the service has forgotten the withdrawal.
-/// 8. After `reload_register` returns, `register_changed` uses no state that the session cached
-///    before the call.
-/// 9. `delete` checks the version and deletes in a single transaction, and leaves no data behind.
-///    Waits in `register_changed` then end, and no write or deletion with an earlier version is
-///    applied any more. The format version is never deleted.
-/// 10. `registers` lists every register that exists during the whole call, and no register that
-///     any session saw deleted before the call. Without `fresh_reads`, the listing can be as old as
-///     a `read`. Keys that leasehold cannot have written are skipped. For a
-///     [hashed kind](KeyKind::is_hashed), a call reads at most a small share of the registers
-///     beyond `count`, because every completion makes such a call.
+/// 8. Once `reload_register` has returned, `register_changed` does not use any state that the
+///    session cached before the call.
+/// 9. `delete` checks the version and deletes the register in a single transaction, leaving no data
+///    behind. Pending `register_changed` calls then return, and writes or deletions that expect an
+///    earlier version are no longer applied. The format version is never deleted.
+/// 10. `registers` lists every register that exists throughout the call. It never lists a register
+///     whose deletion was observed by any session before the call. However, if the backend doesn't
+///     declare `fresh_reads`, the listing can be as stale as a `read`. Keys that leasehold could
+///     not have written are skipped. Listing a [hashed kind](KeyKind::is_hashed) must be cheap,
+///     because it happens every time a `Once` job completes: apart from the `count` registers
+///     requested, a call reads at most a small fraction of the rest.
 ///
 /// # Errors
-/// Unless stated otherwise, operations fail with the *general* kinds: `Unavailable`,
+/// Unless stated otherwise, operations fail with the *general* errors: `Unavailable`,
 /// `Indeterminate`, `SessionLost`, `Untrusted`, `Unauthenticated`, `PermissionDenied`,
 /// `InvalidConfig`, `Corrupt`, `Unsupported` and, for writes, `TooLarge`. An enqueue may also fail
 /// with `SessionFull`. For a read-only operation, `Indeterminate` only means that no reply arrived.
 ///
 /// # Cancel safety
-/// Dropping a read or a wait has no effect. A dropped `write` or `delete` may still be applied.
-/// After a dropped `close`, the session expires within its TTL.
+/// Dropping a future that only reads or waits has no effect. A cancelled `write` or `delete` may
+/// still be applied. If `close` is cancelled, the session expires within its TTL.
 #[async_trait]
 pub trait Session: Send + Sync + 'static {
-    /// Returns the service's id for the session, for people and administration tools.
+    /// Returns the id by which the service knows this session, for use by operators and admin
+    /// tools.
     fn id(&self) -> String;
 
     /// Returns the granted TTL.
     fn ttl(&self) -> Duration;
 
-    /// Returns the risks that the session finds in the setup, for
-    /// [`Status::warnings`](crate::observability::Status::warnings). The list must stay short.
-    /// Return `None` if the backend doesn't look for any.
+    /// Returns warnings about any risks that the session has detected in the setup. They appear in
+    /// [`Status::warnings`](crate::observability::Status::warnings).
+    ///
+    /// Keep the list short, and return `None` if your backend doesn't check for such risks.
     fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<Finding>>>;
 
-    /// Returns `true` if the session receives no notifications now, so none can mislead it.
-    /// It is always safe to return `false`.
+    /// Returns `true` if the session is not currently receiving notifications and therefore cannot
+    /// be misled by an incorrect one. It is always safe to return `false`.
     fn is_polling(&self) -> bool;
 
     /// Returns the session's liveness cell.
     fn liveness(&self) -> &Arc<LivenessCell>;
 
     /// Returns a handle to a queue without sending a request. Handles for the same path share their
-    /// cached state, which is kept for some seconds after the last handle is dropped.
+    /// cached state, which is kept for a few seconds after the last handle is dropped.
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue>;
 
-    /// Lists the non-empty queues of a kind in the session's namespace, sorted by path. Their
-    /// [last segments](KeyPath::last_segment) start with `prefix`, which is printable ASCII.
+    /// Lists the non-empty queues of the given kind in the session's namespace, sorted by path.
     ///
-    /// The listing need not be atomic. Each of its requests must occupy the service only briefly,
-    /// and other names should cost no requests.
+    /// Only queues whose [last segment](KeyPath::last_segment) starts with `prefix` are included.
+    /// The prefix is printable ASCII.
+    ///
+    /// The listing need not be atomic. No request may tie up the service for long, and names that
+    /// don't match the prefix should not cost extra requests.
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError>;
 
     /// Asks the service for this session's entries, in any order.
     ///
-    /// The listing need not be atomic, and may be stale: the engine confirms a missing entry with
-    /// [`Queue::entry`]. If several sessions share a session of the service, the listing may have
-    /// the entries of all. It is sent three times per TTL, so it must be cheap for many entries.
+    /// The listing need not be atomic and may be stale, since the engine double-checks a missing
+    /// entry with [`Queue::entry`]. If several sessions share one server-side session, the listing
+    /// may include entries from all of them. The engine calls this three times per TTL, so it must
+    /// be cheap even when there are many entries.
     ///
     /// # Errors
-    /// The general kinds. After a permanent error, the engine reads each awaited entry instead, and
-    /// cannot find the entries that no attempt owns.
+    /// Fails with the general errors listed under [`Session`]. After a permanent error, the engine
+    /// falls back to a separate read for each entry that it is waiting on. That fallback cannot
+    /// find orphaned entries, which no live attempt owns.
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError>;
 
-    /// Reads a register. Clause 5 says how new the result is.
+    /// Reads a register. See clause 5 for how recent the result must be.
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
-    /// Reads a register, at up to the cost of a write.
+    /// Reads a register's up-to-date value. This may be as expensive as a write.
     ///
     /// The result is at least as new as every register or queue state that any session observed
-    /// earlier. Recipes rely on this when they decide to skip a change. A backend with
-    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) can simply call `read`.
+    /// earlier. Recipes rely on this guarantee when they conclude from the value that no change is
+    /// needed. A backend with [`fresh_reads`](crate::backend::Capabilities::fresh_reads) can simply
+    /// call `read`.
     async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Writes a register, if the conditions are met.
@@ -127,25 +139,32 @@ pub trait Session: Send + Sync + 'static {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError>;
 
-    /// Returns the condition `if_held` for an exclusive or shared entry of this session, if the
-    /// application's own transactions can check it, and `None` otherwise. Sends no request.
+    /// Returns a condition that the application can add to its own transactions to get the same
+    /// protection as [`RegisterWrite::if_held`], or `None` if the backend can't provide one.
+    ///
+    /// `held` is one of this session's exclusive or shared entries. This method doesn't send a
+    /// request.
     fn hold_condition(&self, held: &HeldEntry) -> Option<HoldCondition>;
 
-    /// Deletes a register, if it has `version`. An absent register never matches. The request is
-    /// safe to repeat.
+    /// Deletes a register if its version is `version`.
+    ///
+    /// If the register doesn't exist, the outcome is always `VersionDiffers`. The request is safe
+    /// to retry.
     ///
     /// # Errors
-    /// The error of [`check_deletable`](crate::backend::check_deletable), and the general kinds.
+    /// In addition to the general errors, returns any error from
+    /// [`check_deletable`](crate::backend::check_deletable).
     async fn delete(&self, register: &KeyPath, version: u64) -> Result<DeleteOutcome, BackendError>;
 
-    /// Lists the next registers of a kind in the session's namespace, sorted by path.
+    /// Lists the next page of registers of the given kind in the session's namespace, sorted by
+    /// path.
     ///
-    /// The listing has the registers with a [last segment](KeyPath::last_segment) that starts with
-    /// `prefix`. The result starts with the first such segment greater than `after`, by bytes. An
-    /// empty `after` starts at the beginning. The result has fewer than `count` registers only at
-    /// the end of the listing, and may have more.
+    /// Only registers whose [last segment](KeyPath::last_segment) starts with `prefix` are
+    /// included. The page begins at the first such segment that follows `after` in byte order, or
+    /// at the very start if `after` is empty. A page may contain more than `count` registers, but
+    /// only the last page may contain fewer.
     ///
-    /// A service with sorted keys should read no key outside the prefix.
+    /// On a service with sorted keys, avoid reading any keys outside the prefix.
     async fn registers(
         &self,
         kind: KeyKind,
@@ -154,55 +173,60 @@ pub trait Session: Send + Sync + 'static {
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError>;
 
-    /// Waits until the register's version differs from `seen` (0 means absent). The wait survives
-    /// disconnections.
+    /// Waits until the register's version differs from `seen`, and keeps waiting if the connection
+    /// drops. Version 0 means that the register doesn't exist.
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError>;
 
-    /// Replaces the cached state of a register, like [`Queue::reload`].
+    /// Refreshes a register's cached state, like [`Queue::reload`].
     async fn reload_register(&self, register: &KeyPath);
 
-    /// Ends the session. If the service is unreachable, gives up after the request timeout and may
-    /// be called again.
+    /// Closes the session.
+    ///
+    /// If the service is unreachable, this gives up after the request timeout and may be called
+    /// again.
     async fn close(&self);
 }
 
 /// An entry in the result of [`Session::own_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnEntry {
-    /// A path through which [`Queue::withdraw`] finds the entry.
+    /// A queue path for this entry. Open that queue and call [`Queue::withdraw`] to remove the
+    /// entry.
     pub queue: KeyPath,
     /// The attempt that created the entry.
     pub attempt: AttemptId,
 }
 
-/// The value of a register and its version.
+/// A register's value together with its version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VersionedValue<T = Bytes> {
     /// The value.
     pub value: T,
-    /// The version; greater than 0.
+    /// The version, which is always greater than 0.
     pub version: u64,
 }
 
-/// A conditional write of a register.
+/// A conditional write to a register.
 #[derive(Debug, Clone)]
 pub struct RegisterWrite {
     /// The new value.
     pub value: Bytes,
-    /// Write only if the register has this version. 0 means absent.
+    /// Write only if the register has this version, where 0 means that it doesn't exist.
     pub if_version: Option<u64>,
     /// Write only if this entry still exists and requests the same access.
     pub if_held: Option<HeldEntry>,
 }
 
-/// The entry of a hold, as the condition of a write.
+/// Identifies a holder's entry so that a write can be made conditional on it.
 ///
-/// The attempt alone does not identify a hold. A delayed enqueue can create a removed entry again,
-/// with a greater order. A downgrade keeps the entry, but admits readers. Orders are never reused
-/// and the engine never undoes a downgrade, so a failed condition stays false.
+/// The attempt id alone doesn't prove that the lock is still held. A delayed enqueue request can
+/// recreate a removed entry with the same id but a higher order, and downgrading a write lock keeps
+/// the entry but lets readers in. The condition therefore checks the order and the mode too. Once
+/// it has failed, it can never succeed again, because orders are never reused and the engine never
+/// undoes a downgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldEntry {
-    /// The queue of the entry.
+    /// The queue that contains the entry.
     pub queue: KeyPath,
     /// The attempt that owns the entry.
     pub attempt: AttemptId,
@@ -213,7 +237,7 @@ pub struct HeldEntry {
 }
 
 impl HeldEntry {
-    /// Returns `true` if an entry of the attempt with this order and mode meets the condition.
+    /// Returns `true` if the attempt's entry satisfies the condition, given its order and mode.
     pub fn matches(&self, order: u64, mode: Mode) -> bool {
         order == self.order && mode.requests_same_as(self.mode)
     }
@@ -227,7 +251,7 @@ pub enum RegisterWriteOutcome {
         /// The new version.
         version: u64,
     },
-    /// Nothing was written, because the version differs.
+    /// Nothing was written, because the register's version doesn't match `if_version`.
     VersionDiffers,
     /// Nothing was written, because no entry matches `if_held`.
     NotHeld,
@@ -238,6 +262,6 @@ pub enum RegisterWriteOutcome {
 pub enum DeleteOutcome {
     /// The register was deleted.
     Deleted,
-    /// Nothing was deleted, because the register is absent or has another version.
+    /// Nothing was deleted, because the register doesn't exist or has a different version.
     VersionDiffers,
 }

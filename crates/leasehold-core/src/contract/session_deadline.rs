@@ -1,26 +1,27 @@
-//! The local deadline of a session, and the tasks that end with the session.
+//! A session's local deadline, and the tasks that are tied to its lifetime.
 //!
 //! # Implementation
 //!
 //! 1. Each session has a [`LivenessCell`], updated by the backend's renewals. Its states are
 //!    `Live{until}` ⇄ `Suspect{until}` → `Lost`. `Lost` is final.
-//! 2. `until` is the local deadline: the time *before sending* the last acknowledged renewal, plus
-//!    the TTL, minus a margin for clock drift. The service counts the TTL from the renewal's
-//!    *arrival*, which is later. So the local deadline passes before the session expires.
-//! 3. Every transition runs under the lock of a `watch` channel and checks the clock first. So a
-//!    reply after the deadline cannot revive the session. Readers, timers and renewals all agree,
-//!    in whatever order they run.
-//! 4. [`LivenessCell::lost`] and [`LivenessCell::enforce_deadline`] each have a timer, and enforce
-//!    the deadline. The first serves a few tasks on the driver: the session manager and the
-//!    backend's tasks. The second serves a task on the timer thread, so the deadline does not
-//!    depend on the driver. Their delays tell a paused process from a blocked driver.
-//! 5. The many waiters and holders use [`LivenessCell::wait_loss_noticed`], which has no timer.
-//!    They wake only when one of these tasks, or a reader, notices the loss.
-//! 6. [`LivenessCell::expiring`] sleeps until the deadline would be near, and then reads the state
-//!    again, at least once per second. A renewal only moves the deadline later, so it need not wake
-//!    the task.
-//! 7. The engine gives up a live session only by ignoring its renewals. So the holders get their
-//!    early warning, and keep their locks until the deadline.
+//! 2. `until` is the local deadline: the time just *before* the last acknowledged renewal was sent,
+//!    plus the TTL, minus a margin for clock drift. Because the service measures the TTL from the
+//!    renewal's *arrival*, which is later, the local deadline passes before the session expires.
+//! 3. Every transition runs under a `watch` channel's lock and checks the clock first, so a reply
+//!    that arrives after the deadline cannot revive the session. Readers, timers and renewals all
+//!    agree, whatever order they run in.
+//! 4. [`LivenessCell::lost`] and [`LivenessCell::enforce_deadline`] each enforce the deadline with
+//!    their own timer. The former is used by a few tasks on the driver, namely the session manager
+//!    and the backend's tasks. The latter runs on the timer thread so that the deadline does not
+//!    depend on the driver. Comparing how late they fire distinguishes a paused process from a
+//!    blocked driver.
+//! 5. Waiters and holders, which can be numerous, use [`LivenessCell::wait_loss_noticed`] instead.
+//!    It has no timer, so they only wake when one of those tasks or a reader notices the loss.
+//! 6. [`LivenessCell::expiring`] sleeps until the deadline is expected to be near and then rechecks
+//!    the state, at least once per second. A renewal can only extend the deadline, so it doesn't
+//!    need to wake the task.
+//! 7. The engine only ever abandons a live session by ignoring its renewals. That way,
+//!    holders still get their early warning and keep their locks until the deadline.
 //! 8. The transition to `Lost` stores the explanation first, so all observers get the same
 //!    [`Loss`]. The record's lock is never held while the state's lock is taken.
 
@@ -40,12 +41,12 @@ use crate::util::sync::Mutex;
 /// The state of a session, as known to this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Liveness {
-    /// The service replies. The session's locks are held at least until the deadline.
+    /// The service is responding. The session's locks are held at least until the deadline.
     Live {
         /// The local deadline.
         until: Timestamp,
     },
-    /// The service is not replying. The session's locks are still held until the deadline.
+    /// The service is not responding, but the session's locks are still held until the deadline.
     Suspect {
         /// The local deadline.
         until: Timestamp,
@@ -59,27 +60,29 @@ pub enum Liveness {
 pub struct LivenessCell {
     clock: Clock,
     state: watch::Sender<Liveness>,
-    /// Cancelled after the state has become lost.
+    /// Cancelled after the state changes to `Lost`.
     ended: CancellationToken,
     reconnected: Notify,
     reconnections: AtomicU64,
-    /// The largest margin of [`LivenessCell::expiring`].
+    /// The upper limit on the margin for [`LivenessCell::expiring`].
     max_margin: Duration,
-    /// Renewals do not count while a clone exists.
+    /// Renewals are ignored while a clone exists.
     ignoring: Arc<()>,
     record: Mutex<RenewalRecord>,
-    /// The loss, if failed renewals have caused it.
+    /// The loss, if it was caused by failed renewals.
     explained: OnceLock<Loss>,
 }
 
-/// A guard that keeps renewals from extending a session's deadline, until dropped.
+/// While this guard exists, renewals don't extend the session's deadline.
 pub(crate) struct IgnoredRenewals {
     _count: Arc<()>,
 }
 
 impl LivenessCell {
-    /// Creates a live cell. The request that opened or last renewed the session was sent at
-    /// `sent_at` and acknowledged with `ttl`.
+    /// Creates a cell for a live session.
+    ///
+    /// `sent_at` is when the request that opened or last renewed the session was sent, and `ttl` is
+    /// the TTL that the service granted in reply.
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
         let state = watch::Sender::new(Liveness::Live { until });
@@ -98,29 +101,33 @@ impl LivenessCell {
         }
     }
 
-    /// Declares that a healthy session's deadline can come as near as `remaining`. The early
-    /// warning of [`LivenessCell::expiring`] then takes at most half of this time.
+    /// Declares that a healthy session may have as little as `remaining` left before its deadline.
     ///
-    /// Only a backend with less than half of the TTL remaining between renewals needs this method.
+    /// This caps the `margin` of [`LivenessCell::expiring`] at half of `remaining`. You only need
+    /// to call this method if your backend lets the remaining time drop below half the TTL between
+    /// renewals.
     #[must_use]
     pub fn with_min_remaining(mut self, remaining: Duration) -> Self {
         self.max_margin = self.max_margin.min(remaining / 2);
         self
     }
 
-    /// Names the servers in the explanation of a loss. The engine calls this method for a session.
+    /// Sets the server address to include in the description of a [`Loss`]. If the cell belongs to
+    /// a session, the engine calls this method for you.
     pub fn set_endpoint(&self, endpoint: String) {
         self.record.lock().endpoint = endpoint;
     }
 
-    /// Returns the clock for the deadline.
+    /// Returns the clock that the deadline is measured against.
     pub fn clock(&self) -> &Clock {
         &self.clock
     }
 
-    /// Records a renewal sent at `sent_at` and acknowledged with `ttl`.
+    /// Records a successful renewal. `sent_at` is when the request was sent, and `ttl` is the TTL
+    /// that the service granted.
     ///
-    /// Returns `true` if the session is alive. A reply after the deadline does not revive it.
+    /// Returns `true` if the session is alive. A reply that arrives after the deadline does not
+    /// revive the session.
     pub fn record_renewal(&self, sent_at: Timestamp, ttl: Duration) -> bool {
         self.transition(|state| {
             let is_ignored = Arc::strong_count(&self.ignoring) > 1;
@@ -138,8 +145,10 @@ impl LivenessCell {
         !matches!(*self.state.borrow(), Liveness::Lost(_))
     }
 
-    /// Records that the service may count only `ttl` from the renewal sent at `sent_at`. Moves the
-    /// deadline earlier if necessary. The early warning can then be up to a second late.
+    /// Records that the renewal sent at `sent_at` might only keep the session alive for `ttl`.
+    ///
+    /// This moves the deadline earlier if necessary. When the deadline moves, a pending call to
+    /// [`LivenessCell::expiring`] can return up to a second late.
     pub fn shorten(&self, sent_at: Timestamp, ttl: Duration) {
         self.transition(|state| {
             if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
@@ -148,13 +157,15 @@ impl LivenessCell {
         });
     }
 
-    /// Lets the deadline pass, unless the result is dropped in time for a further renewal.
+    /// Ignores renewals until the returned guard is dropped. The deadline will pass unless you drop
+    /// the guard in time for another renewal.
     pub(crate) fn ignore_renewals(&self) -> IgnoredRenewals {
         IgnoredRenewals { _count: self.ignoring.clone() }
     }
 
-    /// Records that the service stopped replying, or that a renewal failed with `error`. The error
-    /// will explain the loss, so pass every error.
+    /// Records that the service stopped responding or that a renewal failed with `error`.
+    ///
+    /// Pass in every error. If the session is later lost, these errors are used to explain why.
     pub fn mark_suspect(&self, error: Option<&BackendError>) {
         let mut is_new_cause = false;
         self.transition(|state| {
@@ -171,8 +182,10 @@ impl LivenessCell {
         }
     }
 
-    /// Records that the session has a new connection. The server may be a different one, or may
-    /// have lost data, so the engine compares its beliefs with the service at once.
+    /// Records that the session has reconnected.
+    ///
+    /// The engine responds by immediately checking its own state against the service, because the
+    /// session may now be connected to a different server or to one that has lost data.
     pub fn mark_reconnected(&self) {
         self.reconnections.fetch_add(1, Ordering::Relaxed);
         self.reconnected.notify_one();
@@ -182,12 +195,13 @@ impl LivenessCell {
         self.reconnections.load(Ordering::Relaxed)
     }
 
-    /// Waits for a reconnection since the previous wait ended. For a single task.
+    /// Waits for the session to reconnect, unless it has already done so since the last call
+    /// returned. Only one task may call this.
     pub(crate) async fn wait_reconnected(&self) {
         self.reconnected.notified().await;
     }
 
-    /// Marks the session as lost. The first reason is kept.
+    /// Marks the session as lost. If it is already lost, the original reason is kept.
     pub fn end(&self, reason: LossReason) {
         self.transition(|state| {
             if !matches!(state, Liveness::Lost(_)) {
@@ -196,13 +210,14 @@ impl LivenessCell {
         });
     }
 
-    /// Marks the session as ended, because the client has given up after `error`.
+    /// Marks the session as ended because the client gave up after `error`.
     pub fn end_after(&self, error: &BackendError) {
         self.mark_suspect(Some(error));
         self.transition(|state| self.lose(state, LossReason::SessionEnded));
     }
 
-    /// Adds the observed cause to `reason`, if failed renewals have ended the session with it.
+    /// Converts `reason` into a [`Loss`]. If the session was lost for that reason after its
+    /// renewals failed, the result also describes why they failed.
     pub fn explain(&self, reason: LossReason) -> Loss {
         match self.explained.get() {
             Some(loss) if *loss == reason => loss.clone(),
@@ -210,8 +225,8 @@ impl LivenessCell {
         }
     }
 
-    /// Returns the loss that follows unless a renewal succeeds, or `None` for a healthy session.
-    /// For a lost session, returns its loss.
+    /// Returns the loss that will occur unless a renewal succeeds, or `None` if the session is
+    /// healthy. If the session is already lost, returns the actual loss.
     pub fn impending_loss(&self) -> Option<Loss> {
         let until = match self.current() {
             Liveness::Lost(reason) => return Some(self.explain(reason)),
@@ -222,7 +237,7 @@ impl LivenessCell {
         Some(self.record.lock().explain(LossReason::DeadlinePassed, self.clock.now(), until))
     }
 
-    /// Returns the current state. Marks the session as lost if the deadline has passed.
+    /// Returns the current state, first marking the session as lost if the deadline has passed.
     pub fn current(&self) -> Liveness {
         let seen = *self.state.borrow();
         match seen {
@@ -242,12 +257,13 @@ impl LivenessCell {
     /// Checks that the session is alive before an operation.
     ///
     /// # Errors
-    /// [`SessionLost`](crate::backend::BackendErrorKind::SessionLost).
+    /// Returns [`SessionLost`](crate::backend::BackendErrorKind::SessionLost) if the session is no
+    /// longer alive.
     pub fn check_alive(&self, operation: &str) -> Result<(), BackendError> {
         if self.is_alive() { Ok(()) } else { Err(BackendError::session_ended(operation)) }
     }
 
-    /// Returns the same as [`LivenessCell::is_alive`], but changes no state and wakes no task.
+    /// Like [`LivenessCell::is_alive`], but doesn't change the state or wake any tasks.
     pub(crate) fn is_alive_unchecked(&self) -> bool {
         match *self.state.borrow() {
             Liveness::Live { until } | Liveness::Suspect { until } => self.clock.now() < until,
@@ -262,12 +278,13 @@ impl LivenessCell {
 
     /// Waits until the session is lost.
     ///
-    /// The future also enforces the deadline: within milliseconds, or within a second after the
-    /// machine resumes from suspend. Await it on the runtime of the renewals, because its timer
-    /// shows that this runtime runs.
+    /// The future also marks the session as lost when the deadline passes. It normally does so
+    /// within milliseconds, but can take up to a second after the machine resumes from suspend.
+    /// Await it on the runtime that sends the renewals, because the future's timer is also used to
+    /// detect whether that runtime is blocked.
     ///
     /// # Panics
-    /// If polled outside a tokio runtime with timers.
+    /// Panics unless polled in a Tokio runtime with timers enabled.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -275,11 +292,11 @@ impl LivenessCell {
         self.wait_lost_on(Thread::Driver).await
     }
 
-    /// Works like [`LivenessCell::lost`], for a task on the [timer
-    /// thread](crate::backend::timer_runtime). The engine starts this task for each session.
+    /// Like [`LivenessCell::lost`], but for a task on the [timer
+    /// thread](crate::backend::timer_runtime). The engine spawns one such task per session.
     ///
     /// # Panics
-    /// If polled outside a tokio runtime with timers.
+    /// Panics unless polled in a Tokio runtime with timers enabled.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -307,11 +324,13 @@ impl LivenessCell {
         }
     }
 
-    /// Waits until the deadline is nearer than `margin`, or the session is lost. The margin is
-    /// limited to a quarter of the TTL, so a healthy session never comes that near.
+    /// Waits until the deadline is less than `margin` away or the session is lost.
+    ///
+    /// The margin is capped at a quarter of the TTL so that a healthy session never gets that close
+    /// to its deadline.
     ///
     /// # Panics
-    /// If polled outside a tokio runtime with timers.
+    /// Panics unless polled in a Tokio runtime with timers enabled.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -332,13 +351,15 @@ impl LivenessCell {
         margin.min(self.max_margin)
     }
 
-    /// Returns a new token that is cancelled when the loss of the session is noticed.
+    /// Returns a new token that is cancelled once the session is found to be lost.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.ended.child_token()
     }
 
-    /// Waits until the loss of the session is noticed. Has no timer and needs no runtime, so
-    /// another task must await [`LivenessCell::enforce_deadline`] or [`LivenessCell::lost`].
+    /// Waits until the session is found to be lost.
+    ///
+    /// This future doesn't need a runtime. It has no timer of its own, so another task must await
+    /// [`LivenessCell::enforce_deadline`] or [`LivenessCell::lost`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -351,7 +372,7 @@ impl LivenessCell {
         }
     }
 
-    /// Ends a session with failed renewals, inside a transition.
+    /// Marks the session as lost after failed renewals. Called inside a transition.
     fn lose(&self, state: &mut Liveness, reason: LossReason) {
         if let Liveness::Live { until } | Liveness::Suspect { until } = *state {
             self.explained.get_or_init(|| self.record.lock().explain(reason, self.clock.now(), until));
@@ -359,7 +380,7 @@ impl LivenessCell {
         }
     }
 
-    /// Applies the deadline, then `transition`, as one step.
+    /// Enforces the deadline and then applies `transition`, in one atomic step.
     fn transition(&self, transition: impl FnOnce(&mut Liveness)) {
         self.state.send_if_modified(|state| {
             let before = *state;
@@ -388,18 +409,19 @@ pub fn local_deadline(sent_at: Timestamp, ttl: Duration) -> Timestamp {
     sent_at + ttl.saturating_sub(margin)
 }
 
-/// The background tasks of a session. All tasks stop when the session is closed, dropped or lost,
-/// or when any task ends.
+/// A session's background tasks.
+///
+/// They all stop when the session is closed, dropped or lost, or when any one of them exits.
 #[derive(Debug)]
 pub struct SessionTasks {
     closing: CancellationToken,
 }
 
 impl SessionTasks {
-    /// Creates the task set of an open session, with a task that enforces the deadline.
+    /// Creates the task set for an open session and spawns a task that enforces the deadline.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// Panics if called outside a Tokio runtime.
     pub fn new(liveness: &Arc<LivenessCell>) -> Self {
         let tasks = Self { closing: CancellationToken::new() };
         let liveness = Arc::clone(liveness);
@@ -412,7 +434,7 @@ impl SessionTasks {
     /// Spawns a task.
     ///
     /// # Panics
-    /// Outside of a runtime.
+    /// Panics if called outside a Tokio runtime.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let closing = self.closing.clone();
         tokio::spawn(async move {
@@ -421,7 +443,7 @@ impl SessionTasks {
         });
     }
 
-    /// Returns the token that is cancelled when the tasks end.
+    /// Returns the token that is cancelled when the tasks stop.
     pub fn closing(&self) -> &CancellationToken {
         &self.closing
     }

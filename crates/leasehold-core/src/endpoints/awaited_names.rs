@@ -1,15 +1,15 @@
-//! The names that a connection waits for, because they have no address yet.
+//! Tracks the unresolved host names that a connection is waiting for.
 //!
-//! A backend gives up after its connect timeout, and cannot tell that DNS has used up the time.
-//! So its caller [observes](AwaitedNames::observe) the lookups. A task-local value carries the
-//! observer through the backend, which may learn further names from a server.
+//! When a backend's connect timeout expires, the backend can't tell whether the time was spent on
+//! DNS, so its caller [observes](AwaitedNames::observe) the lookups instead. The observer travels
+//! in a task-local, since the backend may learn additional names from a server.
 //!
 //! # Implementation
 //!
-//! 1. [`Endpoints`](super::Endpoints) adds the current observer to the row of each name without an
-//!    address. The lookup's task tells these observers when it finishes or is dropped.
-//! 2. Only the first end of each name is recorded. So a name that never resolves delays a caller
-//!    once, by at most [`LOOKUP_TIMEOUT`](super::LOOKUP_TIMEOUT).
+//! 1. [`Endpoints`](super::Endpoints) adds the current observer to the row of each name that has no
+//!    address. The lookup task notifies these observers when it finishes or is dropped.
+//! 2. Only the first completed lookup of each name is recorded, so a name that never resolves
+//!    delays the caller just once, by at most [`LOOKUP_TIMEOUT`](super::LOOKUP_TIMEOUT).
 //! 3. A dropped observer stays in the row until the lookup ends.
 
 use std::collections::HashMap;
@@ -39,7 +39,7 @@ pub(crate) struct AwaitedNames {
 struct Lookups {
     running: Vec<Host>,
     first_ends: HashMap<Host, Instant>,
-    /// `true` if any host has an address, so a server may have been asked.
+    /// `true` if any host has an address, meaning that a server may have been contacted.
     has_address: bool,
 }
 
@@ -54,13 +54,13 @@ impl AwaitedNames {
         Self { begun: Instant::now(), lookups: watch::Sender::default() }
     }
 
-    /// Runs `work`, and records the names that it waits for.
+    /// Runs `work` and records the names that it waits for.
     pub(crate) fn observe<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         CURRENT.scope(self.clone(), work)
     }
 
-    /// Returns the time from the observer's creation until each name had been looked up once, or
-    /// until now.
+    /// Returns the time from the observer's creation until every name had been looked up once, or
+    /// the time elapsed so far if we are still waiting.
     pub(crate) fn delay(&self) -> Duration {
         let lookups = self.lookups.borrow();
         if lookups.awaits_first_end() {
@@ -79,7 +79,7 @@ impl AwaitedNames {
         self.lookups.subscribe().wait_for(|lookups| !lookups.awaits_first_end()).map(drop).await;
     }
 
-    /// Names DNS in a transient error, if a lookup is still running or has taken most of the time.
+    /// Makes a transient error mention DNS if a lookup is still running or took most of the time.
     pub(crate) fn explain(&self, error: BackendError) -> BackendError {
         if !error.is_transient() {
             return error;

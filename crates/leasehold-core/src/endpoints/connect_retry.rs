@@ -1,17 +1,19 @@
-//! The repetition of a first connection.
+//! Retries for the initial connection.
 //!
 //! # Implementation
 //!
-//! 1. One try runs at a time. A permanent error ends the series.
-//! 2. A try gets the whole connect timeout, because a session keeps this timeout for its
-//!    reconnections. The limit cuts the last try off, and the previous error is reported.
-//! 3. A try gets at least twice the duration of the previous try, so a slow connection can
-//!    complete. A long limit is not given to a single try: a dead connection would never be
-//!    replaced, and backends wait a part of the timeout for a silent server.
-//! 4. A resolver repeats a lost query after 5 s, which is also the default connect timeout. So the
-//!    default limit starts when the [names are resolved](AwaitedNames). A try may run out of time
-//!    before that, but its lookups continue, and serve the next try.
-//! 5. Dropping the future drops the running try.
+//! 1. Attempts run one at a time, and a permanent error stops the retries.
+//! 2. Each attempt gets the full connect timeout, because the session reuses that timeout when it
+//!    reconnects. If the limit cuts the last attempt short, we report the previous attempt's error.
+//! 3. Each attempt is allowed at least twice as long as the previous one took, so that a slow
+//!    connection can complete. We don't give all of a long limit to a single attempt, because a
+//!    dead connection would never be replaced, and backends spend a fraction of the timeout waiting
+//!    for an unresponsive server.
+//! 4. Resolvers resend a lost query after 5 s, which is also the default connect timeout. The
+//!    default limit therefore only starts once the [names are resolved](AwaitedNames). An attempt
+//!    may time out before then, but its lookups keep running and the next attempt uses their
+//!    results.
+//! 5. Dropping the future cancels the current attempt.
 
 use std::time::Duration;
 
@@ -25,24 +27,28 @@ use crate::util::environment::{Backoff, RandomSource};
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
-/// The most time that is reserved for the last try.
+/// The maximum time to reserve for the last attempt.
 const LAST_TRY: Duration = Duration::from_millis(500);
 
-/// The limit for a growing connect timeout.
+/// How far the connect timeout may grow between attempts.
 const MAX_GROWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The time for a first connection.
+/// How long to keep trying to make the initial connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConnectLimit {
-    /// The time includes the lookups of host names. For a time that the user has chosen.
+    /// A limit that includes the time spent on DNS lookups. Use this when the user has chosen the
+    /// limit.
     Total(Duration),
-    /// The time starts when DNS has answered once for each name without an address, and grows by
-    /// the duration of the lookups, at most to twice the time. A lookup gets 30 s. For a default.
+    /// A limit that doesn't start counting down until DNS has answered for each unresolved name.
+    /// Use this when the user hasn't chosen a limit.
+    ///
+    /// Because a client library may repeat the lookups, the limit is also extended by however long
+    /// they took, up to a total of twice its original length. Each lookup times out after 30 s.
     AfterLookups(Duration),
 }
 
 impl ConnectLimit {
-    /// Returns the time, at most [`MAX_SESSION_TIME`].
+    /// Returns the time limit, capped at [`MAX_SESSION_TIME`].
     pub fn duration(self) -> Duration {
         let (Self::Total(duration) | Self::AfterLookups(duration)) = self;
         duration.min(MAX_SESSION_TIME)
@@ -60,7 +66,7 @@ impl Countdown {
     fn remaining(&self) -> Duration {
         let uncounted = match self.limit {
             ConnectLimit::Total(_) => Duration::ZERO,
-            // A client crate may repeat the lookups by itself.
+            // A client crate may repeat the lookups internally.
             ConnectLimit::AfterLookups(limit) => self.names.delay() + self.names.delay().min(limit),
         };
         (self.limit.duration() + uncounted).saturating_sub(self.begun.elapsed())
@@ -76,17 +82,20 @@ impl Countdown {
     }
 }
 
-/// Repeats `attempt` after transient errors until `limit`, with random and growing pauses.
+/// Retries `attempt` on transient errors until `limit` is reached, using exponential backoff with
+/// jitter.
 ///
-/// `attempt` must end within the timeout that it gets, which is at first `connect_timeout`.
-/// `endpoint` names the service in an error. A coordinator calls this function for its backend.
+/// The coordinator uses this function to connect its backend. `attempt` must finish within the
+/// timeout it is passed, which starts out as `connect_timeout` and may grow for later attempts.
+/// `endpoint` identifies the service in error messages.
 ///
 /// # Errors
-/// The error of the last complete try, or `Unavailable` if there was none. The error names DNS
-/// if `attempt` has waited for [`Endpoints`](super::Endpoints) to resolve a name.
+/// Returns the error from the last completed attempt, or `Unavailable` if none completed. The error
+/// mentions DNS if `attempt` was held up waiting for [`Endpoints`](super::Endpoints) to resolve a
+/// name.
 ///
 /// # Cancel safety
-/// Dropping the future drops the running try.
+/// Dropping the future cancels the current attempt.
 pub async fn retry_connect<T, F>(
     endpoint: &str,
     limit: ConnectLimit,
@@ -124,7 +133,7 @@ where
     let mut last_error = None;
     loop {
         let begun = Instant::now();
-        // The backend's own timeout has the better message.
+        // Prefer the backend's own timeout, which gives a better error message.
         let is_bounded = last_error.is_none() && connect_timeout <= limit;
         let error = tokio::select! {
             biased;
@@ -160,7 +169,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Retries for a minute. Returns the kind of the error, and the start of each attempt.
+    /// Retries for a minute, then returns the error kind and each attempt's start time.
     async fn attempts(
         connect: impl AsyncFn(Duration) -> Result<(), BackendErrorKind>,
     ) -> (Option<BackendErrorKind>, Vec<Duration>) {
@@ -210,7 +219,8 @@ mod tests {
     const DEFAULT: ConnectLimit = ConnectLimit::AfterLookups(Duration::from_secs(5));
     const EXPLICIT: ConnectLimit = ConnectLimit::Total(Duration::from_secs(5));
 
-    /// Returns the endpoints of names like `a.5`, where the number is the seconds of each lookup.
+    /// Returns the endpoints for names like `a.5`, where the number is how many seconds each lookup
+    /// takes.
     fn slow_names(names: &[&str]) -> Endpoints {
         let resolver = Resolver::new(async |host: Host| {
             let seconds: f64 = host.name()[2..].parse().unwrap();
@@ -220,8 +230,9 @@ mod tests {
         Endpoints::new(names.iter().map(|name| Host::new(*name, 1)), resolver)
     }
 
-    /// Connects to each of `steps` in turn. Only the servers `a` serve, after half a second.
-    /// Returns the error's message, and the whole seconds of the call.
+    /// Connects to each of `steps` in turn. Servers reply after half a second, and only those whose
+    /// names start with `a` accept the connection. Returns the error message and the elapsed time
+    /// in whole seconds.
     async fn connect_through(steps: &[Endpoints], limit: ConnectLimit) -> (Option<String>, u64) {
         let failed = |message| BackendError::new(Unavailable, message);
         let greet = async |endpoint: crate::endpoints::Endpoint| {
@@ -247,7 +258,7 @@ mod tests {
             assert_eq!(connect_through(&[slow_names(names)], DEFAULT).await.0, None, "{names:?}");
         }
 
-        // As with a sentinel, the first server names the second.
+        // As with Redis Sentinel, the first server refers the client to the second.
         let two_steps = [slow_names(&["a.5.1"]), slow_names(&["a.5.2"])];
         assert_eq!(connect_through(&two_steps, DEFAULT).await.0, None);
     }

@@ -5,7 +5,9 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 
-/// A DNS name or an IP address with a port, as configured. Displays as `name:port`.
+/// A server's configured DNS name or IP address, together with its port.
+///
+/// A host is displayed as `name:port`.
 ///
 /// ```
 /// use leasehold_core::config::Host;
@@ -22,15 +24,20 @@ pub struct Host {
 }
 
 impl Host {
-    /// Creates a host without validation. An IPv6 address has no brackets.
+    /// Creates a host without validating it.
+    ///
+    /// Pass IPv6 addresses without brackets.
     pub fn new(name: impl Into<String>, port: u16) -> Self {
         Self { name: name.into(), port }
     }
 
-    /// Parses `name:port` or `[address]:port`. `service` names the service in errors.
+    /// Parses a host of the form `name:port` or `[address]:port`.
+    ///
+    /// `service` is the name to use for the service in error messages.
     ///
     /// # Errors
-    /// `InvalidConfig`. The message never quotes a possible password.
+    /// Returns `InvalidConfig` if `text` is not a valid host. The message never quotes text that
+    /// contains an `@`, since it may include a password.
     pub fn parse(service: &str, text: &str) -> Result<Self, BackendError> {
         let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
         if text.contains('@') {
@@ -57,7 +64,9 @@ impl Host {
         }
     }
 
-    /// Returns the DNS name, or the IP address without brackets. TLS verifies this name.
+    /// Returns the DNS name, or the IP address without brackets.
+    ///
+    /// This is the name that TLS certificates are verified against.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -81,7 +90,10 @@ impl fmt::Display for Host {
     }
 }
 
-/// An address of a [`Host`]. Displays as `name:port (address)`, or only as the address.
+/// One of the addresses that a [`Host`] resolves to.
+///
+/// An endpoint is displayed as `name:port (address)`, or just as the address if the host is an IP
+/// address.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Endpoint {
     pub(super) host: Host,
@@ -89,7 +101,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Returns the host that has this address.
+    /// Returns the host that this address belongs to.
     pub fn host(&self) -> &Host {
         &self.host
     }

@@ -1,18 +1,20 @@
-//! The servers of a service: their names, their addresses, and the order in which to try them.
+//! Resolves a service's host names and decides in which order to try its servers.
 //!
-//! Each address of each [`Host`] is an [`Endpoint`]. A backend keeps [`Endpoints`] for all its
-//! sessions, and asks them for every new connection.
+//! Each address of each [`Host`] is an [`Endpoint`]. A backend shares one [`Endpoints`] between all
+//! its sessions and consults it for every new connection.
 //!
 //! # Implementation
 //!
-//! 1. The `Table` has the last known addresses of each host. A failed lookup leaves them, so an
-//!    outage of DNS costs no lock.
-//! 2. A name has at most one running lookup, in a task of its own. The task ends the lookup in the
-//!    table when it finishes or is dropped, which wakes the callers of [`Endpoints::resolve`].
-//! 3. Once an address is known, a caller waits only [`ATTEMPT_DELAY`] for the lookups. So a slow
-//!    name does not delay the others. Only a [vote](Endpoints::resolve_all) waits for each name.
-//! 4. [`Endpoints::connect`] owns its tries, at most one per endpoint. Dropping the future drops
-//!    them. The lookups continue, and serve the next caller.
+//! 1. The `Table` holds each host's last known addresses. A failed lookup leaves them in place, so
+//!    a DNS outage doesn't cause locks to be lost.
+//! 2. Each name has at most one lookup in progress, which runs in its own task. When the task
+//!    finishes or is dropped, it marks the lookup as done in the table, waking the callers of
+//!    [`Endpoints::resolve`].
+//! 3. Once any address is known, callers wait at most [`ATTEMPT_DELAY`] for the lookups, so one
+//!    slow name doesn't hold up the others. Only a [vote](Endpoints::resolve_all) waits for every
+//!    name.
+//! 4. [`Endpoints::connect`] owns its connection attempts, at most one per endpoint, and dropping
+//!    its future cancels them. The lookups keep running for the benefit of the next caller.
 
 pub(crate) mod awaited_names;
 pub(crate) mod connect_retry;
@@ -40,24 +42,26 @@ pub use self::resolver::Resolver;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::util::environment::Backoff;
 
-/// The time between the tries at two endpoints, as recommended by RFC 8305.
+/// How long to wait for one endpoint before also trying the next, as recommended by RFC 8305 (Happy
+/// Eyeballs).
 pub const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// The longest pause before an endpoint is tried again while another try is still running.
+/// The maximum delay before retrying an endpoint while another attempt is still in progress.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// The time that running tries still get after a server has refused for good.
+/// How long the remaining attempts get to finish after one server returns a permanent error.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 
-/// The time after which a lookup has failed.
+/// The timeout for a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The number of hosts that [`Endpoints`] displays.
 const DISPLAYED_HOSTS: usize = 3;
 
-/// The hosts of a service with their known addresses. Clones share the addresses.
+/// A service's hosts, along with their last known addresses.
 ///
-/// Displays the first three hosts.
+/// Backends use this type to resolve host names and connect to whichever server responds first.
+/// Clones share the cached addresses, and the `Display` output lists the first three hosts.
 ///
 /// ```no_run
 /// # async fn greet(_: std::net::SocketAddr) -> Result<(), BackendError> { Ok(()) }
@@ -78,7 +82,7 @@ pub struct Endpoints {
 }
 
 struct Table {
-    /// A row for each of `hosts`.
+    /// One row for each host in `hosts`.
     rows: Vec<Row>,
     last_good: Option<SocketAddr>,
     last_bad: Option<SocketAddr>,
@@ -89,11 +93,11 @@ struct Row {
     addresses: Vec<SocketAddr>,
     /// The reason why the last lookup failed.
     failure: Option<String>,
-    /// The start of the running lookup.
+    /// When the current lookup started.
     looking_up_since: Option<Instant>,
     /// The duration of the last lookup.
     lookup_time: Duration,
-    /// The callers that lack an address until the running lookup ends.
+    /// The callers that are waiting for the current lookup to provide an address.
     observers: Vec<AwaitedNames>,
 }
 
@@ -152,13 +156,13 @@ impl Table {
         self.rows.iter().any(|row| !row.addresses.is_empty())
     }
 
-    /// Returns `true` if a lookup has never returned.
+    /// Returns `true` if any name is still waiting for its first lookup result.
     fn awaits_first_lookup(&self) -> bool {
         self.rows.iter().any(|row| row.is_looking_up() && row.addresses.is_empty() && row.failure.is_none())
     }
 }
 
-/// A running lookup. Dropping it ends the lookup in the table.
+/// A lookup in progress. Dropping this marks it as finished in the table.
 struct Lookup {
     endpoints: Endpoints,
     row: usize,
@@ -192,7 +196,7 @@ impl Drop for Lookup {
 }
 
 impl Endpoints {
-    /// Creates the endpoints of `hosts`. Performs no I/O.
+    /// Creates the endpoints for `hosts`, without resolving any names yet.
     pub fn new(hosts: impl IntoIterator<Item = Host>, resolver: Resolver) -> Self {
         let hosts: Arc<[Host]> = hosts.into_iter().collect();
         let row = |host: &Host| Row { addresses: Vec::from_iter(host.address()), ..Row::default() };
@@ -209,31 +213,35 @@ impl Endpoints {
         &self.hosts
     }
 
-    /// Looks up the names again, and returns at least one endpoint.
+    /// Resolves the host names again and returns a non-empty list of endpoints.
     ///
-    /// Each address appears once. The last good endpoint comes first, and the rest keep the order
-    /// of the hosts. A name keeps its earlier addresses if its lookup fails or is slow.
+    /// Each address appears once. The endpoint that last worked comes first, followed by the rest
+    /// in the order in which their hosts were configured. If a lookup fails or is slow, that name's
+    /// previous addresses are used.
     ///
     /// # Errors
-    /// `Unavailable` if no host has an address.
+    /// Returns `Unavailable` if none of the hosts has an address.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.
     ///
     /// # Cancel safety
-    /// After a drop, the lookups continue.
+    /// If you drop the future, the lookups continue in the background.
     pub async fn resolve(&self) -> Result<Vec<Endpoint>, BackendError> {
         self.resolve_when(|table| table.is_settled() || table.has_address()).await
     }
 
-    /// Resolves like [`resolve`](Self::resolve), but waits until DNS has answered once for each
-    /// name. For a vote among the servers, which a minority must not win by having faster names.
+    /// Like [`resolve`](Self::resolve), but waits until DNS has answered at least once for every
+    /// name.
+    ///
+    /// Use this method when a decision depends on what a majority of the servers say. Otherwise, a
+    /// few servers could decide the result just because their host names resolve first.
     ///
     /// # Errors
-    /// `Unavailable` if no host has an address.
+    /// Returns `Unavailable` if none of the hosts has an address.
     ///
     /// # Cancel safety
-    /// After a drop, the lookups continue.
+    /// If you drop the future, the lookups continue in the background.
     pub async fn resolve_all(&self) -> Result<Vec<Endpoint>, BackendError> {
         let is_usable =
             |table: &Table| table.is_settled() || (table.has_address() && !table.awaits_first_lookup());
@@ -244,7 +252,7 @@ impl Endpoints {
         self.start_lookups();
 
         let mut table = self.table.subscribe();
-        // The waits cannot fail, because `self` owns the sender.
+        // Waiting cannot fail, because `self` owns the sender.
         table.wait_for(is_usable).map(drop).await;
         let _ = timeout(ATTEMPT_DELAY, table.wait_for(Table::is_settled).map(drop)).await;
 
@@ -257,7 +265,7 @@ impl Endpoints {
         Err(unresolved(self, failure.as_deref()))
     }
 
-    /// Returns the endpoints as of the last lookups, in the order of [`resolve`](Self::resolve).
+    /// Returns the cached endpoints, in the same order as [`resolve`](Self::resolve).
     pub fn known(&self) -> Vec<Endpoint> {
         let table = self.table.borrow();
 
@@ -280,7 +288,9 @@ impl Endpoints {
         known
     }
 
-    /// Makes `endpoint` the last good endpoint. [`connect`](Self::connect) does this by itself.
+    /// Records that `endpoint` worked, so that it is tried first next time.
+    ///
+    /// [`connect`](Self::connect) does this for you.
     pub fn mark_good(&self, endpoint: &Endpoint) {
         self.table.send_modify(|table| {
             table.last_good = Some(endpoint.address);
@@ -290,18 +300,21 @@ impl Endpoints {
         });
     }
 
-    /// Moves `endpoint` to the end of the order, until it succeeds or another endpoint is marked.
+    /// Moves `endpoint` to the back of the list, where it stays until it is marked as good or
+    /// another endpoint is marked as bad.
     pub fn mark_bad(&self, endpoint: &Endpoint) {
         self.table.send_modify(|table| table.last_bad = Some(endpoint.address));
     }
 
-    /// Returns `true` if `endpoint` is the last good endpoint.
+    /// Returns `true` if `endpoint` is the one that last worked.
     pub fn is_last_good(&self, endpoint: &Endpoint) -> bool {
         self.table.borrow().last_good == Some(endpoint.address)
     }
 
-    /// Returns how long DNS has needed for `host`: in the last lookup, or so far in the running
-    /// lookup if that is longer. An address needs no time.
+    /// Returns how long it took to resolve `host`.
+    ///
+    /// This is the duration of the last lookup, or of the current one if it has already taken
+    /// longer. For an IP address, it is zero.
     pub fn lookup_time(&self, host: &Host) -> Duration {
         let table = self.table.borrow();
         let Some((_, row)) = self.hosts.iter().zip(&table.rows).find(|(own, _)| *own == host) else {
@@ -325,23 +338,25 @@ impl Endpoints {
         }
     }
 
-    /// Runs `attempt` on the endpoints until the first success, and returns its result.
+    /// Runs `attempt` against the endpoints and returns the first successful result.
     ///
-    /// The next try starts when a try fails, or after [`ATTEMPT_DELAY`]. Earlier tries
-    /// continue. While a try is running, failed endpoints and new addresses are tried again
-    /// after growing pauses. The caller sets the timeout.
+    /// The next endpoint is tried as soon as an attempt fails or [`ATTEMPT_DELAY`] elapses. Earlier
+    /// attempts keep running. As long as any attempt is in progress, failed endpoints are retried
+    /// with exponential backoff, and any newly resolved addresses are tried too. It is up to you to
+    /// apply a timeout.
     ///
-    /// `attempt` must wait for a reply, because a frozen server still accepts connections.
+    /// `attempt` must wait for a reply from the server rather than just connect, because a frozen
+    /// server still accepts connections.
     ///
     /// # Errors
-    /// The error of a try, after all tries have failed. An error that is not transient is
-    /// preferred, and is returned even if another endpoint stays silent.
+    /// If every attempt fails, returns one of their errors. A permanent error takes precedence over
+    /// transient ones, and is returned even if another endpoint never responds.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the running tries.
+    /// Dropping the future cancels all attempts in progress.
     pub async fn connect<T, F>(&self, attempt: impl Fn(Endpoint) -> F) -> Result<(Endpoint, T), BackendError>
     where
         F: Future<Output = Result<T, BackendError>>,

@@ -1,4 +1,4 @@
-//! The reports of all servers behind the hosts.
+//! Collects a report from every server behind the configured hosts.
 
 use std::time::Duration;
 
@@ -9,17 +9,21 @@ use super::{Endpoint, Endpoints, Table, unresolved};
 use crate::contract::server_report::{Finding, ServerReport};
 
 impl Endpoints {
-    /// Returns `report` of each endpoint, and a report for each name without an address after
-    /// `limit`. For [`server_reports`](crate::backend::LockBackend::server_reports).
+    /// Calls `report` for each endpoint and collects the results.
     ///
-    /// A server often listens on only IPv4 or IPv6, while its name has both. So an address family
-    /// of a name is left out if only servers of the second family report their versions.
+    /// Use this to implement [`server_reports`](crate::backend::LockBackend::server_reports). If a
+    /// host name still hasn't resolved to an address after `limit`, the list includes a report
+    /// describing the problem.
+    ///
+    /// A host name often has both IPv4 and IPv6 addresses even though the server listens on only
+    /// one of them. If a host returns its server version over IPv4 only, its IPv6 addresses are
+    /// omitted from the results, and vice versa.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.
     ///
     /// # Cancel safety
-    /// Dropping the future drops the futures of `report`.
+    /// Dropping the future cancels any `report` calls in progress.
     pub async fn reports<F>(&self, limit: Duration, report: impl Fn(Endpoint) -> F) -> Vec<ServerReport>
     where
         F: Future<Output = ServerReport>,

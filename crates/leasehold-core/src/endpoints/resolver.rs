@@ -1,4 +1,4 @@
-//! The lookup of host names.
+//! Host name resolution.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use crate::util::off_thread::off_thread;
 
 type LookUp = dyn Fn(Host) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync;
 
-/// The source of the addresses of host names. The default is the operating system's resolver.
+/// Resolves host names to socket addresses.
 ///
-/// Set another resolver in a backend's configuration for service discovery, or in tests:
+/// Backends use the operating system's resolver by default. You can set your own in a backend's
+/// configuration to plug in service discovery, or to control the addresses in a test:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -32,9 +33,10 @@ impl Resolver {
         Self(None)
     }
 
-    /// Creates a resolver from a function, which is never called for an IP address.
+    /// Creates a resolver from an async function.
     ///
-    /// The future runs on the thread that renews the sessions, and must not block.
+    /// The function is never called for hosts that are already IP addresses. The future that it
+    /// returns must not block, because it runs on the thread that renews sessions.
     pub fn new<F>(look_up: impl Fn(Host) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
@@ -42,7 +44,8 @@ impl Resolver {
         Self(Some(Arc::new(move |host| look_up(host).boxed())))
     }
 
-    /// Returns `true` for the operating system's resolver, which client crates use too.
+    /// Returns `true` if this is the operating system's resolver, which the underlying client
+    /// crates also use.
     pub fn is_system(&self) -> bool {
         self.0.is_none()
     }
@@ -55,7 +58,7 @@ impl Resolver {
     }
 }
 
-/// Two resolvers are equal if they are clones, or both are the system's.
+/// Two resolvers are equal if one is a clone of the other, or if both are the system resolver.
 impl PartialEq for Resolver {
     fn eq(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {

@@ -25,7 +25,7 @@ fn failed<T>(kind: BackendErrorKind) -> Result<T, BackendError> {
     Err(BackendError::new(kind, "no"))
 }
 
-/// Returns the port that `attempt` succeeded on, and the time that the connection took.
+/// Returns the port that `attempt` succeeded on and how long it took to connect.
 async fn connect(
     endpoints: &Endpoints,
     attempt: impl AsyncFn(u16) -> Result<(), BackendError>,

@@ -1,7 +1,8 @@
-//! The format of the claims that a member of a partition publishes in its group entry.
+//! The format of the claims that a partition member publishes in its group entry.
 //!
-//! The text is `STATE.AGE.STAMP.KEYS`, such as `healthy.settled.7.0aZ3k9Qx71bB`. It needs no
-//! escapes in an [entry's value](super::entry_value). A reader ignores further parts.
+//! The text has the form `STATE.AGE.STAMP.KEYS`, as in `healthy.settled.7.0aZ3k9Qx71bB`, and
+//! doesn't need escaping in an [entry's value](super::entry_value). Readers ignore any additional
+//! parts.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,18 +11,19 @@ use siphasher::sip::SipHasher24;
 
 /// The state that a member of a [`Partition`](crate::group::Partition) publishes.
 ///
-/// `Display` writes the name in lower case.
+/// The `Display` implementation prints the variant's name in lower case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MemberState {
     /// The member takes its share of the items.
     Healthy,
-    /// The work of most items has failed on this member. It keeps each item until a healthy member
-    /// takes the item.
+    /// Most of this member's items have failed, so it is offering its items to other members. It
+    /// keeps each item until a healthy member takes it over.
     Offering,
-    /// The member has given its items away, and tries again with a single item.
+    /// The member has given its items away and is running a single item to test whether it has
+    /// recovered.
     Probing,
-    /// The member's session or entry has no room for a further item.
+    /// The member's session or entry has no room for another item.
     Full,
     /// The member's list of items is empty.
     Empty,
@@ -30,12 +32,12 @@ pub enum MemberState {
 impl MemberState {
     pub(crate) const ALL: [Self; 5] = [Self::Healthy, Self::Offering, Self::Probing, Self::Full, Self::Empty];
 
-    /// Returns `true` if the member's work has failed, and has not recovered.
+    /// Returns `true` if the member's work has failed and not yet recovered.
     pub(crate) fn is_sick(self) -> bool {
         matches!(self, Self::Offering | Self::Probing)
     }
 
-    /// Returns `true` if the member lists items, and is not sick.
+    /// Returns `true` if the member has a non-empty item list and is not unhealthy.
     pub(crate) fn can_work(self) -> bool {
         matches!(self, Self::Healthy | Self::Full)
     }
@@ -67,7 +69,8 @@ impl ItemKey {
     /// The size of a stored key.
     pub(crate) const BYTES: usize = 6;
 
-    /// Hashes `item` by SipHash-2-4 with an all-zero key. All library versions must agree on this.
+    /// Hashes `item` using SipHash-2-4 with an all-zero key. All library versions must agree on
+    /// this.
     pub(crate) fn of(item: &str) -> Self {
         const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
 
@@ -80,7 +83,7 @@ impl ItemKey {
         Self::from_digits(&digits)
     }
 
-    /// Returns an evenly spread number. Each `salt` puts the keys into a different order.
+    /// Maps the key to a uniformly distributed number. Each `salt` orders the keys differently.
     pub(crate) fn shuffled(self, salt: u64) -> u32 {
         // Multiplicative hashing: Knuth, "The Art of Computer Programming", section 6.4.
         const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,17 +1,17 @@
-//! The runtimes of a coordinator's tasks, and the library's own two threads.
+//! The runtimes that a coordinator's tasks run on, and leasehold's own two threads.
 //!
 //! # Implementation
 //!
-//! 1. **The driver runs all code of the backends and their clients.** So a bug there, or a blocked
-//!    log, can stop the driver, and with it the renewals.
-//! 2. **The timer thread tells the holders**, whatever the driver does. It serves the [end of a
-//!    session](super::session_end), the early warnings, the tokens of composite holds, and the
-//!    [limit of a shutdown](super::shutdown). It renews nothing, and restarts no driver.
-//! 3. **The timer thread runs no code of a backend or of the application**, except for wakers. Its
-//!    tasks own no [`Engine`](super::Engine), because the last owner drops the backend. They have
+//! 1. **All backend and client code runs on the driver.** A bug in that code, or a blocked logger,
+//!    can stall the driver and therefore the renewals.
+//! 2. **The timer thread notifies the holders**, whatever the driver is doing. It handles [session
+//!    expiry](super::session_end), early warnings, the tokens of composite holds and the [shutdown
+//!    time limit](super::shutdown). It never renews a session or restarts the driver.
+//! 3. **The timer thread never runs backend or application code**, except for wakers. Its tasks
+//!    don't own an [`Engine`](super::Engine), because the last owner drops the backend. They have
 //!    no poll hook, and their reports are always queued.
-//! 4. **An acquisition or a release starts no task there**, so neither wakes the thread.
-//! 5. **A test's clock keeps these tasks on the driver**, so that paused time stays deterministic.
+//! 4. **Acquiring or releasing a lock doesn't spawn a task there**, so neither wakes the thread.
+//! 5. **With a test clock, these tasks stay on the driver** to keep paused time deterministic.
 
 use std::io;
 use std::sync::mpsc;
@@ -31,25 +31,26 @@ use crate::util::sync::Mutex;
 static DRIVER_THREAD: LibraryThread = LibraryThread::new("leasehold-driver", Builder::enable_all);
 static TIMER_THREAD: LibraryThread = LibraryThread::new("leasehold-timer", Builder::enable_time);
 
-/// Returns the runtime of the library's driver thread.
+/// Returns a handle to the runtime on leasehold's driver thread.
 ///
-/// Backends use it for work outside a session that must continue while the application's runtime is
-/// blocked.
+/// Backends use it for tasks that don't belong to a session but must keep running while the
+/// application's runtime is blocked.
 ///
 /// # Errors
-/// [`ErrorKind::DriverGone`] if the thread cannot be started.
+/// Returns [`ErrorKind::DriverGone`] if the thread can't be started.
 pub fn driver_runtime() -> Result<Handle, Error> {
     DRIVER_THREAD.runtime()
 }
 
-/// Returns the runtime of the library's timer thread, which has no I/O.
+/// Returns a handle to the runtime on leasehold's timer thread. This runtime doesn't support I/O.
 ///
-/// A lock without a session [enforces its deadline](crate::backend::LivenessCell::enforce_deadline)
-/// there. All holders of the process depend on this thread. So its tasks must never block, and must
-/// not call or drop a client or a value of the application.
+/// Locks that have no session use this runtime to [enforce their
+/// deadline](crate::backend::LivenessCell::enforce_deadline). Because every holder in the process
+/// depends on this thread, tasks that you spawn on it must never block. Those tasks must also never
+/// use or drop a service client or any value that belongs to the application.
 ///
 /// # Errors
-/// [`ErrorKind::DriverGone`] if the thread cannot be started.
+/// Returns [`ErrorKind::DriverGone`] if the thread can't be started.
 pub fn timer_runtime() -> Result<Handle, Error> {
     TIMER_THREAD.runtime()
 }
@@ -109,7 +110,7 @@ impl Driver {
     }
 }
 
-/// A thread with a runtime. It starts on first use, and ends with the process.
+/// A thread with a runtime, which starts on first use and runs until the process exits.
 pub(crate) struct LibraryThread {
     name: &'static str,
     enable: fn(&mut Builder) -> &mut Builder,

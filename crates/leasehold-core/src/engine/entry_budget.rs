@@ -10,7 +10,8 @@
 //!
 //! 1. **Every acquisition that may have an entry is charged** for the size of that entry. Its task
 //!    owns the [`Charge`] and drops it after the last withdrawal, however the acquisition ends.
-//!    Returning it at the grant would let in a second batch of readers while the first still holds.
+//!    Refunding the charge as soon as the lock is granted would let in a second batch of readers
+//!    while the first still holds the lock.
 //! 2. **Only an extra place can be refused**, in which case the reader waits for one of the lock's
 //!    own places. Those never depend on the budget, and nothing waits for the budget, so it needs
 //!    no wake-ups and can't deadlock nested locks.

@@ -25,15 +25,15 @@ pub(crate) struct EntryValue {
     pub(crate) since: SystemTime,
     /// The application's data, such as a leader's or a member's value.
     pub(crate) payload: Bytes,
-    /// The requester of a release, stored as `asked`.
+    /// Who asked the holder to release the lock, stored as `asked`.
     pub(crate) release_requested_by: Option<String>,
-    /// The requester of a forced release in progress, stored as `broken`.
+    /// Who is forcibly releasing the lock, stored as `broken`.
     pub(crate) force_released_by: Option<String>,
-    /// The creator's [`job_ids`], or an empty text.
+    /// The creator's [`job_ids`], or an empty string.
     pub(crate) job: Arc<str>,
     /// The id of the creator's lock file for [recovery](super::recovery), stored as `recovery`.
     pub(crate) recovery_id: Option<Arc<str>>,
-    /// The encoded [claims](super::claims) of a partition's member, stored without escapes.
+    /// A partition member's encoded [claims](super::claims), stored unescaped.
     pub(crate) claims: Option<Arc<str>>,
     /// The pairs unknown to this version, kept verbatim.
     unknown_fields: String,

@@ -1,4 +1,4 @@
-//! The interface of all holds, and the loop that runs work under a hold.
+//! The interface shared by all holds, and the loop that runs work under one.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -17,14 +17,14 @@ use crate::error::Error;
 /// spawned if its work borrows: rustc reports "one type is more general than the other".
 pub(crate) type WorkFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// A handle for observing the hold of any lock. Each [`Guard`](crate::Guard) dereferences to a
-/// `Hold`.
+/// A handle for observing any kind of lock that you have acquired.
 ///
-/// Work calls [`Hold::check_stop`] between its steps, and waits in [`Hold::unless_stopped`]. Both
-/// end the work at a loss, and when it is asked to stop.
+/// Every [`Guard`](crate::Guard) dereferences to a `Hold`. Call [`Hold::check_stop`] between the
+/// steps of your task, and wrap anything it waits for in [`Hold::unless_stopped`]. Both return an
+/// error once the lock is lost or the task is asked to stop.
 ///
-/// The trait has no fencing token, because some locks have none. Code that needs a token takes a
-/// [`Held`](crate::Held).
+/// This trait doesn't provide a fencing token, because not every lock has one. If you need the
+/// token, take a [`Held`](crate::Held) instead.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -46,37 +46,40 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
 
     /// Checks that the lock is still held, like [`Hold::is_held`].
     ///
-    /// **This check passes after a stop request**, so it suits only the steps that finish the work,
-    /// such as a last checkpoint. A loop needs [`Hold::check_stop`], or it delays each handover by
-    /// the grace period and a TTL.
+    /// **This check still passes after a stop request**, so only use it while wrapping up, for
+    /// example before writing a final checkpoint. In a loop, use [`Hold::check_stop`] instead.
+    /// Otherwise, the loop won't notice stop requests, and every handoff to the next holder will be
+    /// delayed by the grace period plus one TTL.
     ///
     /// # Errors
-    /// [`Lost`](crate::ErrorKind::Lost), with its [cause](Error::loss), if the hold has ended.
+    /// Returns [`Lost`](crate::ErrorKind::Lost), along with the [cause](Error::loss), if the lock
+    /// is no longer held.
     fn check_ignoring_stop(&self) -> Result<(), Error>;
 
-    /// Waits until the hold ends, and returns the loss. See [`Held::lost`](crate::Held::lost).
+    /// Waits until the lock is no longer held, then returns the cause. See
+    /// [`Held::lost`](crate::Held::lost).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
     fn lost(&self) -> impl Future<Output = Loss> + Send + 'static + use<Self>;
 
-    /// Waits until the hold will end within `margin`, or has ended. See
+    /// Waits until the lock is due to expire within `margin` or is no longer held. See
     /// [`Held::expiring`](crate::Held::expiring).
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
     fn expiring(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<Self>;
 
-    /// Returns a token that is cancelled when the work should stop. See
+    /// Returns a token that is cancelled when your task should stop. See
     /// [`Held::cancellation_token`](crate::Held::cancellation_token).
     fn cancellation_token(&self) -> CancellationToken;
 
-    /// Checks that the work should go on: the lock is held, and the
-    /// [token](Hold::cancellation_token) is not cancelled. See
+    /// Returns an error if your task should stop. See
     /// [`Held::check_stop`](crate::Held::check_stop).
     ///
     /// # Errors
-    /// [`Stopped`](crate::ErrorKind::Stopped) otherwise.
+    /// Returns [`Stopped`](crate::ErrorKind::Stopped) if the lock is no longer held or the
+    /// [token](Hold::cancellation_token) has been cancelled.
     fn check_stop(&self) -> Result<(), Error> {
         self.check_ignoring_stop().map_err(Error::into_stopped)?;
         if self.cancellation_token().is_cancelled() {
@@ -85,11 +88,11 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Waits for `future`, unless the work should stop first. See
+    /// Waits for `future`, returning early if your task should stop. See
     /// [`Held::unless_stopped`](crate::Held::unless_stopped).
     ///
     /// # Errors
-    /// Same as [`Hold::check_stop`].
+    /// Returns the same error as [`Hold::check_stop`].
     ///
     /// # Cancel safety
     /// Dropping the returned future drops `future`.
@@ -101,11 +104,12 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
         Box::pin(work_unless_stopped(self, future))
     }
 
-    /// Runs `work` while the hold lasts, even after a stop request. See
+    /// Runs `work` for as long as the lock is held, even after a stop request. See
     /// [`Held::run_ignoring_stop`](crate::Held::run_ignoring_stop).
     ///
     /// # Errors
-    /// [`Lost`](crate::ErrorKind::Lost) if the hold ends first.
+    /// Returns [`Lost`](crate::ErrorKind::Lost) if the lock is lost or released before `work`
+    /// finishes.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.
@@ -118,11 +122,13 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// Polls `future` until the work under `held` should stop. For authors of a [`Hold`]: implements
-/// [`Hold::unless_stopped`], also for a future that is not `Send`.
+/// Waits for `future`, returning early if the task that runs under `held` should stop.
+///
+/// This is useful when you implement your own [`Hold`]. It behaves like [`Hold::unless_stopped`],
+/// but doesn't require the future to be `Send`.
 ///
 /// # Errors
-/// Same as [`Hold::check_stop`].
+/// Returns the same error as [`Hold::check_stop`].
 ///
 /// # Cancel safety
 /// Dropping the returned future drops `future`.
@@ -134,7 +140,8 @@ pub async fn work_unless_stopped<F: Future>(held: &impl Hold, future: F) -> Resu
     let mut cancelled = pin!(held.cancellation_token().cancelled_owned().fuse());
     let mut future = pin!(future);
     poll_fn(|cx| {
-        // The token only wakes the task. The check also sees a deadline that has just passed.
+        // Poll the token only to register the waker. We rely on `check_stop` instead, because it
+        // also detects a deadline that has just passed.
         let _ = cancelled.as_mut().poll(cx);
         held.check_stop()?;
         future.as_mut().poll(cx).map(Ok)
@@ -142,14 +149,16 @@ pub async fn work_unless_stopped<F: Future>(held: &impl Hold, future: F) -> Resu
     .await
 }
 
-/// Calls `work` and polls its future while the hold lasts. Skips the call if the hold has ended.
-/// For authors of a [`Hold`]: implements [`Hold::run_ignoring_stop`], also for work that is not
-/// `Send`.
+/// Calls `work` and polls its future for as long as the lock is held.
 ///
-/// The work is stored on the heap. So nested recipes do not multiply its size on the stack.
+/// This is useful when you implement your own [`Hold`]. It behaves like
+/// [`Hold::run_ignoring_stop`], but doesn't require `work` to be `Send`. If the lock is no longer
+/// held, `work` isn't called.
+///
+/// The future is boxed so that nested recipes don't multiply its stack usage.
 ///
 /// # Errors
-/// Same as [`Hold::run_ignoring_stop`].
+/// Returns the same error as [`Hold::run_ignoring_stop`].
 ///
 /// # Cancel safety
 /// Dropping the future drops `work`.
@@ -183,7 +192,8 @@ where
     }
 }
 
-/// A function of its own, so that its copies of the future leave the stack before the first poll.
+/// This is a separate function so that its copies of the future are off the stack before the first
+/// poll.
 #[inline(never)]
 fn start<H: Hold, W>(held: &H, work: impl FnOnce(H) -> W) -> Pin<Box<W>> {
     Box::pin(work(held.clone()))

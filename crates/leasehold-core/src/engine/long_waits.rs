@@ -1,15 +1,15 @@
-//! The reports of long waits, which name the holder.
+//! Reports that a caller has been waiting for a long time, and who holds the lock.
 //!
 //! # Implementation
 //!
-//! 1. A waiter wakes after 10 s, and then whenever its wait has doubled, at least hourly. Before
-//!    the first time, it costs only a timer.
-//! 2. The long waiters of a path share a [`Waiters`], with the schedule of the first among them.
-//!    Any waiter that wakes after the due time reports. So many tasks cost a single read of the
-//!    queue, and waiters that time out in turn do not end the reports.
-//! 3. A task of its own reads and reports. So the waiter's future has no request, and may be
-//!    suspended or dropped at any time. The task keeps the `Waiters` for [`LINGER`], so a series of
-//!    waiters that do not overlap shares reports too.
+//! 1. A waiter wakes after 10 s, and again whenever its waiting time has doubled, but at least once
+//!    an hour. Until the first wake-up, the only cost is a timer.
+//! 2. The long waiters on a path share a [`Waiters`], which follows the schedule of the first one.
+//!    Whichever waiter wakes after a report is due makes it. This way, one read of the queue serves
+//!    many tasks, and the reports continue even if the waiters time out one after another.
+//! 3. A separate task does the reading and reporting, so the waiter's future never has a request in
+//!    flight and can be suspended or dropped at any time. That task keeps the `Waiters` alive for
+//!    [`LINGER`], which lets successive waiters share reports even if they don't overlap.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -46,7 +46,7 @@ struct Waiters {
     report_at: Instant,
 }
 
-/// A waiter's membership in the [`Waiters`], until dropped.
+/// Keeps a waiter registered in [`Waiters`] until dropped.
 struct LongWaiter {
     waiters: Arc<Mutex<Waiters>>,
     key: (Instant, AttemptId),
@@ -79,7 +79,7 @@ impl Drop for LongWaiter {
     }
 }
 
-/// Returns the next time in the schedule of a wait that began at `since`.
+/// Returns when the next report is due for a caller that started waiting at `since`.
 fn next_report(since: Instant) -> Instant {
     let mut waited = FIRST_REPORT;
     while waited <= since.elapsed() {
@@ -88,7 +88,7 @@ fn next_report(since: Instant) -> Instant {
     since + waited
 }
 
-/// Reports the wait of a call that began at `since`, until dropped.
+/// Periodically reports that a call made at `since` is still waiting. Runs until dropped.
 pub(crate) async fn keep_reporting(
     engine: &Engine,
     own: &QueueEntry,
@@ -128,7 +128,7 @@ fn report(
     let (since, _) = *waiters.lock().by_age.first().unwrap_or(&waiter.key);
 
     async move {
-        // Under every rule, the first entry holds.
+        // Under every rule, the first entry is a holder.
         let first = match timeout(limit, async move { queue.entries().await }).await {
             Ok(Ok(entries)) => entries.into_iter().next(),
             Ok(Err(_)) | Err(_) => None,

@@ -71,7 +71,7 @@ pub(crate) struct Engine {
     pub(crate) connect_limit: ConnectLimit,
     pub(crate) request_timeout: Duration,
     pub(crate) driver: Driver,
-    /// The driver's runtime, if the application has chosen it.
+    /// The driver's runtime, if the application supplied one.
     pub(crate) custom_runtime: Option<Handle>,
     /// The runtime for the tasks that must not wait for the [driver].
     pub(crate) timer: Driver,
@@ -91,7 +91,8 @@ pub(crate) struct Engine {
     pub(crate) acquisitions: TaskTracker,
     /// Cancelled when a shutdown begins: new acquisitions fail and holders are asked to stop.
     pub(crate) draining: CancellationToken,
-    /// Cancelled when a shutdown stops waiting: remaining entries are left without a withdrawal.
+    /// Cancelled when a shutdown stops waiting, after which the remaining entries are not
+    /// withdrawn.
     pub(crate) abandon: CancellationToken,
     /// Set at the end of a shutdown: the number of tasks that outlasted the grace period.
     pub(crate) shutdown_result: Arc<SetOnce<usize>>,
@@ -99,15 +100,14 @@ pub(crate) struct Engine {
 
 /// A session in use.
 pub(crate) struct LiveSession {
-    /// Takes a slot of the window for each request, except for an enqueue.
+    /// The session, wrapped so that every request except an enqueue takes a slot in the window.
     pub(crate) session: Arc<dyn Session>,
     /// The same session, for callers that have taken a slot themselves.
     pub(crate) admitted: Arc<dyn Session>,
     pub(crate) window: Arc<Window>,
     pub(crate) beliefs: Arc<Beliefs>,
     pub(crate) register_views: PathCache<RegisterView>,
-    /// The [waiters](waiting_line) of each semaphore, by the order and the attempt of their
-    /// entries.
+    /// Each semaphore's [waiters](waiting_line), sorted by entry order and attempt id.
     waiting_lines: PathCache<Line<(u64, AttemptId)>>,
     pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
@@ -133,11 +133,11 @@ impl LiveSession {
 #[derive(Clone, Default)]
 pub(crate) struct CurrentSession {
     pub(crate) live: Option<Arc<LiveSession>>,
-    /// The error, if the last try to open a session failed.
+    /// The error, if the last attempt to open a session failed.
     pub(crate) error: Option<Arc<BackendError>>,
 }
 
-/// The reason why no session is available.
+/// Why no session is available.
 pub(crate) enum NoSession {
     /// Opening a session failed with a permanent error.
     Refused(Arc<BackendError>),
@@ -187,7 +187,7 @@ impl Engine {
         self.draining.run_until_cancelled(async { while sessions.changed().await.is_ok() {} }).await;
     }
 
-    /// Waits until the current session is lost. Returns at once if there is no session.
+    /// Waits until the current session is lost. Returns immediately if there is no session.
     pub(crate) async fn wait_session_lost(&self) {
         let liveness = self.current_session.borrow().live.as_ref().map(|live| live.liveness().clone());
         if let Some(liveness) = liveness {
@@ -195,7 +195,7 @@ impl Engine {
         }
     }
 
-    /// Returns the error if the last try to open a session failed.
+    /// Returns the error if the last attempt to open a session failed.
     pub(crate) fn connection_error(&self) -> Option<Arc<BackendError>> {
         self.current_session.borrow().error.clone()
     }

@@ -1,12 +1,12 @@
-//! The holds of a coordinator, through which the timer ends a hold without the hold's task.
+//! A list of a coordinator's holds, which lets the timer end a hold without involving its task.
 //!
 //! # Implementation
 //!
-//! 1. A hold's task adds the hold before the guard exists, and removes the hold when the task ends.
+//! 1. A hold's task adds it to the list before the guard exists, and removes it on exit.
 //! 2. **No hold misses the loss of its session.** The timer reads the list after the session is
-//!    lost, and a hold checks its session after it is added. So at least one of them sees the
+//!    lost, and a hold checks its session after being added, so at least one of them sees the
 //!    other.
-//! 3. The end of a hold wakes tasks and makes reports, so the list is not locked meanwhile.
+//! 3. Ending a hold wakes tasks and emits reports, which is why it is done with the list unlocked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl OpenHolds {
         self.0.lock().remove(&attempt);
     }
 
-    /// Ends each hold of a lost session.
+    /// Ends every hold whose session is lost.
     pub(crate) fn check_sessions(&self) {
         for hold in self.all() {
             hold.check_session();

@@ -1,21 +1,22 @@
-//! The entry of an attempt.
+//! The queue entry that belongs to an attempt.
 //!
 //! # Implementation
 //!
 //! 1. The acquisition task owns the [`QueueEntry`] and awaits one of its operations at a time.
 //!    [`crate::engine::acquisition`] describes cancellation.
-//! 2. A removed entry can reappear. An enqueue gets no reply, its retry succeeds, and another
-//!    client removes the entry. Then the first request arrives and creates a new entry for the same
-//!    attempt, at the end of the queue.
-//! 3. The new entry has a different order. So it is never granted ([`QueueEntry::evaluate`]) and
-//!    never counts as held (`GrantedEntry::adopt`). The owner must withdraw it.
+//! 2. A removed entry can reappear. Suppose that an enqueue gets no reply, its retry succeeds, and
+//!    another client removes the entry. If the first request arrives now, it creates a new entry
+//!    for the same attempt at the back of the queue.
+//! 3. Because the new entry has a different order, it is never granted ([`QueueEntry::evaluate`])
+//!    and never counts as held (`GrantedEntry::adopt`). The owner must withdraw it.
 //! 4. [`QueueEntry::withdraw`] continues without its caller. Its request is dropped in flight only
 //!    when the outcome no longer matters.
 //! 5. After the [`QueueEntry`] is dropped, any entry of its attempt is an orphan, which the
 //!    session's [reconciliation](crate::engine::reconciliation) removes.
-//! 6. A session can outlive its rights, and its entry would then block all contenders. So after a
-//!    TTL of denied withdrawals, the owner lets the session's deadline pass. Closing the session at
-//!    once would give its remaining locks away under running work.
+//! 6. A session can outlive its permissions, in which case its entry would block all contenders.
+//!    Once withdrawals have been denied for a whole TTL, the owner therefore lets the session's
+//!    deadline pass. Closing the session immediately would give away its other locks while they are
+//!    still in use.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -40,17 +41,19 @@ use crate::rules::{Decision, GrantRule};
 use crate::util::environment::{Backoff, RandomSource};
 use crate::util::sync::Mutex;
 
-/// The delay before a waiter starts to watch its own entry. An earlier removal blocks no contender,
-/// and is detected at the waiter's next read.
+/// How long a waiter delays watching its own entry. If the entry is removed before then, no
+/// contender is blocked, and the waiter notices on its next read.
 const WAITER_WATCH_DELAY: Duration = Duration::from_secs(1);
 
-/// The delay before a holder starts to watch its entry, so short holds need no watch.
+/// How long a holder delays watching its entry, which saves a watch if the lock is only held
+/// briefly.
 const HOLDER_WATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// The delay before the check of a grant, so short holds need no request.
+/// How long to wait before verifying a grant, which saves a request if the lock is only held
+/// briefly.
 const GRANT_CHECK_DELAY: Duration = Duration::from_millis(500);
 
-/// The entry of an attempt, which may not exist at the service yet.
+/// The entry of an attempt, which may not exist in the service yet.
 pub(crate) struct QueueEntry {
     pub(crate) live: Arc<LiveSession>,
     pub(crate) queue: Arc<dyn Queue>,
@@ -59,7 +62,7 @@ pub(crate) struct QueueEntry {
     pub(crate) mode: Mode,
     /// The order from the enqueue reply, or 0 before the reply.
     pub(crate) order: u64,
-    /// `Unknown` forever once an enqueue gets no reply.
+    /// Becomes `Unknown` permanently if an enqueue goes unanswered.
     enqueue_status: EnqueueStatus,
     ownership: Ownership,
     needs_only_predecessor: bool,
@@ -72,7 +75,7 @@ pub(crate) enum ReleaseOutcome {
     Done,
     /// The entry was already gone.
     Lost(LossReason),
-    /// No confirmation arrived. Has the service's last error, if any.
+    /// No confirmation arrived. Contains the service's last error, if any.
     Unknown(Option<Box<BackendError>>),
 }
 
@@ -159,17 +162,18 @@ impl QueueEntry {
         };
 
         if decision != Decision::Granted {
-            // The cache is from before a failover.
+            // The cache predates a failover.
             self.queue.reload().await;
         }
         Ok(decision)
     }
 
-    /// Applies the rule to the service's own listing, after a delay. Completes only if the entry
-    /// must still wait. The holder's watch reports a missing entry.
+    /// After a delay, lists the queue from the service and applies the rule again. The future only
+    /// completes if the entry should still be waiting. Detecting a missing entry is left to the
+    /// holder's watch.
     ///
-    /// A crash can bring a released entry back, until its session removes it or expires. So after a
-    /// reconnection, only a second listing a TTL later refutes the grant.
+    /// A crash can bring a released entry back until its session removes it or expires. After a
+    /// reconnection, it therefore takes a second listing, one TTL later, to refute the grant.
     pub(crate) fn wait_grant_refuted(
         &self,
         rule: &'static dyn GrantRule,
@@ -212,7 +216,7 @@ impl QueueEntry {
             outcome = self.wait_own_changed(self.scope()) => outcome?,
         };
 
-        // An entry that may have been recreated needs the read of `evaluate`.
+        // If the entry may have been recreated, `evaluate` has to read it again.
         Ok(if self.may_be_recreated() { WaitOutcome::ReadAgain } else { outcome })
     }
 
@@ -246,7 +250,8 @@ impl QueueEntry {
         }
     }
 
-    /// Reads the entry, and retries after transient errors. A wake-up may not be repeated soon.
+    /// Reads the entry, retrying after transient errors because we may not be woken again for a
+    /// while.
     async fn read_own_entry(&self) -> Result<Option<Entry>, BackendError> {
         let mut backoff = transient_backoff(&self.live.random_source);
         loop {
@@ -267,11 +272,11 @@ impl QueueEntry {
         self.order > 0 || self.enqueue_status == EnqueueStatus::Unknown
     }
 
-    /// Withdraws the entry, and sends an outcome to `reply`: at the latest when a try has failed
-    /// and the request timeout has passed.
+    /// Withdraws the entry and sends the outcome to `reply`. At the latest, it replies once a
+    /// request has failed and the request timeout has passed.
     ///
     /// Retries until the service confirms, the session is lost, or a shutdown abandons the entry.
-    /// In the last two cases, the entry ends with the session.
+    /// In the last two cases, the entry goes away with the session.
     pub(crate) async fn withdraw(&self, engine: &Engine, mut reply: Option<oneshot::Sender<ReleaseOutcome>>) {
         let mut answer = |outcome| {
             if let Some(reply) = reply.take() {
@@ -328,7 +333,7 @@ impl QueueEntry {
         loop {
             let error = match self.queue.withdraw(self.attempt, self.enqueue_status).await {
                 Ok(WithdrawOutcome::Removed) => return ReleaseOutcome::Done,
-                // The earlier request without a reply was applied.
+                // The earlier, unanswered request was applied.
                 Ok(WithdrawOutcome::NotFound) if may_be_applied => return ReleaseOutcome::Done,
                 Ok(WithdrawOutcome::NotFound) => return ReleaseOutcome::Lost(LossReason::EntryRemoved),
                 Err(error) => error,
@@ -348,7 +353,7 @@ impl QueueEntry {
     }
 }
 
-/// Reads the queue from the service, and retries after every error.
+/// Reads the queue from the service, retrying after any error.
 async fn list_with_retry(queue: &dyn Queue, backoff: &mut Backoff) -> Contenders {
     let contender =
         |entry: &Entry| Contender { attempt: entry.attempt, position: entry.order, mode: entry.mode };
@@ -361,11 +366,11 @@ async fn list_with_retry(queue: &dyn Queue, backoff: &mut Backoff) -> Contenders
     }
 }
 
-/// The denied requests of a withdrawal; see clause 6.
+/// Tracks how long the service has been denying a withdrawal; see clause 6.
 enum Denials {
     None,
     Since(Instant),
-    /// The denials have lasted for a TTL, so the session's deadline is left to pass.
+    /// Requests have been denied for a whole TTL, so we let the session's deadline pass.
     Lasting {
         _ignoring: IgnoredRenewals,
     },

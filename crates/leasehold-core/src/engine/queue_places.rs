@@ -1,34 +1,35 @@
-//! The bound on a coordinator's ungranted entries in the queue of a lock.
+//! Backpressure for locks: a limit on how many ungranted entries a coordinator has in each queue.
 //!
-//! An application may start a task per item. Thousands of entries would fill a ZooKeeper session,
-//! and lengthen each listing of the queue. So an acquisition needs one of [`PLACES_PER_QUEUE`]
-//! *places*, and further acquisitions wait in the process. Readers can also take
+//! An application may spawn one task per item, but thousands of entries would fill up a ZooKeeper
+//! session and make every listing of the queue longer. Each acquisition therefore needs one of
+//! [`PLACES_PER_QUEUE`] *places*, and the rest wait inside the process. Readers can also take
 //! [extra places](super::entry_budget), which are accounted for separately.
 //!
 //! # Implementation
 //!
-//! 1. **The acquisition's task owns its place.** It takes the place before its first entry, and
-//!    keeps it across attempts. It drops the place at the grant, or after its last withdrawal.
-//! 2. **A place grants nothing.** Only the rule grants, so a fault here cannot give two holders.
-//! 3. **A dropped place goes to the oldest local waiter**, through the channel of its [`Ticket`].
-//!    All waits run on the driver, so the waiter is polled. A dropped ticket leaves the waiters,
-//!    and drops a place in its channel. Nothing is sent or woken under the lock.
-//! 4. **The bound adds no deadlock.** A holder has no place. And each rule grants in queue order,
-//!    so an entry behind the waiting entries would wait for them too.
-//! 5. **A try needs no place**, because its entry never waits. Nor does an entry of a group or a
-//!    double barrier.
-//! 6. **A place is *blocked*** from the first wait of its entry for contenders, until the end of
-//!    this attempt. A blocked place tells the local waiters that the lock is busy, which decides
-//!    the result of their timeouts.
-//! 7. **The first blocked place wakes the local waiters**, each at most once. A waiter subscribes
-//!    before it reads the count, so it misses no such place.
-//! 8. **Strict order would starve callers with timeouts.** In a lasting backlog, the oldest waiter
-//!    has the least time left. So each entry would be withdrawn before it reaches the head of the
-//!    queue, and the process would get no grant at all. A place is *wasted* if the oldest waiter
-//!    gets it, and then ends without a grant. Once a backlog has wasted [`PLACES_PER_QUEUE`]
-//!    places, each further wasted place goes to the *newest* waiter.
-//! 9. **The oldest waiter does not starve either**, because the newest waiter always passes its
-//!    place on in order. The count starts afresh when the backlog ends.
+//! 1. **The acquisition's task owns its place.** It takes the place before creating its first
+//!    entry, keeps it across attempts, and drops it when the lock is granted or after its last
+//!    withdrawal.
+//! 2. **A place grants nothing.** Only the rule does, so a bug here can't produce two holders.
+//! 3. **A dropped place goes to the oldest local waiter**, through the channel in its [`Ticket`].
+//!    All waiters run on the driver, which ensures that they are polled. Dropping a ticket removes
+//!    the waiter and drops any place in its channel. Nothing is sent or woken under the lock.
+//! 4. **The limit can't introduce a deadlock.** Holders don't occupy a place, and since every rule
+//!    grants in queue order, a local waiter would have to wait for the queued entries anyway.
+//! 5. **A non-blocking attempt doesn't need a place**, because its entry never waits. Entries in
+//!    groups and double barriers don't need one either.
+//! 6. **A place is *blocked*** from when its entry first waits for contenders until that attempt
+//!    ends. A blocked place tells the local waiters that the lock is busy, which determines what
+//!    they return if they time out.
+//! 7. **The first blocked place wakes the local waiters**, each at most once. A waiter can't miss
+//!    it, because it subscribes before reading the count.
+//! 8. **Strict ordering would starve callers with timeouts.** In a sustained backlog, the oldest
+//!    waiter has the least time left, so every entry would be withdrawn before reaching the head of
+//!    the queue and the process would never get the lock. A place is *wasted* if it goes to the
+//!    oldest waiter and that waiter finishes without a grant. Once a backlog has wasted
+//!    [`PLACES_PER_QUEUE`] places, any more wasted places go to the *newest* waiter.
+//! 9. **The oldest waiter doesn't starve either**, because the newest waiter always passes its
+//!    place on in order. The count is reset when the backlog clears.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::util::sync::Mutex;
 
-/// The guide's page "Guarantees" states this number.
+/// This number is documented on the guide's "Guarantees" page.
 const PLACES_PER_QUEUE: usize = 128;
 
 /// A coordinator's places in a queue.
@@ -58,14 +59,14 @@ struct State {
     next_number: u64,
 }
 
-/// The right to have an ungranted entry in a queue, until dropped.
+/// A permit to have one ungranted entry in a queue, which is given up on drop.
 pub(crate) struct QueuePlace {
     places: Arc<QueuePlaces>,
     is_blocked: bool,
     is_wasted_if_dropped: bool,
 }
 
-/// A local waiter, until dropped.
+/// A local waiter's position in line, which is given up on drop.
 pub(crate) struct Ticket {
     places: Arc<QueuePlaces>,
     number: u64,
@@ -95,7 +96,7 @@ impl QueuePlaces {
         Admission::Waiting(Ticket { places, number, place })
     }
 
-    /// Waits until the entry of any place waits for contenders.
+    /// Waits until any of the places is blocked by other contenders.
     pub(crate) async fn wait_blocked(&self) {
         let first_blocked = self.first_blocked.notified();
         let blocked = self.state.lock().blocked;
@@ -118,7 +119,7 @@ impl QueuePlaces {
         };
         drop(state);
 
-        // If the waiter has just left, the place is dropped, and so passed on again.
+        // If the waiter has just left, the place is dropped, which passes it on again.
         let place = QueuePlace { places: self.clone(), is_blocked: false, is_wasted_if_dropped: is_in_order };
         let _ = waiter.send(place);
     }

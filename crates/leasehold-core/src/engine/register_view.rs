@@ -1,17 +1,20 @@
-//! The content of a register, shared by all waits of a session.
+//! A view of a register's content, shared by all waiters in a session.
 //!
 //! # Implementation
 //!
-//! 1. The waits take turns to *follow* the register: to wait for another version, read, and
-//!    publish. All waits run on the driver, so the follower is always polled.
+//! 1. The waiters take turns to *follow* the register, which means waiting for a new version,
+//!    reading it and publishing it. They all run on the driver, so the follower is always polled.
 //! 2. Only the follower reads, so the published content never goes back in time.
-//! 3. A caller that needs a fresh read takes a ticket. A read serves the tickets from before its
-//!    start. The end of a wait takes a ticket too, so the read is not lost with its follower.
-//! 4. An error or a drop ends only the follower's wait, and the next wait takes the turn. A read is
-//!    a task of the view, and passes to the next follower. Otherwise a series of waits that each
-//!    time out before the reply would start the read for ever.
-//! 5. The view ends with its last user. A stream [keeps](KeptView) the view between its waits. If
-//!    the register changes meanwhile, the next wait for another version ends at once.
+//! 3. A caller that needs a fresh read takes a ticket, and a read serves all tickets taken before
+//!    it started. The follower also takes a ticket when it wakes up, so that the read still happens
+//!    if it is dropped.
+//! 4. If the follower fails or is dropped, the other waiters are unaffected and the next one takes
+//!    over. A read runs in a task that belongs to the view and is inherited by the next follower.
+//!    Otherwise, a series of waiters that each time out before the reply would keep restarting it
+//!    forever.
+//! 5. The view is dropped with its last user. A stream [keeps](KeptView) the view alive while it
+//!    isn't waiting, and if the register changes during that time, the next call that waits for a
+//!    new version returns immediately.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,7 +30,7 @@ use crate::engine::LiveSession;
 use crate::engine::window::Lane;
 use crate::util::sync;
 
-/// The state that the waits for a register share.
+/// The state shared by a register's waiters.
 #[derive(Default)]
 pub(crate) struct RegisterView {
     /// Valid once a ticket has been served.
@@ -37,7 +40,7 @@ pub(crate) struct RegisterView {
     turn: Mutex<Option<PendingRead>>,
 }
 
-/// A read, and the last ticket from before its start.
+/// A read in progress, along with the last ticket issued before it started.
 struct PendingRead {
     ticket: u64,
     task: AbortOnDropHandle<Result<Option<VersionedValue>, BackendError>>,
@@ -87,7 +90,7 @@ impl RegisterView {
                 };
                 self.publish(reply?, served);
 
-                // The caller may be done, and then needs no watch.
+                // Let the caller run first. If it is done, we don't need a watch.
                 yield_now().await;
                 continue;
             }
@@ -105,17 +108,17 @@ impl RegisterView {
     }
 }
 
-/// The oldest content that a wait accepts as its first.
+/// How recent a waiter's first value must be.
 #[derive(Clone)]
 pub(crate) enum Freshness {
     /// The content from a read that starts after the call.
     NewRead,
-    /// For a stream that has `seen` a content: the latest content of the `view` that its earlier
-    /// wait has kept. A new read if that view belongs to another session, or may be outdated.
+    /// The latest content of the `view` that a stream kept, given what it has already `seen`. Falls
+    /// back to a new read if that view belongs to another session or may be outdated.
     Continued { view: KeptView, seen: Option<VersionedValue> },
 }
 
-/// The view of a stream's latest wait. Clones share it.
+/// The view that a stream last waited on, shared between clones.
 #[derive(Clone, Default)]
 pub(crate) struct KeptView(Arc<sync::Mutex<Option<Arc<RegisterView>>>>);
 
@@ -129,7 +132,7 @@ impl KeptView {
     }
 }
 
-/// A single wait's use of a [`RegisterView`].
+/// A single waiter's handle to a [`RegisterView`].
 pub(crate) struct RegisterReader<'a> {
     live: &'a LiveSession,
     path: &'a KeyPath,
@@ -160,7 +163,7 @@ impl<'a> RegisterReader<'a> {
         Ok(self.content.borrow_and_update().clone())
     }
 
-    /// Returns `false` if the view has an unseen content that no wait keeps up to date.
+    /// Returns `false` if the view has unseen content that no waiter is keeping up to date.
     fn can_continue(&self, seen: &Option<VersionedValue>) -> bool {
         let is_followed = self.view.content.receiver_count() > 1;
         is_followed || *self.content.borrow() == *seen

@@ -1,13 +1,14 @@
-//! The notice of a lost session, which reaches the application even if the driver is blocked.
+//! Notifies the application of a lost session, even if the driver is blocked.
 //!
 //! # Implementation
 //!
-//! 1. Each session has a task on the [timer](super::driver). The task enforces the deadline, and
-//!    ends with the session. After a loss, it publishes the loss and ends the session's holds.
-//! 2. The session manager publishes the loss too, before it opens the next session. A flag under
-//!    the status's lock picks the first of both. So a loss is reported once, and a late timer never
-//!    overwrites the status of a later session.
-//! 3. The timer ends the holds in any case, because the driver can block at any point.
+//! 1. Each session has a task on the [timer](super::driver), which enforces the deadline and exits
+//!    when the session ends. If the session is lost, the task publishes the loss and ends the
+//!    session's holds.
+//! 2. The session manager also publishes the loss before it opens the next session. A flag
+//!    protected by the status lock lets only the first of the two through, so the loss is reported
+//!    once and a late timer never overwrites the status of a newer session.
+//! 3. The timer ends the holds either way, because the driver can block at any point.
 //! 4. The task does not keep the status open, so a receiver sees when the coordinator is gone.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,7 @@ use crate::engine::open_holds::OpenHolds;
 use crate::observability::status::{SessionState, Status};
 use crate::observability::{self, AlertSink, Origin};
 
-/// The receivers of a session's loss.
+/// Everything that must be notified when a session is lost.
 pub(super) struct SessionEnd {
     session_id: String,
     liveness: Arc<LivenessCell>,
@@ -35,7 +36,7 @@ pub(super) struct SessionEnd {
 }
 
 impl SessionEnd {
-    /// Starts the timer's task for a session that the status shows.
+    /// Spawns the timer task for a session that has already been published in the status.
     pub(super) fn watch(engine: &Engine, session: &dyn Session) -> Arc<Self> {
         let end = Arc::new(Self {
             session_id: session.id(),
@@ -57,8 +58,8 @@ impl SessionEnd {
         self.holds.check_sessions();
     }
 
-    /// Shows the loss in the status, and reports it. Does nothing for the second caller, or during
-    /// a shutdown.
+    /// Records the loss in the status and reports it. Does nothing if called a second time or
+    /// during a shutdown.
     pub(super) fn publish(&self, reason: LossReason) {
         let Some(status) = self.status.upgrade() else { return };
         let loss = self.liveness.explain(reason);

@@ -7,18 +7,18 @@
 //!    local deadline, and [announces the loss](super::session_end) if this task does not run. After
 //!    a loss, the task opens a new session, retrying with backoff. Each session gets a task for its
 //!    [reconciliation](crate::engine::reconciliation).
-//! 3. A session that passed its local deadline may still exist at the service. The task closes it
-//!    immediately, and again between opening and publishing the next session. So no acquisition
-//!    waits behind an entry of this process's dead session.
-//! 4. The task ends:
+//! 3. A session that has passed its local deadline may still exist in the service. The task closes
+//!    it immediately, and again between opening and publishing the next session, so that no
+//!    acquisition waits behind an entry from this process's dead session.
+//! 4. The task exits:
 //!    - if the first session cannot be opened in time and `connect` is waiting on `first`;
 //!    - on a shutdown command, after draining and closing the session;
 //!    - when the last coordinator handle and guard are dropped, which closes the command channel.
 //!      This acts as a shutdown in which only withdrawals can be pending.
-//! 5. The task is dropped only with its runtime. Then `current_session` closes, so waiters see that
-//!    no session will follow. The drop also finishes the [shutdown](super::shutdown).
-//! 6. The process may exit after a failed `connect` or a shutdown. So the task first waits briefly
-//!    for the queued [reports](crate::observability#delivery).
+//! 5. The task is only dropped with its runtime. That closes `current_session`, which tells waiters
+//!    that there won't be another session, and also completes the [shutdown](super::shutdown).
+//! 6. Because the process may exit after a failed `connect` or a shutdown, the task first waits
+//!    briefly for the queued [reports](crate::observability#delivery).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,7 +85,7 @@ impl SessionManager {
     pub(crate) async fn run(mut self, mut first: Option<FirstSession>) {
         let _scanner = self.start_recovery_scanner();
         let mut backoff = self.backoff();
-        // A session that has passed its local deadline, and may still exist at the service.
+        // A session that has passed its local deadline, and may still exist in the service.
         let mut expired: Option<Arc<LiveSession>> = None;
 
         loop {
@@ -146,7 +146,7 @@ impl SessionManager {
         Some(AbortOnDropHandle::new(self.engine.driver.spawn(scanning)))
     }
 
-    /// Closes a coordinator that got no first session.
+    /// Closes a coordinator that couldn't open its first session.
     async fn fail_connect(&self, first: FirstSession, error: Arc<BackendError>) {
         self.close_recovery().await;
         self.engine.set_state(SessionState::Closed);
@@ -168,7 +168,7 @@ impl SessionManager {
     }
 
     fn publish_session(&self, live: &Arc<LiveSession>) -> Arc<SessionEnd> {
-        // The timer needs the status's lock, so no code of the backend runs under this lock.
+        // The timer needs the status lock, so backend code must not run under it.
         let id = live.session.id();
         let ttl = live.session.ttl();
 
@@ -196,7 +196,7 @@ impl SessionManager {
     fn follow_warnings(&self, session: &dyn Session) {
         let mut warnings = match session.warnings() {
             Some(warnings) => warnings,
-            // A closed channel without warnings.
+            // Use a closed channel that holds an empty list.
             None => watch::Sender::new(Vec::new()).subscribe(),
         };
         let engine = self.engine.clone();
@@ -252,7 +252,7 @@ impl SessionManager {
                     status.last_error = Some(loss.to_string());
                 }
             }),
-            // A further change is pending.
+            // Another change is pending.
             _ => {}
         }
     }
@@ -271,15 +271,15 @@ impl SessionManager {
         engine.begin_draining();
         engine.acquisitions.close();
 
-        // Without a command, no guard exists. Only withdrawals can be pending, and they end with
-        // the session at the latest.
+        // If there was no command, there are no guards left. Only withdrawals can be pending, and
+        // they can't outlast the session.
         let grace = match &command {
             Some(command) => command.grace,
             None => engine.request_timeout,
         };
         let is_in_time = timeout(grace, self.drain(live.as_deref())).await.is_ok();
 
-        // If the driver was blocked, the timer may have ended the holds under running work.
+        // If the driver was blocked, the timer may have ended holds that were still in use.
         let drained = is_in_time && !engine.abandon.is_cancelled();
         // Tasks started after a complete drain are rejected and do not count as unfinished.
         let left = if drained { 0 } else { engine.acquisitions.len() };
@@ -291,7 +291,8 @@ impl SessionManager {
             if drained || command.is_none() {
                 let _ = timeout(engine.request_timeout, live.session.close()).await;
             } else {
-                // Work may still run under a lock. Give the notified holder a TTL to stop.
+                // Work may still be running under a lock. The holder has been notified, so give it
+                // one TTL to stop.
                 engine.driver.spawn(async move {
                     sleep(live.session.ttl()).await;
                     live.session.close().await;
@@ -308,14 +309,15 @@ impl SessionManager {
         let _ = engine.shutdown_result.set(left);
     }
 
-    /// Deletes the lock file of a coordinator that has no entries any more.
+    /// Deletes the lock file once the coordinator has no entries left.
     async fn close_recovery(&self) {
         if let Some(recovery) = &self.engine.recovery {
             let _ = timeout(Duration::from_secs(1), recovery.close()).await;
         }
     }
 
-    /// Waits until all tracked tasks end. Shows the session meanwhile that the driver runs.
+    /// Waits for all tracked tasks to finish, while letting the session know that the driver is
+    /// running.
     async fn drain(&self, live: Option<&LiveSession>) {
         let acquisitions = &self.engine.acquisitions;
         match live {

@@ -1,14 +1,14 @@
-//! The start of a coordinator's shutdown, and its time limit.
+//! Starts a coordinator's shutdown and enforces its time limit.
 //!
 //! # Implementation
 //!
-//! 1. **The first caller starts the shutdown.** It asks the holders to stop, and starts a task on
-//!    the [timer](super::driver). So neither waits for the driver. The [session
-//!    manager](super::session_manager) then drains the holds, and closes the session.
-//! 2. **The first result counts**, and all callers wait for it. The manager sets the result at its
-//!    end, also if it is dropped with its runtime. Dropping a caller has no effect.
-//! 3. **The timer sets the result if the manager is late.** It first ends the remaining holds, and
-//!    cancels `abandon`. So a driver that runs again frees no lock under running work.
+//! 1. **The first caller starts the shutdown.** It asks the holders to stop and spawns a task on
+//!    the [timer](super::driver), so neither step depends on the driver. The [session
+//!    manager](super::session_manager) then drains the holds and closes the session.
+//! 2. **The first result wins**, and all callers wait for it. The manager sets the result when it
+//!    exits, even if it is dropped with its runtime. Dropping a caller has no effect.
+//! 3. **The timer sets the result if the manager is late.** It first ends the remaining holds and
+//!    cancels `abandon`, so that if the driver resumes, it won't free a lock that is still in use.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::observability::Delivery;
 use crate::observability::status::{SessionState, Status, set_state};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// Asks the holders to stop, and starts the time limit of the shutdown.
+/// Asks the holders to stop and starts the shutdown timer.
 pub(crate) fn begin(engine: &Engine, grace: Duration) {
     engine.begin_draining();
 

@@ -1,12 +1,12 @@
-//! The patience of endless loops: leaders, partitions, schedules, members and watchers.
+//! The retry policy for endless loops: leaders, partitions, schedules, members and watchers.
 //!
 //! # Implementation
 //!
-//! 1. Each loop owns a [`Stall`], and passes every failed request to it.
-//! 2. A coordinator that has had a session was configured correctly. So an operator can undo a
-//!    later refusal, and the loop pauses and tries again.
-//! 3. A refusal is reported at once, and a transient error after [`QUIET_TIME`]. The report is a
-//!    warning, and a count in the status. A success or a drop removes the count.
+//! 1. Each loop owns a [`Stall`] and passes every failed request to it.
+//! 2. If a coordinator has ever had a session, it was configured correctly. A later refusal is
+//!    therefore something that an operator can fix, so the loop backs off and tries again.
+//! 3. Refusals are reported immediately, and transient errors after [`QUIET_TIME`]. We log a
+//!    warning and count the loop in the status until it succeeds or is dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,18 +38,19 @@ impl Stall {
         Self { engine: engine.clone(), backoff, since: None, is_reported: false }
     }
 
-    /// Records a failure, and returns the pause before the next try.
+    /// Records a failure and returns the delay before the next attempt.
     ///
     /// # Errors
-    /// `error`, if it ends the loop.
+    /// Returns `error` if the loop must exit.
     pub(crate) fn pause_after(&mut self, error: Error) -> Result<Duration, Error> {
         use ErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
 
         let can_be_undone = match error.kind() {
             Unauthenticated | PermissionDenied | Untrusted | InvalidConfig | Unavailable => true,
-            // A loop that writes must be able to repeat its write.
+            // This requires every write made by a loop to be safe to repeat.
             ErrorKind::Indeterminate => true,
-            // Such as etcd's alarm `CORRUPT`, but not a value that the application cannot decode.
+            // This covers etcd's `CORRUPT` alarm, but not a value that the application can't
+            // decode.
             Corrupt => error.backend_kind().is_some(),
             ErrorKind::TooLarge => error.backend_kind() == Some(BackendErrorKind::SessionFull),
             _ => false,
@@ -64,12 +65,12 @@ impl Stall {
         Ok(self.next_pause())
     }
 
-    /// Returns the pause before the next try.
+    /// Returns the delay before the next attempt.
     pub(crate) fn next_pause(&mut self) -> Duration {
         self.backoff.next_delay()
     }
 
-    /// Records a failure that the caller retries in any case.
+    /// Records a failure that the caller will retry regardless.
     pub(crate) fn record(&mut self, error: &Error) {
         let is_transient = error.is_retryable() || error.kind() == ErrorKind::Indeterminate;
         let since = self.since.get_or_insert_with(Instant::now);
@@ -89,7 +90,7 @@ impl Stall {
         }
     }
 
-    /// Records a success. The pauses stay long, because the loop's next request may fail again.
+    /// Records a success. The backoff isn't reset, because the loop's next request may fail again.
     pub(crate) fn end(&mut self) {
         self.since = None;
         if self.is_reported {

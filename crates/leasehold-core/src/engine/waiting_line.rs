@@ -1,28 +1,32 @@
-//! The waiters of a session for a semaphore, of which only the earliest watches the queue.
+//! A session's waiters on a semaphore, of which only the earliest watches the queue.
 //!
-//! The rule grants entries in queue order. So while a waiter cannot be granted, no later waiter
-//! can. A change of the queue therefore wakes a single waiter per session, however many tasks wait.
+//! The rule grants entries in queue order, so as long as one waiter can't be granted, no later one
+//! can. This lets us avoid a thundering herd: a change to the queue wakes one waiter per session,
+//! however many tasks are waiting.
 //!
 //! # Implementation
 //!
 //! 1. **A waiter has a [`Place`] in the line while its [`wait`] runs.** The line is sorted like the
 //!    queue, by the order of the entries. Its earliest waiter is the *follower*.
-//! 2. **The follower applies the rule to each state of the observed view.** Its wait ends when the
-//!    rule grants its entry there, or finds no entry.
-//! 3. **Dropping a place wakes the new follower.** So the next waiter takes over, however a wait
-//!    ends: by a grant, an error, a timeout or a cancellation. All waits run on the driver, so the
-//!    follower is always polled.
-//! 4. **An earlier waiter may join later**, for example after a slow reply. It follows at once. The
-//!    former follower notices this at the next change, and waits for its turn again.
-//! 5. **The observed view only wakes.** It may lag, or rest on forged notifications. The waiter
-//!    then [reads the queue](crate::engine::acquisition) as after any wake-up, and this read
-//!    decides.
-//! 6. **Each waiter also watches its own entry**, in the same view, so at no cost to the service.
-//! 7. **A missed change is found by the [reconciliation](crate::engine::reconciliation)**, which
-//!    reloads the view and wakes the follower in each round.
-//! 8. **After an enqueue without a reply, the entry waits in a line of its own.** It may have been
-//!    [created again](crate::engine::queue_entry) at the end of the queue. As a follower, it would
-//!    then wait for the entries that wait for it.
+//! 2. **The follower applies the rule to each state of the observed view.** It stops waiting when
+//!    the rule grants its entry in that view or can't find it.
+//! 3. **Dropping a place wakes the new follower**, so the next waiter takes over whether the
+//!    previous one was granted, failed, timed out or was cancelled. Since all waiters run on the
+//!    driver, the follower is always polled.
+//! 4. **An earlier waiter may join later**, for example after a slow reply, and immediately becomes
+//!    the follower. The previous follower notices at the next change and goes back to waiting for
+//!    its turn.
+//! 5. **The observed view is only used for wake-ups**, because it may lag or be based on forged
+//!    notifications. As after any wake-up, the waiter then [reads the
+//!    queue](crate::engine::acquisition), and only that read can lead to a grant.
+//! 6. **Each waiter also watches its own entry.** It uses the same view, which costs the service
+//!    nothing.
+//! 7. **[Reconciliation](crate::engine::reconciliation) catches missed changes** by reloading the
+//!    view and waking the follower in each round.
+//! 8. **After an unanswered enqueue, the entry waits in a line of its own.** It may have been
+//!    [recreated](crate::engine::queue_entry) at the end of the queue. If it then became the shared
+//!    line's follower, it would deadlock with the waiters that are behind it in the line but ahead
+//!    of it in the queue.
 
 use std::sync::Arc;
 

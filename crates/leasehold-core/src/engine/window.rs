@@ -1,20 +1,24 @@
-//! The limit on a session's requests in flight.
+//! Backpressure for requests: a limit on how many a session has in flight.
 //!
-//! Without a limit, a burst waits in the network and at the service. The wait counts towards the
-//! request timeout, and each retry joins the same backlog. So excess requests wait here instead.
+//! Without a limit, a burst of requests would queue up in the network and in the service. That time
+//! counts towards the request timeout, and every retry would join the same backlog, so we make
+//! excess requests wait here instead.
 //!
 //! # Implementation
 //!
 //! 1. A request needs a [`Slot`] in its [`Lane`]. Each lane has `size` slots, so a burst in one
-//!    lane does not starve the others. Renewals, the reconciliation and waits need no slot.
-//! 2. The waiters of a lane pass a fair lock, and only the first waits for a slot. All waiters run
-//!    on the driver. A dropped waiter leaves nothing, and a dropped slot wakes the first waiter.
+//!    lane doesn't starve the others. Renewals, reconciliation and waiting for changes don't need a
+//!    slot.
+//! 2. The waiters in a lane queue on a fair lock, and only the first one waits for a slot. They all
+//!    run on the driver. Dropping a waiter leaves nothing behind, and dropping a slot wakes the
+//!    first waiter.
 //! 3. Each fast reply adds a slot, which doubles a busy window per round trip. A slow reply removes
 //!    a slot, but not below [`INITIAL_SIZE`], because the service may be slow without any backlog.
-//! 4. A timeout halves the window, once for all requests that were in flight together.
+//! 4. A timeout halves the window, but only once for any group of requests that were in flight
+//!    together.
 //! 5. An idle window returns to its initial size, because the service may be slower by now.
-//! 6. A waiter fails once its lane has had no reply for a request timeout. So a backlog only
-//!    delays a call, and an outage fails it after at most two timeouts.
+//! 6. A waiter fails once its lane has gone a whole request timeout without a reply. A backlog
+//!    therefore only delays a call, whereas an outage makes it fail after at most two timeouts.
 
 use std::time::Duration;
 
@@ -27,17 +31,17 @@ use crate::util::sync::Mutex;
 const MIN_SIZE: usize = 4;
 const INITIAL_SIZE: usize = 32;
 
-/// The time after which a window counts as idle, if no lane was half full.
+/// A window is considered idle once no lane has been half full for this long.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 
 /// The purpose of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Starts new work: an enqueue, a listing, or an access to a register.
+    /// Starts new work: an enqueue, a listing or a register operation.
     New,
     /// Continues an acquisition, a hold or a wait.
     Upkeep,
-    /// Reads an own entry. A holder learns of its removal by such a read.
+    /// Reads one of the session's own entries, which is how a holder learns that it was removed.
     OwnEntry,
     /// Withdraws an entry.
     Release,
@@ -47,7 +51,7 @@ const LANES: usize = 4;
 
 pub(crate) struct Window {
     request_timeout: Duration,
-    /// The latency below which a window above its initial size grows.
+    /// A window that is above its initial size only grows while the latency is below this.
     fast: Duration,
     initial_size: usize,
     max_size: usize,
@@ -64,7 +68,7 @@ struct LaneWaiters {
 struct State {
     size: usize,
     in_flight: [usize; LANES],
-    /// The last reply in each lane.
+    /// When each lane last received a reply.
     progress_at: [Instant; LANES],
     busy_at: Instant,
     halved_at: Option<Instant>,
@@ -84,8 +88,8 @@ impl Window {
 
         Self {
             request_timeout,
-            // The latency can double once more. A renewal may share the connection, and should get
-            // its reply within a sixth of the TTL.
+            // Leave room for the latency to double once more. A renewal may share the connection
+            // and should still get its reply within a sixth of the TTL.
             fast: (request_timeout / 8).min(ttl / 24),
             initial_size: size,
             max_size,
@@ -161,7 +165,7 @@ impl Window {
     }
 }
 
-/// The permission to have a request in flight.
+/// A permit to have one request in flight.
 pub(crate) struct Slot<'a> {
     window: &'a Window,
     lane: Lane,
@@ -180,7 +184,8 @@ enum Outcome {
 }
 
 impl Slot<'_> {
-    /// Declares that a cache may answer, so that a fast reply says nothing about the service.
+    /// Marks the request as possibly served from a cache, in which case a fast reply says nothing
+    /// about the service.
     pub(crate) fn maybe_cached(mut self) -> Self {
         self.is_sample = false;
         self
@@ -266,9 +271,9 @@ mod tests {
         Window::new(TIMEOUT, TIMEOUT * 3, 1024)
     }
 
-    /// Sends requests to a service that needs `cost` for each in turn, and answers `latency` later.
-    /// It also serves abandoned requests. Returns the numbers of requests and of the most in
-    /// flight.
+    /// Sends requests to a service that handles them one at a time, taking `cost` for each and
+    /// replying `latency` later. It serves abandoned requests too. Returns the total number of
+    /// requests and the peak number in flight.
     async fn burst(window: &Window, count: usize, cost: Duration, latency: Duration) -> (usize, usize) {
         let free_at = Cell::new(Instant::now());
         let sent = Cell::new(0);

@@ -5,25 +5,30 @@ use std::str::FromStr;
 
 use crate::contract::fencing_token::FencingToken;
 
-/// The state with which a protected resource accepts or rejects fencing tokens.
+/// The state that a protected resource keeps in order to reject stale fencing tokens.
 ///
-/// A fence has two *marks*: the highest accepted exclusive token and the highest accepted shared
-/// token.
+/// Store a `Fence` next to your data and check every request against it. The fence remembers the
+/// highest exclusive token and the highest shared token it has accepted. These two values are
+/// called its *marks*.
 ///
-/// - The token of an exclusive hold (mutex, writer, leader) is rejected if lower than either mark.
-/// - The token of a shared hold (reader) is rejected if lower than the exclusive mark. Readers do
-///   not exclude each other.
+/// - A token from an exclusive holder (a mutex holder, writer or leader) is rejected if it is lower
+///   than either mark.
+/// - A token from a shared holder (a reader) is only rejected if it is lower than the exclusive
+///   mark, because readers don't exclude each other.
 ///
-/// An accepted token raises its mark. A rejected token changes nothing. Choose the check by how the
-/// lock is *held*, not by the kind of access: a writer checks [exclusively](Fence::check_exclusive)
-/// even for a read. A downgraded hold keeps its token and checks as [shared](Fence::check_shared).
+/// Accepting a token raises the corresponding mark, while rejecting one leaves the fence unchanged.
+/// Which check to use depends on how the lock is *held*, not on the kind of access: a writer uses
+/// the [exclusive check](Fence::check_exclusive) even when it is only reading. A writer that
+/// downgrades to a read lock keeps its token but switches to the [shared
+/// check](Fence::check_shared).
 ///
-/// The resource must store the fence as durably as its data, and update both atomically before
-/// replying. This also applies to a read that raises a mark. The [module](crate::fencing)
-/// documentation covers databases, object stores and the limits of a fence.
+/// The resource must store the fence as durably as its data, and update both atomically before it
+/// replies to a request. This applies even to reads, because a read can raise a mark. See the
+/// [module documentation](crate::fencing) for how to do this in a database or object store, and for
+/// the limits of fencing.
 ///
-/// The text and byte forms have a fixed width. Marks never decrease, so a later state sorts after
-/// an earlier state in both forms.
+/// You can store a fence as text or as bytes. Both encodings have a fixed width. Because marks
+/// never decrease, a newer version of a fence sorts after an older one in either encoding.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -50,10 +55,10 @@ pub struct Fence {
 const LOWEST: FencingToken = FencingToken::new(0, 0, 0);
 
 impl Fence {
-    /// The length of the text: two tokens and a hyphen.
+    /// The length of a fence's text form, which is two tokens joined by a hyphen.
     pub const TEXT_LEN: usize = 65;
 
-    /// Creates a fence that accepts any first token.
+    /// Creates an empty fence, which accepts whichever token it sees first.
     ///
     /// Do not use this to replace a missing or unreadable fence: stale tokens would be accepted
     /// again.
@@ -61,35 +66,36 @@ impl Fence {
         Self { exclusive: LOWEST, shared: LOWEST }
     }
 
-    /// Checks an access under an exclusive hold, and raises the exclusive mark.
+    /// Checks an exclusive holder's token and raises the exclusive mark.
     ///
     /// # Errors
-    /// [`StaleToken`] if a higher token, exclusive or shared, was accepted before.
+    /// Returns [`StaleToken`] if the fence has already accepted a higher token, whether exclusive
+    /// or shared.
     pub fn check_exclusive(&mut self, token: FencingToken) -> Result<(), StaleToken> {
         admit(token, self.exclusive.max(self.shared))?;
         self.exclusive = token;
         Ok(())
     }
 
-    /// Checks an access under a shared hold, and raises the shared mark.
+    /// Checks a shared holder's token and raises the shared mark.
     ///
     /// # Errors
-    /// [`StaleToken`] if a higher exclusive token was accepted before.
+    /// Returns [`StaleToken`] if the fence has already accepted a higher exclusive token.
     pub fn check_shared(&mut self, token: FencingToken) -> Result<(), StaleToken> {
         admit(token, self.exclusive)?;
         self.shared = self.shared.max(token);
         Ok(())
     }
 
-    /// Moves the fence from an old lock to a new lock. The caller must hold both exclusively.
+    /// Moves the fence from an old lock to a new one, both of which you must hold exclusively.
     ///
-    /// Checks `from`, the old lock's token, and raises the exclusive mark to `to`, the new lock's
-    /// token. The new lock must have a higher epoch, so all tokens of the old lock are rejected
-    /// afterwards.
+    /// This checks the old lock's token, `from`, and then raises the exclusive mark to the new
+    /// lock's token, `to`. The new lock must have a higher epoch, so that all of the old lock's
+    /// tokens are rejected from then on.
     ///
     /// # Errors
-    /// [`StaleToken`] if a token higher than `from` or `to` was accepted before. The fence is then
-    /// unchanged.
+    /// Returns [`StaleToken`] if either `from` or `to` is lower than a token that the fence has
+    /// already accepted. The fence is then left unchanged.
     pub fn hand_over(&mut self, from: FencingToken, to: FencingToken) -> Result<(), StaleToken> {
         admit(from, self.exclusive.max(self.shared))?;
         self.check_exclusive(to)
@@ -140,7 +146,7 @@ impl fmt::Display for Fence {
     }
 }
 
-/// The error for text or bytes that are not a valid [`Fence`].
+/// The error returned when text or bytes cannot be parsed as a [`Fence`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid fence: expected two hyphen-separated tokens of 32 lower-case hexadecimal digits, or 32 bytes"
@@ -157,7 +163,7 @@ impl FromStr for Fence {
     }
 }
 
-/// Decodes a slice, for example from a column or a file.
+/// Decodes a fence from a byte slice, such as one read from a database column or a file.
 impl TryFrom<&[u8]> for Fence {
     type Error = ParseFenceError;
 
@@ -166,30 +172,31 @@ impl TryFrom<&[u8]> for Fence {
     }
 }
 
-/// The error for a rejected access. The resource has seen a higher token, so the lock was lost and
-/// granted to another holder.
+/// The error returned when a resource rejects an access because it has seen a higher token.
 ///
-/// The token will never be accepted again. Stop, or acquire the lock again and start with a read.
+/// This means that you have lost the lock and it has been granted to someone else. Your token will
+/// never be accepted again. You can either give up or acquire the lock again. If you reacquire it,
+/// reread the data before you continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("stale fencing token: {token} is lower than {highest}, which the resource has seen")]
 pub struct StaleToken {
-    /// The token of the access.
+    /// The token that was rejected.
     pub token: FencingToken,
     /// The highest conflicting token accepted by the resource.
     pub highest: FencingToken,
 }
 
 impl StaleToken {
-    /// The SQLSTATE with which the [fence in PostgreSQL](crate::fencing#in-postgresql) rejects a
-    /// stale token.
+    /// The SQLSTATE that the [PostgreSQL fence](crate::fencing#in-postgresql) raises for a stale
+    /// token.
     pub const SQLSTATE: &'static str = "LH001";
 
-    /// Converts an error of the [fence in PostgreSQL](crate::fencing#in-postgresql). Returns `None`
-    /// unless the error reports a stale token.
+    /// Converts an error from the [PostgreSQL fence](crate::fencing#in-postgresql) into a
+    /// `StaleToken`, or returns `None` if the error is about something else.
     ///
-    /// Every driver provides the two arguments. With `tokio-postgres`, pass `code().code()` and
-    /// `message()` of the `DbError`. With `sqlx`, pass `code()` and `message()` of the
-    /// `DatabaseError`.
+    /// This works with any database driver. With `tokio-postgres`, pass the `DbError`'s
+    /// `code().code()` and `message()`. With `sqlx`, pass the `DatabaseError`'s `code()` and
+    /// `message()`.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;

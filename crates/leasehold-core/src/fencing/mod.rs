@@ -1,20 +1,23 @@
 //! Fencing: rejecting requests from a holder that has lost its lock.
 //!
-//! A process can be paused right after checking its lock, and write when it resumes. No lease-based
-//! lock can prevent this; only the resource can reject the write. Every grant therefore has a
-//! [`FencingToken`](crate::FencingToken), higher than the tokens of all earlier grants of the same
-//! name. The holder sends the token with each request. The resource stores the highest token seen
-//! (the *mark*) and rejects lower tokens.
+//! A process can be paused just after checking its lock, and then go ahead with a write long after
+//! the lock has expired. No lease-based lock can prevent this; only the resource itself can reject
+//! the write. That is why each time you acquire a lock you get a
+//! [`FencingToken`](crate::FencingToken), which is higher than all earlier tokens for the same lock
+//! name. The holder sends its token with each request, and the resource remembers the highest token
+//! it has seen (the *mark*) and rejects anything lower.
 //!
-//! [`Fence`] implements this check. [`FencedRegister`] is an in-memory value protected by a fence.
-//! The sections below cover databases, object stores and HTTP services. For data in the lock's own
-//! etcd or ZooKeeper, see [`EtcdCondition`] and [`ZooKeeperCondition`].
+//! [`Fence`] implements this check, and [`FencedRegister`] uses it to protect an in-memory value.
+//! The sections below show how to fence a database, an object store or an HTTP service. If your
+//! data lives in the same etcd or ZooKeeper cluster as the lock, see [`EtcdCondition`] and
+//! [`ZooKeeperCondition`].
 //!
 //! # From first touch
 //!
-//! A resource cannot reject the old token before the new holder's first access (its *first touch*).
-//! So **every** access must carry the token, and a read must raise the mark like a write. If only
-//! writes carry tokens, an update can still be lost:
+//! A resource doesn't know that the previous holder's token is stale until it receives a request
+//! from the new holder. That request is called the *first touch*. For this reason, **every** access
+//! must carry the token, and reads must raise the mark just as writes do. If only writes carry
+//! tokens, you can still lose an update:
 //!
 //! | | old holder, token 1 | new holder, token 2 | mark, reads unchecked | mark, reads checked |
 //! |---|---|---|---|---|
@@ -23,16 +26,18 @@
 //! | 3 | resumes, writes 11 | | 1: accepted | 2: **rejected** |
 //! | 4 | | writes 11 | 2: an increment is lost | 2 |
 //!
-//! The old holder's writes *before* the first touch are accepted. They are harmless, because the
-//! new holder sees them. A holder must touch every resource before relying on it.
+//! Any writes that the old holder makes *before* the first touch are accepted, but they are
+//! harmless because the new holder sees them. A new holder must therefore access each resource with
+//! its token before relying on that resource's state.
 //!
-//! A fence orders the accesses to a *single* resource under a *single* lock, and is only as durable
-//! as its storage. The page `leasehold::guide::fencing` lists the common mistakes.
+//! A fence orders accesses to a *single* resource under a *single* lock, and it is only as durable
+//! as its storage. See `leasehold::guide::fencing` for a list of common mistakes.
 //!
 //! # Shared holders
 //!
-//! Readers hold a read-write lock concurrently, so the resource needs two marks. A single mark
-//! would reject the valid reader 5 after an access by reader 6. See [`Fence`].
+//! Because several readers can hold a read-write lock at once, the resource needs two marks. With
+//! only one mark, an access by the reader with token 6 would shut out the reader with token 5,
+//! which still holds the lock. See [`Fence`] for the rules.
 //!
 #![doc = include_str!("links.txt")]
 #![doc = include_str!("postgres.md")]

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. A single mutex protects value and fence, and is held across the check and the access. So
-//!    accesses take effect in the order of their checks, and marks only rise.
+//! 1. A single mutex protects both the value and the fence. Because it is held across the check and
+//!    the access, accesses take effect in the order they were checked, and the marks only rise.
 //! 2. Nothing is awaited under the mutex.
 //! 3. A panic in the caller's closure leaves the mutex usable. The mark is already raised, which is
 //!    safe.
@@ -14,21 +14,24 @@ use crate::contract::fencing_token::FencingToken;
 use crate::fencing::{Fence, StaleToken};
 use crate::util::sync::Mutex;
 
-/// An in-memory value that requires a fencing token for every access. Embed it in the application
-/// that owns the data.
+/// An in-memory value that requires a fencing token for every access.
 ///
-/// Each access is atomic with its check by a [`Fence`]. Across all threads, a holder is never
-/// accepted after a later, conflicting holder. A rejected access changes nothing.
+/// If your application serves data to clients, this type lets it turn away any client that has lost
+/// its lock. Each access is checked against a [`Fence`] and applied in one atomic step. Once the
+/// register has accepted one holder's token, it rejects conflicting accesses by earlier holders,
+/// whichever thread they call from. A rejected access has no effect.
 ///
-/// Limits:
+/// There are a few limits to keep in mind:
 ///
-/// - Nothing is durable. A new process starts with an empty fence, and accepts a stale holder until
-///   the next holder's first access. If you persist the data, persist the [`Fence`] too.
-/// - Deleting the register, or its stored fence, gives up the marks. A new register accepts a stale
-///   holder in the same way. To remove only the data, write an empty value.
-/// - As with any fence, a stale holder is accepted until the new holder's [first
-///   touch](crate::fencing#from-first-touch).
-/// - A read and a later write are separate accesses. Only the distributed lock makes them a unit.
+/// - Nothing is persisted. After a restart the fence is empty, and the register accepts a stale
+///   token until it sees a newer one. If you persist the data, persist the [`Fence`] too.
+/// - Deleting the register or its stored fence erases the record of which tokens it has seen. A
+///   register that you create in its place will accept a stale token. To remove only the data,
+///   write an empty value.
+/// - As with any fence, a stale holder is accepted until the new holder [first accesses the
+///   register](crate::fencing#from-first-touch).
+/// - A read and a subsequent write are separate accesses, and only the distributed lock keeps
+///   other clients from changing the value between them.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -61,10 +64,10 @@ impl<T> FencedRegister<T> {
         Self { inner: Mutex::new(FencedValue { fence: Fence::new(), value }) }
     }
 
-    /// Returns a copy of the value, under an exclusive hold.
+    /// Returns a copy of the value. Use this method for an exclusive holder.
     ///
     /// # Errors
-    /// [`StaleToken`]
+    /// Returns [`StaleToken`] if a later holder has accessed the register.
     pub fn read(&self, token: FencingToken) -> Result<T, StaleToken>
     where
         T: Clone,
@@ -72,10 +75,10 @@ impl<T> FencedRegister<T> {
         self.update(token, |value| value.clone())
     }
 
-    /// Returns a copy of the value, under a shared hold.
+    /// Returns a copy of the value. Use this method for a shared holder.
     ///
     /// # Errors
-    /// [`StaleToken`] if a later exclusive holder has accessed the register.
+    /// Returns [`StaleToken`] if a later exclusive holder has accessed the register.
     pub fn read_shared(&self, token: FencingToken) -> Result<T, StaleToken>
     where
         T: Clone,
@@ -85,32 +88,37 @@ impl<T> FencedRegister<T> {
         Ok(inner.value.clone())
     }
 
-    /// Replaces the value, under an exclusive hold.
+    /// Replaces the value on behalf of an exclusive holder.
     ///
     /// # Errors
-    /// [`StaleToken`]. The value is then unchanged.
+    /// Returns [`StaleToken`] and leaves the value unchanged if a later holder has accessed the
+    /// register.
     pub fn write(&self, token: FencingToken, value: T) -> Result<(), StaleToken> {
         self.update(token, |old| *old = value)
     }
 
-    /// Changes the value in place, under an exclusive hold, and returns the result of `change`.
+    /// Modifies the value in place on behalf of an exclusive holder, returning the result of
+    /// `change`.
     ///
-    /// Concurrent accesses block their threads, so `change` should be short and must not use the
-    /// register. If `change` panics, its partial changes remain.
+    /// While `change` runs, any other thread that accesses the register is blocked. Keep the
+    /// closure short, and never use the register from inside it. If `change` panics, any
+    /// modifications it has already made are kept.
     ///
     /// # Errors
-    /// [`StaleToken`]; then `change` is not called.
+    /// Returns [`StaleToken`] without calling `change` if a later holder has accessed the register.
     pub fn update<R>(&self, token: FencingToken, change: impl FnOnce(&mut T) -> R) -> Result<R, StaleToken> {
         let mut inner = self.inner.lock();
         inner.fence.check_exclusive(token)?;
         Ok(change(&mut inner.value))
     }
 
-    /// Moves the fence to a new lock, under an exclusive hold of both locks. See
-    /// [`Fence::hand_over`].
+    /// Moves the fence to a new lock.
+    ///
+    /// You must hold both the old lock and the new one exclusively. See [`Fence::hand_over`] for
+    /// details.
     ///
     /// # Errors
-    /// [`StaleToken`]; then nothing is changed.
+    /// Returns [`StaleToken`] and leaves the fence unchanged if either token is stale.
     pub fn hand_over(&self, from: FencingToken, to: FencingToken) -> Result<(), StaleToken> {
         self.inner.lock().fence.hand_over(from, to)
     }
@@ -120,7 +128,7 @@ impl<T> FencedRegister<T> {
         self.inner.lock().fence
     }
 
-    /// Consumes the register and returns the value. Needs no token.
+    /// Consumes the register and returns its value, without requiring a token.
     pub fn into_inner(self) -> T {
         self.inner.into_inner().value
     }
@@ -150,7 +158,7 @@ mod tests {
         const HOLDERS: u64 = 8;
         const ROUNDS: usize = 2000;
 
-        // The holders of the accepted updates, in order.
+        // Records which holder made each accepted update, in order.
         let register = FencedRegister::new(Vec::new());
         let start = Barrier::new(HOLDERS as usize);
 

@@ -16,24 +16,26 @@ use crate::contract::loss::Loss;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Alert {
-    /// A lock is still held after the [threshold](Alerts::held_longer_than). Raised once per hold.
+    /// A lock has been held for longer than the [threshold](Alerts::held_longer_than). This alert
+    /// is raised at most once each time the lock is acquired.
     #[non_exhaustive]
     HeldLong {
         /// The lock name.
         name: Arc<str>,
         /// The backend name.
         backend: &'static str,
-        /// The hold's fencing token.
+        /// The holder's fencing token.
         fencing_token: FencingToken,
-        /// The time since the grant.
+        /// How long the lock has been held.
         held: Duration,
     },
-    /// The service is not replying. All locks are lost unless it replies within `remaining`.
+    /// The service is not responding, and all locks will be lost unless it responds within
+    /// `remaining`.
     #[non_exhaustive]
     SessionSuspect {
         /// The backend name.
         backend: &'static str,
-        /// The time until the local deadline.
+        /// The time left before this process considers the session and its locks lost.
         remaining: Duration,
     },
     /// The session has ended, and all its locks are lost.
@@ -41,11 +43,12 @@ pub enum Alert {
     SessionLost {
         /// The backend name.
         backend: &'static str,
-        /// The loss, with its cause.
+        /// Why the session was lost.
         loss: Loss,
     },
-    /// The session has no room for all items of a [`Partition`](crate::group::Partition) member,
-    /// which leaves the rest to other members. Raised when the first item is refused.
+    /// A [`Partition`](crate::group::Partition) member has been assigned more items than its
+    /// session has room for, and is leaving the excess to other members. This alert is raised when
+    /// the first item doesn't fit.
     #[non_exhaustive]
     PartitionFull {
         /// The name of the group.
@@ -53,19 +56,20 @@ pub enum Alert {
         /// The backend name.
         backend: &'static str,
     },
-    /// No member of a [`Partition`](crate::group::Partition) has claimed some items of this
-    /// member's list for 15 s. Not raised again until all items are claimed.
+    /// Some of the items in this [`Partition`](crate::group::Partition) member's list have gone
+    /// 15 s without being claimed by any member. This alert is not raised again until all items
+    /// have been claimed.
     #[non_exhaustive]
     ItemsUnclaimed {
         /// The name of the group.
         name: Arc<str>,
         /// The backend name.
         backend: &'static str,
-        /// The number of these items.
+        /// The number of unclaimed items.
         count: usize,
     },
-    /// This member of a [`Partition`](crate::group::Partition) offers its items to the other
-    /// members, because most items have failed three times in a row.
+    /// This [`Partition`](crate::group::Partition) member is offering its items to the other
+    /// members because most of the items have failed three times in a row.
     #[non_exhaustive]
     ItemsOffered {
         /// The name of the group.
@@ -73,8 +77,8 @@ pub enum Alert {
         /// The backend name.
         backend: &'static str,
     },
-    /// An occurrence of a [`Schedule`](crate::Schedule) has begun, has not succeeded, and gets no
-    /// further attempt.
+    /// An occurrence of a [`Schedule`](crate::Schedule) started but did not succeed, and will not
+    /// be retried.
     #[non_exhaustive]
     OccurrenceFailed {
         /// The name of the job.
@@ -84,8 +88,8 @@ pub enum Alert {
         /// The due time of the occurrence.
         due: SystemTime,
     },
-    /// A run of a [`Schedule`](crate::Schedule) has not started a minute after its time, for
-    /// example because the previous run hangs.
+    /// A run of a [`Schedule`](crate::Schedule) still hasn't started a minute after it was due, for
+    /// example because the previous run is hanging.
     #[non_exhaustive]
     ScheduleLate {
         /// The name of the job.
@@ -95,8 +99,8 @@ pub enum Alert {
         /// The time at which the run should have started.
         due: SystemTime,
     },
-    /// The leader of a [`Schedule`](crate::Schedule) has a different timetable than this replica.
-    /// This is normal during a deploy that changes the timetable.
+    /// The leader of a [`Schedule`](crate::Schedule) is using a timetable that differs from this
+    /// replica's. This is normal while you are rolling out a timetable change.
     #[non_exhaustive]
     TimetableNotInForce {
         /// The name of the job.
@@ -108,8 +112,8 @@ pub enum Alert {
         /// The leader's timetable, as text.
         in_force: String,
     },
-    /// The stored state of a [`Schedule`](crate::Schedule) is gone, with any pause and any due run.
-    /// The job starts afresh.
+    /// The stored state of a [`Schedule`](crate::Schedule) has been lost. The job starts afresh,
+    /// with no record of whether it was paused or had a run due.
     #[non_exhaustive]
     ScheduleStateLost {
         /// The name of the job.
@@ -162,8 +166,10 @@ impl fmt::Display for Alert {
     }
 }
 
-/// The alert hook and its options, for
-/// [`CoordinatorBuilder::alerts`](crate::CoordinatorBuilder::alerts).
+/// A hook that is called when something needs an operator's attention.
+///
+/// Install it with [`CoordinatorBuilder::alerts`](crate::CoordinatorBuilder::alerts) to forward
+/// each [`Alert`] to your logs or your paging system.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -174,7 +180,8 @@ impl fmt::Display for Alert {
 ///     .held_longer_than(Duration::from_secs(600));
 /// ```
 ///
-/// To *end* a long hold, set a [maximum hold time](crate::Mutex::max_hold) instead.
+/// The alert in this example tells you that a lock has been held for a long time, but doesn't
+/// release it. To enforce a limit, set a [maximum hold time](crate::Mutex::max_hold) instead.
 #[derive(Clone)]
 pub struct Alerts {
     hook: Arc<dyn Fn(Alert) + Send + Sync>,
@@ -182,18 +189,24 @@ pub struct Alerts {
 }
 
 impl Alerts {
-    /// Sends the alerts to `hook`. [`held_longer_than`](Alerts::held_longer_than) adds alerts
-    /// for long holds.
+    /// Creates a configuration that passes each alert to `hook`.
     ///
-    /// The hooks of all coordinators run on a single thread, in the order of the alerts. A blocked
-    /// hook delays later alerts, but no lock. A panic has no effect. With a current-thread
-    /// [runtime](crate::CoordinatorBuilder::runtime), the hook runs on the blocking pool of this
-    /// runtime instead, and calls may overlap. Only the alert of a lost session can use either.
+    /// Use [`held_longer_than`](Alerts::held_longer_than) if you also want alerts for locks that
+    /// are held too long.
+    ///
+    /// The hooks of all coordinators share a single thread and are called in the order in which the
+    /// alerts were raised. If a hook blocks, later alerts are delayed, but locking is not affected.
+    /// A panic in a hook is ignored.
+    ///
+    /// If you configure a current-thread [runtime](crate::CoordinatorBuilder::runtime), the hook
+    /// runs on that runtime's blocking pool instead, and calls may overlap. The one exception is
+    /// the alert for a lost session, which may be delivered either on the blocking pool or on the
+    /// shared thread.
     pub fn new(hook: impl Fn(Alert) + Send + Sync + 'static) -> Self {
         Self { hook: Arc::new(hook), held_longer_than: None }
     }
 
-    /// Raises an alert for each hold that lasts longer than `time`.
+    /// Raises an alert whenever a lock is held for longer than `time`.
     #[must_use]
     pub fn held_longer_than(mut self, time: Duration) -> Self {
         self.held_longer_than = Some(time);
@@ -211,7 +224,7 @@ impl fmt::Debug for Alerts {
     }
 }
 
-/// The sender of alerts to the application's optional hook.
+/// Sends alerts to the application's hook, if it has one.
 pub(crate) struct AlertSink {
     pub(crate) alerts: Option<Alerts>,
     pub(crate) delivery: Delivery,
@@ -224,7 +237,8 @@ impl AlertSink {
 
         let hook = alerts.hook.clone();
         match self.delivery.on_this_thread() {
-            // Not the driver's blocking pool: reconnecting needs this pool to resolve host names.
+            // Avoid the driver's blocking pool, which is needed to resolve host names when
+            // reconnecting.
             Delivery::Queued => ALERTS.push(move || hook(alert)),
             Delivery::InPlace => drop(self.runtime.spawn_blocking(move || hook(alert))),
         }

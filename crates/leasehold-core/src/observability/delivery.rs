@@ -1,4 +1,4 @@
-//! The choice between calling the application's code in place and queuing the call.
+//! Decides whether to call application code directly or through a queue.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::report_queue::{ReportQueue, contain_panic, wait_delivered};
 
-/// The longest wait for queued reports, when the process may be about to exit.
+/// How long to wait for queued reports when the process may be about to exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
@@ -23,21 +23,21 @@ pub(super) fn is_library_thread() -> bool {
     IS_LIBRARY_THREAD.get()
 }
 
-/// The way in which a coordinator's reports reach the application.
+/// How a coordinator's reports reach the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// Through a [`ReportQueue`].
     Queued,
-    /// By a direct call. For coordinators on an application's current-thread runtime, because
-    /// tests need thread-local subscribers and a deterministic order.
+    /// Through a direct call. This is used for coordinators on an application's current-thread
+    /// runtime, because tests need thread-local subscribers and a deterministic order.
     InPlace,
 }
 
 impl Delivery {
-    /// Returns the delivery for a coordinator on an application's runtime.
+    /// Returns the delivery method for a coordinator on an application's runtime.
     ///
-    /// A report in place can block the task of a hold. This is only safe if the renewals stop too,
-    /// so that the deadline ends the hold. With several threads, they would go on.
+    /// Running a report in place can block a hold's task. That is only safe if renewals stop too,
+    /// so that the hold expires at the deadline. On a multi-threaded runtime they would continue.
     pub(crate) fn for_custom_runtime(runtime: &Handle) -> Self {
         match runtime.runtime_flavor() {
             RuntimeFlavor::CurrentThread => Self::InPlace,
@@ -45,8 +45,9 @@ impl Delivery {
         }
     }
 
-    /// Returns the delivery for the calling thread. A recipe over several coordinators can use any
-    /// of them on the library's own driver, and the timer thread serves all coordinators.
+    /// Returns the delivery method for the calling thread. The thread matters because a recipe that
+    /// spans several coordinators can use any of them on the library's own driver, and the timer
+    /// thread serves all coordinators.
     pub(super) fn on_this_thread(self) -> Self {
         if is_library_thread() { Self::Queued } else { self }
     }
@@ -68,7 +69,7 @@ impl Delivery {
         }
     }
 
-    /// Waits until the application has received the earlier reports, at most [`FLUSH_TIMEOUT`].
+    /// Waits up to [`FLUSH_TIMEOUT`] for the application to receive all earlier reports.
     pub(crate) async fn flush(self) {
         if self.on_this_thread() == Self::Queued {
             let _ = tokio::time::timeout(FLUSH_TIMEOUT, wait_delivered()).await;
@@ -76,7 +77,7 @@ impl Delivery {
     }
 }
 
-/// The source of a report: a coordinator's backend and delivery.
+/// The source of a report: a coordinator's backend and delivery method.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Origin {
     pub(crate) backend: &'static str,

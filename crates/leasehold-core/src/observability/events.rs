@@ -1,6 +1,6 @@
 //! Spans and events. The names and fields are stable and listed in `names.md`.
 //!
-//! Even a disabled macro of `tracing` can call the subscriber, so each macro is inside a report.
+//! Even a disabled `tracing` macro can call the subscriber, so every macro call is inside a report.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ fn lock_event(reporter: &Reporter, event: impl FnOnce(&str, &str, &str) + Send +
     reporter.origin.delivery.deliver(&EVENTS, move || scope.run(|| event(&name, kind, backend)));
 }
 
-/// Reports an event of a session. `event` receives the backend and the session's id.
+/// Reports a session event. `event` receives the backend and the session's id.
 fn session_event(origin: Origin, session: &dyn Session, event: impl FnOnce(&str, &str) + Send + 'static) {
     let session = session.id();
     origin.delivery.deliver(&EVENTS, move || event(origin.backend, &session));
@@ -152,7 +152,7 @@ pub(super) fn waiting_long(reporter: &Reporter, wait: LongWait) {
             };
         }
 
-        // A candidate is meant to wait.
+        // Long waits are normal for candidates.
         let kinds_with_candidates = [KeyKind::Election, KeyKind::Partition, KeyKind::Schedule];
         let is_candidate = kinds_with_candidates.map(KeyKind::segment).contains(&kind);
         if is_candidate {
@@ -259,7 +259,7 @@ pub(super) fn partition_event(reporter: &Reporter, event: PartitionEvent) {
     });
 }
 
-/// Runs the application's work, in a new task, inside the span of the calling task.
+/// Attaches the calling task's span to application code that will run in a new task.
 pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
     work.in_current_span()
 }
@@ -350,6 +350,6 @@ pub(crate) fn signal_received() {
 
 #[cfg(feature = "signal")]
 pub(crate) fn signal_handler_failed(error: std::io::Error) {
-    // In place, because the system may also refuse the thread of the queue.
+    // Deliver in place, because the system may also refuse to start the queue's thread.
     super::Delivery::InPlace.deliver(&EVENTS, move || warn!(target: TARGET, %error, "signal handler failed"));
 }

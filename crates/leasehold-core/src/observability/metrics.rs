@@ -28,7 +28,7 @@ const WITHDRAWALS: &str = "leasehold_withdrawals_pending";
 const SESSION_CHANGES: &str = "leasehold_session_changes_total";
 const ALERTS: &str = "leasehold_alerts_total";
 
-/// The values of the label `reason`.
+/// The values of the `reason` label.
 const LOSS_REASONS: [LossReason; 10] = [
     LossReason::DeadlinePassed,
     LossReason::SessionEnded,
@@ -42,12 +42,14 @@ const LOSS_REASONS: [LossReason; 10] = [
     LossReason::DriverGone,
 ];
 
-/// The recipes that report the failures of their work.
+/// The recipes that report failures in application code.
 const KINDS_WITH_WORK: [KeyKind; 4] =
     [KeyKind::Election, KeyKind::Partition, KeyKind::Schedule, KeyKind::OnceRun];
 
-/// Registers the metric descriptions with the installed recorder. This is optional: exporters only
-/// show them next to the values.
+/// Registers the metric descriptions with the installed recorder.
+///
+/// Calling this is optional, since exporters only use the descriptions as help text next to the
+/// values.
 pub fn describe_metrics() {
     describe_counter!(ACQUISITIONS, Unit::Count, "Finished acquisitions, by outcome.");
     describe_histogram!(WAIT, Unit::Seconds, "Time from the call to the grant.");
@@ -75,10 +77,10 @@ pub fn describe_metrics() {
     describe_counter!(DROPPED_REPORTS, Unit::Count, "Dropped events, spans, samples and alerts.");
 }
 
-/// Creates the series of rare events, by adding 0.
+/// Initialises the series for rare events by adding 0 to each.
 ///
-/// Otherwise a panel has no data while all is well, and Prometheus' `increase` misses the first
-/// event.
+/// Without this, a dashboard panel would show no data while all is well, and Prometheus' `increase`
+/// would miss the first event.
 pub(super) fn start_at_zero(origin: Origin) {
     let backend = ("backend", origin.backend);
     let start = |series: Series| series.add(origin.delivery, 0);
@@ -172,7 +174,7 @@ pub(super) fn schedule_event(reporter: &Reporter, event: &ScheduleEvent) {
     }
 }
 
-/// A count in a gauge, until dropped.
+/// Adds one to a gauge until it is dropped.
 pub(crate) struct Tracked {
     name: &'static str,
     origin: Origin,

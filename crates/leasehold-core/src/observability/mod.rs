@@ -1,23 +1,26 @@
 //! Spans, events, metrics and alerts.
 //!
-//! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, through
-//! the crates of the same names. Install a subscriber or a recorder to receive them. The crate
-//! `leasehold` enables `tracing` by default. [`Alerts`] and [`Status`] are always available.
+//! The `tracing` feature emits spans and events, and the `metrics` feature records metrics, each
+//! through the crate of the same name. Install a subscriber or a recorder to receive them. The
+//! `leasehold` crate enables `tracing` by default, while [`Alerts`] and [`Status`] are always
+//! available.
 //!
-//! Metrics count for the whole process. The lock name is not a label, to keep the number of series
-//! small. The events have the name. Only the three metrics of schedules have it too.
+//! Metrics are aggregated across the whole process. To keep cardinality low, they are not labelled
+//! with the lock name, which you can find in the events instead. The three schedule metrics are an
+//! exception and are labelled with the job's name.
 //!
-//! Fields and labels never contain entry values or credentials. Error fields contain the errors
-//! that the application gets, which may name hosts but never passwords. The event `work failed` has
-//! the application's own error.
+//! Fields and labels never contain entry values or credentials. Error fields contain the same
+//! errors that your application receives, which may include host names but never passwords. The
+//! `work failed` event contains your application's own error.
 //!
 #![doc = include_str!("links.txt")]
 #![doc = include_str!("names.md")]
 //!
 //! # Overhead
 //!
-//! Without the features, an uncontended lock and release on the memory backend takes 22,700
-//! instructions and 22 allocations (Valgrind, x86-64, release build, rustc 1.95). The features add:
+//! With both features disabled, acquiring and releasing an uncontended lock on the memory backend
+//! takes 22,700 instructions and 22 allocations (Valgrind, x86-64, release build, rustc 1.95). The
+//! features add:
 //!
 //! | feature | instructions | allocations |
 //! |---|---|---|
@@ -25,18 +28,21 @@
 //! | `tracing`, subscriber at level `info` | 800 | 0 |
 //! | `tracing`, subscriber formatting each `debug` event, without I/O | 38,700 | 12 |
 //! | `metrics`, no recorder | 3,900 | 7 |
-//! | `metrics`, recorder of `metrics-exporter-prometheus` 0.19 | 11,100 | 21 |
+//! | `metrics`, `metrics-exporter-prometheus` 0.19 recorder | 11,100 | 21 |
 //!
-//! A thousand instructions take a few tenths of a microsecond, while a lock on a real service takes
-//! at least a round trip. No feature adds a request. These figures are for direct calls. A queued
-//! report adds an allocation and a lock, and its thread wakes at most once per millisecond.
+//! For comparison, a thousand instructions take a few tenths of a microsecond, whereas acquiring a
+//! lock on a real service takes at least one round trip. Neither feature sends extra requests. The
+//! figures assume that the subscriber or recorder is called directly. Passing a report through a
+//! [delivery queue](#delivery) instead adds an allocation and a mutex operation. The thread that
+//! drains each queue wakes at most twice per millisecond, unless a large burst of reports or a
+//! shutdown wakes it early.
 //!
 //! # Implementation
 //!
-//! The engine reports each fact once: the end of an acquisition, the start and end of a hold, a
-//! session state change, and a withdrawal. It holds no internal lock meanwhile, because a report
-//! can call application code in place. `report_queue.rs`, `span.rs` and `series.rs` have the
-//! arguments for the queues.
+//! The engine reports each of the following once: the outcome of an acquisition, the start and end
+//! of a hold, a session state change, and the withdrawal of a queue entry. It never holds an
+//! internal lock while doing so, because reporting can call application code directly on the same
+//! thread. See `report_queue.rs`, `span.rs` and `series.rs` for why the queues are correct.
 
 mod alerts;
 mod delivery;
@@ -89,15 +95,15 @@ pub(crate) fn track_withdrawal(origin: Origin) -> Tracked {
     metrics::track_withdrawal(origin)
 }
 
-/// The long waiters of a coordinator for a lock, and the lock's first holder.
+/// Describes a coordinator's long waiters on one lock, along with that lock's first holder.
 #[cfg_attr(not(feature = "tracing"), expect(dead_code))]
 pub(crate) struct LongWait {
-    /// The time since the oldest call.
+    /// How long the oldest waiter has been waiting.
     pub(crate) waited: Duration,
     pub(crate) waiters: usize,
     /// `None` if the queue could not be read.
     pub(crate) holder_attempt: Option<AttemptId>,
-    /// `None` for another client's entry too.
+    /// Also `None` if the entry belongs to another client.
     pub(crate) holder: Option<Arc<HolderInfo>>,
     pub(crate) is_own_process: bool,
 }
@@ -157,9 +163,9 @@ fn error_name(kind: ErrorKind) -> &'static str {
 /// The outcome of an acquisition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireOutcome {
-    /// Granted after this wait.
+    /// Granted after waiting this long.
     Acquired(Duration),
-    /// A try found the lock busy.
+    /// A non-blocking attempt found the lock busy.
     Contended,
     /// The lock stayed busy until the timeout.
     TimedOut,
@@ -179,7 +185,7 @@ pub(crate) struct Reporter {
     scope: Scope,
     /// `true` for a turn, a gate lock or a step of an acquisition. Metrics do not count these.
     is_internal: bool,
-    /// `true` for a turn of a cohort, which has no events either.
+    /// `true` for a cohort turn, which doesn't emit events either.
     is_turn: bool,
 }
 
@@ -196,7 +202,7 @@ impl Reporter {
         }
     }
 
-    /// Marks a step of a larger acquisition, if `is_step` is `true`.
+    /// If `is_step` is `true`, marks this as one step of a larger acquisition.
     pub(crate) fn for_step(self, is_step: bool) -> Self {
         Self { is_internal: self.is_internal || is_step, ..self }
     }
@@ -206,7 +212,7 @@ impl Reporter {
         Self { scope: span.scope(), ..self }
     }
 
-    /// Returns the reporter for a turn of a cohort, which reports nothing.
+    /// Returns a silent reporter for a cohort turn.
     pub(crate) fn for_turn(&self) -> Self {
         Self {
             name: self.name.clone(),
@@ -280,17 +286,17 @@ impl Reporter {
         events::work_failed(self, token, failure);
     }
 
-    /// Reports that the work of a loop has returned `Ok` without a stop request.
+    /// Reports that a loop's closure returned `Ok` without being asked to stop.
     pub(crate) fn work_returned_early(&self, token: FencingToken) {
         events::work_returned_early(self, token);
     }
 
-    /// Reports that the work of a loop has returned `error` after a stop request.
+    /// Reports that a loop's closure returned `error` after being asked to stop.
     pub(crate) fn work_stopped(&self, token: FencingToken, error: String) {
         events::work_stopped(self, token, error);
     }
 
-    /// Reports that a job has returned `Ok` after a stop request.
+    /// Reports that a job returned `Ok` after being asked to stop.
     pub(crate) fn done_after_stop(&self, token: FencingToken) {
         events::done_after_stop(self, token);
     }

@@ -1,9 +1,9 @@
-//! The reports of a partition's member.
+//! Events, metrics and alerts for partition members.
 
 use super::{Alert, AlertSink, Reporter, events, metrics};
 use crate::contract::contenders::AttemptId;
 
-/// A problem that a member of a partition has found.
+/// A problem detected by a partition member.
 #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum PartitionEvent {

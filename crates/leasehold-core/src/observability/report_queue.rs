@@ -2,22 +2,24 @@
 //!
 //! # Implementation
 //!
-//! 1. A *report* is a deferred call of application code. Each queue has a thread, which starts
-//!    with the first report and runs the reports in order.
+//! 1. A *report* is a deferred call to application code. Each queue has a thread that is started by
+//!    the first report and runs the reports in order.
 //! 2. **A push never waits for application code.** The queue's lock is not held while a report runs
 //!    or is dropped.
-//! 3. **The subscriber, the recorder and the hooks have separate queues.** So a blocked log delays
-//!    no alert and no metric.
-//! 4. **[`ReportQueue::push`] drops the report if the queue is full**, and counts the drop. Such a
-//!    report must not be the last owner of an application's value.
-//! 5. **[`ReportQueue::push_always`] ignores the capacity.** Each caller bounds its own reports.
-//! 6. **Drops are announced when the queue moves again.** The first drop adds a notice to the full
-//!    queue. The notice moves on to [`EVENTS`], and there takes the count. Until then, further
-//!    drops only raise the count. So each queue has at most a single notice.
+//! 3. **The subscriber, the recorder and the hooks have separate queues**, so a blocked log doesn't
+//!    delay alerts or metrics.
+//! 4. **[`ReportQueue::push`] drops the report if the queue is full**, and counts it as dropped.
+//!    Such a report must not be the last owner of an application value.
+//! 5. **[`ReportQueue::push_always`] ignores the capacity.** It is up to each caller to limit how
+//!    many reports it pushes.
+//! 6. **Dropped reports are announced when the queue starts moving again.** The first one adds a
+//!    notice to the full queue. The notice is forwarded to [`EVENTS`], where it reads and resets
+//!    the count. Until then, dropping more reports only increases the count, so each queue has at
+//!    most one notice.
 //! 7. **The thread pauses before it goes idle**, and a push doesn't interrupt the pause. A busy
 //!    application therefore pays for at most two wake-ups per pause, however many locks it takes.
-//! 8. **A pause causes no drops and delays no shutdown**, because it is cut short once
-//!    [`BATCH_SIZE`] reports are waiting, or by [`wait_delivered`].
+//! 8. **Pausing never causes reports to be dropped or delays shutdown**, because the pause is cut
+//!    short by [`wait_delivered`] or once [`BATCH_SIZE`] reports are waiting.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -28,7 +30,7 @@ use std::time::Duration;
 
 use crate::util::sync::Mutex;
 
-/// The number of waiting reports at which a queue starts to drop.
+/// How many reports a queue can hold before it starts dropping new ones.
 const CAPACITY: usize = 16_384;
 
 /// The number of waiting reports that cuts a pause short.
@@ -60,7 +62,7 @@ pub(super) struct ReportQueue {
     not_empty: Condvar,
     finished: AtomicU64,
     dropped: AtomicU64,
-    /// The drops since the last announcement.
+    /// The number of reports dropped since the last notice.
     unannounced: AtomicU64,
 }
 
@@ -90,7 +92,7 @@ impl ReportQueue {
         }
     }
 
-    /// Adds a report, or counts a drop if the queue is full.
+    /// Adds a report, or counts it as dropped if the queue is full.
     pub(super) fn push(&'static self, report: impl FnOnce() + Send + 'static) {
         let is_admitted = self.admit();
         if is_admitted {
@@ -98,7 +100,8 @@ impl ReportQueue {
         }
     }
 
-    /// Returns `true` if the queue has room for a report. Otherwise counts a drop.
+    /// Returns `true` if the queue has room for a report. Otherwise, the report is counted as
+    /// dropped.
     pub(super) fn admit(&'static self) -> bool {
         if self.state.lock().reports.len() < CAPACITY {
             return true;
@@ -148,7 +151,7 @@ impl ReportQueue {
         }
     }
 
-    /// Blocks until the queue has a report, and removes the report.
+    /// Takes the next report, blocking until there is one.
     fn next(&self) -> Report {
         let mut state = self.state.lock();
         if state.reports.is_empty() {
@@ -167,14 +170,14 @@ impl ReportQueue {
     }
 }
 
-/// Runs application code. The process's panic hook has already printed any panic.
+/// Runs application code and swallows any panic, which the panic hook will already have printed.
 pub(super) fn contain_panic(code: impl FnOnce()) {
     let _ = catch_unwind(AssertUnwindSafe(code));
 }
 
 /// Waits until all reports so far have run.
 pub(super) async fn wait_delivered() {
-    // Let woken tasks report first, such as the holds just ended by a shutdown.
+    // Let woken tasks report first, such as those whose holds the shutdown has just ended.
     tokio::time::sleep(POLL_INTERVAL).await;
 
     let pushed_so_far = QUEUES.map(|queue| (queue, queue.state.lock().pushed));
@@ -186,9 +189,10 @@ pub(super) async fn wait_delivered() {
     }
 }
 
-/// Returns the number of events, spans, histogram samples and alerts dropped in this process,
-/// because the subscriber, the recorder or a hook was too slow. See
-/// [Delivery](crate::observability#delivery).
+/// Returns how many events, spans, histogram samples and alerts this process has dropped because
+/// the subscriber, the recorder or a hook was too slow.
+///
+/// See [Delivery](crate::observability#delivery) for details.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;

@@ -1,8 +1,8 @@
-//! The reports of a schedule.
+//! Events, metrics and alerts for schedules.
 
 use super::{Alert, AlertSink, Reporter, ScheduleEvent, events, metrics};
 
-/// A count in the gauge of late schedules, until dropped.
+/// Adds one to the gauge of late schedules until it is dropped.
 pub(crate) struct LateSchedule<'a>(&'a Reporter);
 
 impl Drop for LateSchedule<'_> {

@@ -1,14 +1,14 @@
-//! The facts that a schedule reports.
+//! The events that a schedule reports.
 
 use std::time::{Duration, SystemTime};
 
 use crate::contract::fencing_token::FencingToken;
 
-/// A step of a schedule.
+/// Something that happened while running a schedule.
 #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ScheduleEvent {
-    /// A replica begins to take part. `due` is the next time of its timetable.
+    /// A replica has joined. `due` is the next due time in its timetable.
     Joined {
         timetable: String,
         due: SystemTime,
@@ -29,7 +29,7 @@ pub(crate) enum ScheduleEvent {
         due: SystemTime,
         attempt: u32,
     },
-    /// The occurrence has begun, has not succeeded, and gets no further attempt.
+    /// The occurrence started but did not succeed, and will not be retried.
     Failed {
         due: SystemTime,
         attempts: u32,
@@ -38,7 +38,7 @@ pub(crate) enum ScheduleEvent {
         first: SystemTime,
         last: SystemTime,
     },
-    /// The run of this time has not started.
+    /// The run that was due at this time has not started.
     Late {
         due: SystemTime,
     },

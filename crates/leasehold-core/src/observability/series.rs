@@ -1,11 +1,12 @@
-//! Exact counters and gauges, even while the recorder is blocked.
+//! Counters and gauges that stay exact even if the recorder blocks.
 //!
 //! # Implementation
 //!
-//! 1. A dropped change would make a gauge wrong forever. So queued changes are summed in
-//!    [`PENDING`], and never dropped.
+//! 1. Dropping a change would leave a gauge wrong forever, so queued changes are summed in
+//!    [`PENDING`] and never dropped.
 //! 2. Each series in `PENDING` has exactly one report in the queue, which removes the series and
-//!    then calls the recorder. The labels have few values, which bounds these reports.
+//!    then calls the recorder. Because the labels have low cardinality, the number of these reports
+//!    is bounded.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ impl Series {
         Self { is_gauge: true, ..Self::counter(name, labels) }
     }
 
-    /// Adds the label `schedule`. Prometheus reserves the label `job`.
+    /// Adds the `schedule` label. It isn't called `job` because Prometheus reserves that name.
     pub(super) fn of_schedule(self, name: &Arc<str>) -> Self {
         Self { schedule: Some(name.clone()), ..self }
     }

@@ -16,11 +16,11 @@ use crate::contract::session::Session;
 use crate::contract::session_deadline::Liveness;
 use crate::util::environment::Timestamp;
 
-/// A renewal is late if less than the TTL divided by this value remains. Backends renew at least
-/// three times per TTL.
+/// A renewal is late if the remaining time is less than the TTL divided by this value. Backends
+/// renew at least three times per TTL.
 const LATE_RENEWAL_DIVISOR: u32 = 4;
 
-/// The reporter of a session's state changes.
+/// Reports a session's state changes.
 pub(crate) struct SessionObserver {
     origin: Origin,
     session: Arc<dyn Session>,
@@ -103,12 +103,12 @@ pub(crate) fn ttl_shortened(origin: Origin, session: &dyn Session, requested: Du
     events::ttl_shortened(origin, session, requested);
 }
 
-/// Reports a new warning of a session.
+/// Reports a new warning from a session.
 pub(crate) fn risky_setup(origin: Origin, warning: Finding) {
     events::risky_setup(origin, warning);
 }
 
-/// Reports the orderly close of a session.
+/// Reports that a session was closed cleanly.
 pub(crate) fn session_closed(origin: Origin, session: &dyn Session) {
     metrics::session_changed(origin, "closed");
     events::session_closed(origin, session);

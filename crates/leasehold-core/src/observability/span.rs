@@ -1,20 +1,20 @@
-//! Spans for the driver's tasks. Only reports call the subscriber.
+//! Spans for the driver's tasks, which only call the subscriber through reports.
 //!
 //! # Implementation
 //!
-//! 1. Creating, entering and dropping a `tracing::Span` all call the subscriber. So the span lives
-//!    in a [`Scope`], which only reports access. The opening report fills the scope, and the
-//!    closing report empties the scope. Dropping an empty scope calls no application code.
+//! 1. Creating, entering and dropping a `tracing::Span` all call the subscriber, so the span lives
+//!    in a [`Scope`] that only reports can access. The opening report fills the scope and the
+//!    closing report empties it. Dropping an empty scope doesn't call application code.
 //! 2. **A full queue drops a whole span or nothing.** The closing report of an admitted span
-//!    ignores the capacity. Such reports are at most as many as the open spans.
+//!    ignores the capacity. The number of such reports is bounded by the number of open spans.
 //! 3. **The closing report runs after the opening report.** If the opening report was queued, so is
 //!    the closing report.
-//! 4. **The caller's span is the only exception to step 1.** The application's own thread finds
-//!    this span, inside the application's call. The opening report drops the span. If a task on
-//!    the driver acquires for the call, a [`CallerSpan`] keeps the span in a scope. The closing
-//!    report of this scope follows the opening reports of the task's acquisitions.
+//! 4. **The caller's span is the only exception to step 1.** It is looked up on the application's
+//!    own thread during the application's call, and dropped by the opening report. If a task on the
+//!    driver acquires locks on behalf of the call, a [`CallerSpan`] keeps the span in a scope,
+//!    whose closing report follows the opening reports of the task's acquisitions.
 //! 5. **No destructor calls the subscriber while a panic unwinds**, because a second panic would
-//!    abort the process. [`within`] contains each call separately.
+//!    abort the process. [`within`] catches panics from each call separately.
 
 use std::sync::Arc;
 
@@ -30,12 +30,13 @@ tokio::task_local! {
     static CALLER: Scope;
 }
 
-/// Returns `false` if no subscriber wants debug events and spans. Calls no application code.
+/// Returns `false` if no subscriber wants debug events and spans. This never calls application
+/// code.
 pub(super) fn is_debug_enabled() -> bool {
     Level::DEBUG <= STATIC_MAX_LEVEL && Level::DEBUG <= LevelFilter::current()
 }
 
-/// A reference to a span, for the events inside the span. Does not keep the span open.
+/// A reference for emitting events inside a span, without keeping the span open.
 #[derive(Clone, Default)]
 pub(crate) struct Scope(Option<Arc<Mutex<Option<Arc<tracing::Span>>>>>);
 
@@ -61,7 +62,7 @@ impl Scope {
     }
 }
 
-/// The span of an acquisition or a hold. A drop closes the span.
+/// The span of an acquisition or a hold, which is closed on drop.
 pub(crate) struct Span {
     scope: Scope,
     delivery: Delivery,
@@ -125,11 +126,11 @@ impl Drop for Span {
     }
 }
 
-/// The span of an application's call, for a task that acquires on the driver. Keeps the span open.
+/// Keeps the caller's span open for a driver task that acquires locks on the caller's behalf.
 pub(crate) struct CallerSpan(Span);
 
 impl CallerSpan {
-    /// Returns the current span. Call this function inside the application's call.
+    /// Captures the current span. This must run as part of the application's call.
     pub(crate) fn current(origin: Origin) -> Self {
         let delivery = origin.delivery;
         if !is_debug_enabled() || is_library_thread() {
@@ -146,13 +147,14 @@ impl CallerSpan {
         Self(Span { scope, delivery })
     }
 
-    /// Runs `future`, and makes its acquisitions children of the span.
+    /// Runs `future` with this span as the parent of its acquisitions.
     pub(crate) fn apply<F: Future>(&self, future: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self.0.scope(), future)
     }
 }
 
-/// Returns `true` if there is room for the reports of a new span. Otherwise counts a drop.
+/// Returns `true` if there is room for a new span's reports. Otherwise, the span is counted as
+/// dropped.
 fn admit(delivery: Delivery) -> bool {
     match delivery {
         Delivery::Queued => EVENTS.admit(),

@@ -13,20 +13,23 @@ use crate::error::{Error, ErrorKind};
 /// The state of a coordinator's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "ConnectionState")]
 pub enum SessionState {
-    /// The coordinator has no session and is opening one. Acquisitions wait.
+    /// The coordinator is opening a session. Calls that acquire a lock wait until it is open.
     Connecting,
     /// The session is alive.
     Live,
-    /// The service is not replying. Locks stay held until the local deadline.
+    /// The service is not replying. Locks stay held until the session expires by this process's
+    /// clock.
     Suspect,
-    /// The coordinator is shutting down: it rejects new acquisitions and waits for releases.
+    /// The coordinator is shutting down: it rejects new acquisitions and waits for held locks to be
+    /// released.
     Draining,
     /// The coordinator is shut down.
     Closed,
 }
 
-/// The status of a coordinator.
+/// A snapshot of a coordinator's status, for use in health checks and diagnostics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Status {
@@ -42,31 +45,36 @@ pub struct Status {
     pub requested_ttl: Duration,
     /// The granted TTL, which may differ from the requested TTL.
     pub ttl: Option<Duration>,
-    /// The number of leader loops, items of partitions, schedules, persistent members and watchers
-    /// that are waiting out an error, such as a refused login, missing rights or a full service.
+    /// The number of long-running loops that are retrying after an error, such as failed
+    /// authentication, missing permissions or a service that is out of space. The count covers
+    /// leader loops, partition items, schedules, persistent group members and watchers.
     pub stalled_loops: usize,
-    /// The number of items that this coordinator's partitions list, and that no member has claimed
-    /// for 15 s. It does not affect the health.
+    /// The number of items in this coordinator's partitions that have gone 15 s without being
+    /// claimed by any member. This does not affect [`is_healthy`](Self::is_healthy).
     pub unclaimed_items: usize,
-    /// The number of this coordinator's members of partitions that have offered their items, and
-    /// have not recovered. It does not affect the health.
+    /// The number of this coordinator's partition members that have offered their items to other
+    /// members after repeated failures and have not recovered yet. This does not affect
+    /// [`is_healthy`](Self::is_healthy).
     pub offering_members: usize,
     /// The latest problem: failing renewals, a lost or refused session, or a stalled loop.
     pub last_error: Option<String>,
-    /// The latest loss of a session, with its cause.
+    /// The most recent session loss, including its cause.
     pub last_loss: Option<Loss>,
-    /// The latest failure of the application's work. It stays after the work has recovered, and
-    /// does not affect the health.
+    /// The most recent failure in your application's work. It remains set after the work recovers,
+    /// and does not affect [`is_healthy`](Self::is_healthy).
     pub last_failure: Option<WorkFailure>,
-    /// The risks that the latest session has found in the setup. They do not affect the health.
+    /// Any configuration risks that were detected during the latest session. These do not affect
+    /// [`is_healthy`](Self::is_healthy).
     pub warnings: Vec<Finding>,
 }
 
 impl Status {
-    /// Returns `true` if the state is [`SessionState::Live`], and no loop is stalled.
+    /// Returns `true` if the state is [`SessionState::Live`] and
+    /// [`stalled_loops`](Self::stalled_loops) is zero.
     ///
-    /// Failing work does not count. Its cause is often shared, such as a database, and a probe
-    /// would then restart every replica.
+    /// Failures in your own code don't make the coordinator unhealthy. Such failures often hit
+    /// every replica at once, for example during a database outage. If they counted, a liveness
+    /// probe based on this method would restart all of your replicas.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live && self.stalled_loops == 0
     }
@@ -75,8 +83,8 @@ impl Status {
         matches!(self.state, SessionState::Draining | SessionState::Closed)
     }
 
-    /// Returns `true` if `state` can follow. The driver, the timer and a caller of `shutdown` all
-    /// set the state, so a late writer must not undo a loss or a shutdown.
+    /// Returns `true` if the transition to `state` is allowed. The driver, the timer and callers of
+    /// `shutdown` all set the state, and a late update must not undo a session loss or a shutdown.
     pub(crate) fn can_enter(&self, state: SessionState) -> bool {
         match state {
             SessionState::Live | SessionState::Suspect => self.session.is_some() && !self.is_shutting_down(),
@@ -85,14 +93,16 @@ impl Status {
         }
     }
 
-    /// Returns the granted TTL if the service has shortened the requested TTL, as ZooKeeper does
-    /// above `maxSessionTimeout`. Rounding down to whole milliseconds does not count.
+    /// Returns the granted TTL if it is shorter than the one you requested.
+    ///
+    /// For example, ZooKeeper caps the TTL at `maxSessionTimeout`. A TTL that was merely rounded
+    /// down to whole milliseconds does not count as shortened.
     pub fn shortened_ttl(&self) -> Option<Duration> {
         self.ttl.filter(|granted| granted.as_millis() < self.requested_ttl.as_millis())
     }
 }
 
-/// Publishes `state`, if it is new and can follow the current state.
+/// Publishes `state` if it differs from the current state and the transition is allowed.
 pub(crate) fn set_state(status: &watch::Sender<Arc<Status>>, state: SessionState) {
     status.send_if_modified(|status| {
         let is_change = status.state != state && status.can_enter(state);
@@ -103,21 +113,24 @@ pub(crate) fn set_state(status: &watch::Sender<Arc<Status>>, state: SessionState
     });
 }
 
-/// A failed run of the work of a leader, an item, a schedule or a [`Once`](crate::Once).
+/// A failure in the code that you run for a leader, a partition item, a schedule or a
+/// [`Once`](crate::Once).
 ///
-/// A run fails if it panics, or returns an error without a stop request. A scheduled run also fails
-/// by its timeout, or by a loss. `Display` writes the name and the error.
+/// A run fails if it panics, or if it returns an error without having been asked to stop. A
+/// scheduled run also fails if it times out or loses its lock. The `Display` implementation writes
+/// the lock's name and the error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WorkFailure {
-    /// The name of the lock: the election, the schedule, `GROUP/ITEM` or `JOB/OCCURRENCE`.
+    /// The name of the lock. This is the election's or schedule's name, `GROUP/ITEM` for a
+    /// partition item, or `JOB/OCCURRENCE` for a `Once` job.
     pub name: String,
-    /// The error with its causes, or the message of the panic. The error of a `Once` can have any
-    /// type, so only the job's caller knows its text.
+    /// The error and its causes, or the panic message. The text of a `Once` job's error isn't
+    /// included, because that error can be of any type. Only the job's caller receives it.
     pub error: String,
-    /// `true` if the work has panicked.
+    /// Whether the work panicked.
     pub is_panic: bool,
-    /// The time of the failure, by this host's wall clock.
+    /// When the failure occurred, according to this host's wall clock.
     pub time: SystemTime,
 }
 
@@ -140,10 +153,11 @@ impl fmt::Display for WorkFailure {
     }
 }
 
-/// A receiver of a coordinator's [`Status`] and its changes.
+/// A handle for reading a coordinator's [`Status`] and waiting for it to change.
 ///
-/// Unlike tokio's `watch::Receiver`, this type returns snapshots instead of locked references. So
-/// keeping a status never blocks the coordinator.
+/// This type works like Tokio's `watch::Receiver`, except that it returns snapshots instead of
+/// locked references. You can keep a status for as long as you like without blocking the
+/// coordinator.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -155,6 +169,7 @@ impl fmt::Display for WorkFailure {
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "ConnectionStateListener")]
 pub struct StatusReceiver(pub(crate) watch::Receiver<Arc<Status>>);
 
 impl StatusReceiver {
@@ -163,15 +178,16 @@ impl StatusReceiver {
         self.0.borrow().clone()
     }
 
-    /// Returns the current status, which then counts as seen.
+    /// Returns the current status and marks it as seen.
     pub fn borrow_and_update(&mut self) -> Arc<Status> {
         self.0.borrow_and_update().clone()
     }
 
-    /// Waits for an unseen status, which then counts as seen.
+    /// Waits for a status that this receiver hasn't seen yet, then marks it as seen.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] if the coordinator is gone, so the status cannot change any more.
+    /// Returns [`ErrorKind::Closed`] if the coordinator is gone, since the status can no longer
+    /// change.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -180,15 +196,17 @@ impl StatusReceiver {
         self.0.changed().await.map_err(closed)
     }
 
-    /// Waits until the status meets `condition`, and returns this status. A short-lived status
-    /// may be skipped.
+    /// Waits for a status that satisfies `condition` and returns it.
+    ///
+    /// A status that only lasts briefly may be missed.
     ///
     /// # Errors
-    /// [`ErrorKind::Closed`] if the coordinator is gone, and its last status does not meet
-    /// `condition`.
+    /// Returns [`ErrorKind::Closed`] if the coordinator is gone and its final status does not
+    /// satisfy `condition`.
     ///
     /// # Cancel safety
-    /// Dropping the future has no effect, except that the checked statuses count as seen.
+    /// Dropping the future has no effect, except that any status it has already checked remains
+    /// marked as seen.
     pub async fn wait_for(
         &mut self,
         mut condition: impl FnMut(&Status) -> bool,

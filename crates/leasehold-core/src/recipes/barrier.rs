@@ -2,18 +2,20 @@
 //!
 //! # Implementation
 //!
-//! 1. The state is a register with the value `set` or `lifted`. An absent register means lifted.
-//! 2. `set` and `lift` write only if the state differs, by compare-and-set
-//!    ([`crate::client::register::write`]). So a delayed write cannot undo a later write.
+//! 1. The state is a register whose value is `set` or `lifted`. If the register is absent, the
+//!    barrier is lifted.
+//! 2. `set` and `lift` write only if that would change the state. They use compare-and-swap
+//!    ([`crate::client::register::write`]), so a delayed write cannot undo a later one.
 //! 3. A waiter reads the register at the start and after each change
-//!    ([`crate::client::register::wait`]). Only a read ends the wait, never a wake-up alone. A
-//!    single event per process wakes all waiters.
-//! 4. Only a lifted barrier is deleted ([`crate::client::register::delete`]).
-//! 5. A waiter that has seen the barrier set needs proof of a later lift. By step 2, the writes
-//!    alternate. So the proof is a later write in the header of a lifted barrier, or two in the
-//!    header of a set barrier. A deletion, a restore and a loss of data leave no such proof.
+//!    ([`crate::client::register::wait`]). It returns only on the basis of what it reads, never
+//!    just because it was woken. A single event per process wakes all waiters.
+//! 4. Only a lifted barrier can be deleted ([`crate::client::register::delete`]).
+//! 5. A waiter that has seen the barrier set needs proof that it was lifted later. By step 2,
+//!    writes alternate between the two states, so the waiter looks in the header for one later
+//!    write if the barrier is now lifted, or two if it is set. Deleting, restoring or losing the
+//!    data leaves no such proof.
 //!
-//! The linked modules handle dropped futures.
+//! The modules linked above take care of cancellation.
 
 use std::fmt;
 use std::future::ready;
@@ -33,10 +35,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 const SET: &[u8] = b"set";
 const LIFTED: &[u8] = b"lifted";
 
-/// A barrier that blocks all waiters while set, and lets them continue when lifted.
+/// A barrier that blocks all waiters while it is set and releases them when it is lifted.
 ///
-/// A barrier has no owner: its state outlives the process that set it. A new barrier is lifted. The
-/// service keeps a small register for each name that was set, until [`Barrier::delete`].
+/// Use a barrier to hold processes back until something has finished, such as a schema migration.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -49,53 +50,68 @@ const LIFTED: &[u8] = b"lifted";
 /// # Ok(()) }
 /// ```
 ///
+/// A new barrier starts out lifted. It has no owner, so its state outlives the process that set it.
+/// Once a barrier has been set, the service stores a small register for it until you call
+/// [`Barrier::delete`].
+///
 /// # Guarantees and limits
 ///
-/// [`Barrier::wait`] returns if the barrier was lifted at some time after the call. A waiter that
-/// has read the set barrier misses no lift, even if the barrier is set again before the next read.
-/// Reads are as fresh as [`Register`](crate::Register) reads. So on ZooKeeper, a wait can pass a
+/// [`Barrier::wait`] returns if the barrier is in the lifted state at some point after you call it.
+/// Once a waiter has seen that the barrier is set, lifting the barrier releases that waiter, even
+/// if the barrier is set again before the waiter next reads it. Reads are only as fresh as
+/// [`Register`](crate::Register) reads, which means that on ZooKeeper, `wait` can get past a
 /// barrier that another session has just set.
 ///
-/// A lost barrier looks like a deleted barrier. So a waiter fails with
-/// [`ErrorKind::Indeterminate`] if the set barrier vanishes. **A later wait returns immediately**,
-/// because an absent barrier is lifted.
+/// If a barrier disappears while you are waiting for it, the call fails with
+/// [`ErrorKind::Indeterminate`]. It can't tell whether the barrier was lifted and then deleted, or
+/// whether the service lost its data. **Later calls to `wait` return immediately**, because a
+/// barrier that does not exist is considered lifted.
+#[doc(alias = "DistributedBarrier")]
 #[derive(Clone)]
 pub struct Barrier {
     key: KeyHandle,
 }
 
 impl Coordinator {
-    /// Returns a handle to the barrier `name`. Performs no I/O; an invalid name is reported on
-    /// first use.
+    /// Returns a handle to the barrier called `name`.
+    ///
+    /// This does not contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
     pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
         Barrier { key: KeyHandle::new(self.clone(), KeyKind::Barrier, name.as_ref()) }
     }
 }
 
 impl Barrier {
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Sets the barrier, so waiters block until it is lifted. Does nothing if already set.
+    /// Sets the barrier so that waiters block until it is lifted.
+    ///
+    /// This has no effect if the barrier is already set.
     ///
     /// # Errors
     /// Same as [`Register::update`](crate::Register::update).
     ///
     /// # Cancel safety
-    /// Once polled, the write may be applied even if the future is dropped.
+    /// If you drop the future after it has been polled, the write may still be applied.
+    #[doc(alias = "setBarrier")]
     pub async fn set(&self) -> Result<(), Error> {
         self.write_state("set", SET).await
     }
 
-    /// Lifts the barrier, so all waiters continue. Does nothing if already lifted.
+    /// Lifts the barrier, releasing all waiters.
+    ///
+    /// This has no effect if the barrier is already lifted.
     ///
     /// # Errors
     /// Same as [`Barrier::set`].
     ///
     /// # Cancel safety
     /// Same as [`Barrier::set`].
+    #[doc(alias = "removeBarrier")]
     pub async fn lift(&self) -> Result<(), Error> {
         self.write_state("lift", LIFTED).await
     }
@@ -113,26 +129,30 @@ impl Barrier {
         parse_state(&record).ok_or_else(|| self.key.corrupt_register(OPERATION))
     }
 
-    /// Waits until the barrier is lifted. Returns immediately if it was never set.
+    /// Waits until the barrier is lifted, returning immediately if it was never set.
     ///
-    /// The wait survives disconnections, service restarts and session loss.
+    /// The call keeps waiting through disconnections, service restarts and lost sessions.
     ///
     /// # Errors
-    /// Same as [`Register::changed`](crate::Register::changed). [`ErrorKind::Indeterminate`] if the
-    /// barrier was deleted, lost or restored during the wait. It may have been lifted, or not.
+    /// Returns the same errors as [`Register::changed`](crate::Register::changed). If the barrier
+    /// is deleted, lost by the service or restored from a backup while you are waiting, you get
+    /// [`ErrorKind::Indeterminate`], because it may or may not have been lifted.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[doc(alias = "waitOnBarrier")]
     pub async fn wait(&self) -> Result<(), Error> {
         self.wait_until_lifted("wait", AcquireTimeout::Never).await
     }
 
-    /// Waits like [`Barrier::wait`], for at most `timeout`. A zero timeout checks once.
+    /// Like [`Barrier::wait`], but gives up after `timeout`.
+    ///
+    /// If `timeout` is zero, the barrier is checked once.
     ///
     /// # Errors
     /// - [`ErrorKind::TimedOut`] if the barrier is still set.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
-    /// - The errors of [`Barrier::wait`].
+    /// - Any error from [`Barrier::wait`].
     ///
     /// # Cancel safety
     /// Same as [`Barrier::wait`].
@@ -140,14 +160,17 @@ impl Barrier {
         self.wait_until_lifted("wait_for", timeout.into()).await
     }
 
-    /// Deletes a lifted or damaged barrier from the service. Returns `false` if nothing was stored.
-    /// The barrier stays lifted, and can be set again.
+    /// Deletes a lifted or corrupt barrier from the service.
     ///
-    /// A waiter that has not yet read the lift fails. So delete only after all waits have ended.
+    /// Returns `false` if there was nothing to delete. A deleted barrier counts as lifted and can
+    /// be set again.
+    ///
+    /// Delete a barrier only after all its waiters have returned, because any waiter that has not
+    /// yet seen it lifted will fail.
     ///
     /// # Errors
-    /// Same as [`Register::delete`](crate::Register::delete), and [`ErrorKind::InUse`] if the
-    /// barrier is set.
+    /// Returns the same errors as [`Register::delete`](crate::Register::delete), plus
+    /// [`ErrorKind::InUse`] if the barrier is set.
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`](crate::Register::delete).
@@ -178,7 +201,8 @@ impl Barrier {
                 return None;
             }
 
-            // The writes alternate, so a barrier that is set again has had two.
+            // Writes alternate between the two states, so lifting the barrier and setting it again
+            // takes two.
             let writes_for_proof = if is_set { 2 } else { 1 };
             if record.writes_since(previous.version) >= writes_for_proof {
                 Some(WaitEnd::Lifted)

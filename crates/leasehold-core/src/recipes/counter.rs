@@ -1,10 +1,10 @@
-//! The counter.
+//! The distributed counter.
 //!
 //! # Implementation
 //!
-//! The state is a register with a decimal number. An increment reads the number and writes the sum
-//! by compare-and-set, at most once. See [`crate::client::register::write`], which also handles
-//! dropped futures.
+//! A counter is a register that contains a decimal number. An increment reads the number and writes
+//! the sum with a compare-and-set, which is applied at most once. See
+//! [`crate::client::register::write`], which also deals with dropped futures.
 
 use std::fmt;
 use std::future::ready;
@@ -18,22 +18,8 @@ use crate::error::{Error, ErrorKind};
 
 /// An integer counter shared by all nodes.
 ///
-/// The number is stored as text in the [`Register`](crate::Register) of the same name. An unwritten
-/// or deleted counter is 0.
-///
-/// # Guarantees and limits
-///
-/// The counter is exact unless the service loses confirmed writes (see
-/// [`Register`](crate::Register)). Each successful [`Counter::add`] is applied exactly once, even
-/// with concurrent callers and lost replies. After [`ErrorKind::Indeterminate`], the addition was
-/// applied once or not at all.
-///
-/// The counter is built for correctness, not speed. Each increment costs a read and a write, and
-/// concurrent increments succeed one at a time.
-///
-/// **Increments are not fair.** On a busy counter, a client that is just a few milliseconds further
-/// from the service than the others can starve. If you are allocating IDs, reserve them in blocks,
-/// as with `add(1000)`, or have every writer take the same [`Mutex`](crate::Mutex) first.
+/// The value is stored as text in the [`Register`](crate::Register) of the same name. A counter
+/// that has been deleted or was never written reads as 0.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -43,6 +29,22 @@ use crate::error::{Error, ErrorKind};
 /// assert_eq!(tickets.add(-1).await?, 2);
 /// # Ok(()) }
 /// ```
+///
+/// # Guarantees and limits
+///
+/// The counter is exact unless the service loses acknowledged writes (see
+/// [`Register`](crate::Register)). Each successful [`Counter::add`] is applied exactly once, even
+/// with concurrent callers and lost replies. If you get [`ErrorKind::Indeterminate`], the amount
+/// was added either once or not at all.
+///
+/// The counter is built for correctness, not speed. Each increment costs a read and a write, and
+/// concurrent increments succeed one at a time.
+///
+/// **Increments are not fair.** On a busy counter, a client can starve if its latency to the
+/// service is just a few milliseconds higher than that of the other clients. If you are allocating
+/// IDs, reserve them in blocks, as with `add(1000)`, or have every writer take the same
+/// [`Mutex`](crate::Mutex) first.
+#[doc(alias("DistributedAtomicLong", "DistributedAtomicInteger", "SharedCount"))]
 #[derive(Clone)]
 pub struct Counter {
     key: KeyHandle,
@@ -50,22 +52,24 @@ pub struct Counter {
 
 impl Coordinator {
     /// Returns a handle to the counter stored in the [register](Coordinator::register) `name`.
-    /// Performs no I/O; an invalid name is reported on first use.
+    ///
+    /// This doesn't contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
         Counter { key: KeyHandle::new(self.clone(), KeyKind::Register, name.as_ref()) }
     }
 }
 
 impl Counter {
-    /// Returns the name as given.
+    /// Returns the name that this counter was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Reads the current number.
+    /// Reads the current value.
     ///
     /// # Errors
-    /// Same as [`Register::read`](crate::Register::read), and [`ErrorKind::Corrupt`] if the value
+    /// Same as [`Register::read`](crate::Register::read), plus [`ErrorKind::Corrupt`] if the value
     /// is not a number.
     ///
     /// # Cancel safety
@@ -75,19 +79,21 @@ impl Counter {
         self.number("read", &record)
     }
 
-    /// Adds `amount`, which may be negative, and returns the sum.
+    /// Adds `amount`, which may be negative, and returns the new value.
     ///
     /// Conflicts are retried without a time limit, so this call [can
     /// starve](Counter#guarantees-and-limits) under heavy contention.
     ///
     /// # Errors
-    /// Same as [`Counter::read`] and [`Register::update`](crate::Register::update), and
+    /// Same as [`Counter::read`] and [`Register::update`](crate::Register::update), plus
     /// [`ErrorKind::InvalidArgument`] if the sum overflows `i64`. After
     /// [`ErrorKind::Indeterminate`] or [`ErrorKind::DriverGone`], the amount may have been added.
     /// After any other error, nothing was added.
     ///
     /// # Cancel safety
-    /// Once polled, the amount may be added, at most once, even if the future is dropped.
+    /// If you drop the future after it has been polled, the amount may still be added (at most
+    /// once).
+    #[doc(alias("increment", "decrement", "subtract"))]
     pub async fn add(&self, amount: i64) -> Result<i64, Error> {
         const OPERATION: &str = "add";
         self.key
@@ -106,13 +112,15 @@ impl Counter {
             .await
     }
 
-    /// Replaces the number with `new` if it equals `expected`.
+    /// Sets the counter to `new` if its current value is `expected`.
     ///
     /// # Errors
-    /// Same as [`Counter::add`], and [`ErrorKind::Conflict`] if the number differs.
+    /// Same as [`Counter::add`], plus [`ErrorKind::Conflict`] if the current value isn't
+    /// `expected`.
     ///
     /// # Cancel safety
     /// Same as [`Counter::add`].
+    #[doc(alias("compare_and_swap", "trySetCount"))]
     pub async fn compare_and_set(&self, expected: i64, new: i64) -> Result<(), Error> {
         const OPERATION: &str = "compare_and_set";
         let compute = |record: &RegisterRecord| {
@@ -131,8 +139,10 @@ impl Counter {
         Ok(())
     }
 
-    /// Deletes the counter, which is then 0. Returns `false` if no number was stored. See
-    /// [`Register::delete`](crate::Register::delete).
+    /// Deletes the counter, which resets it to 0.
+    ///
+    /// Returns `false` if no value was stored. See [`Register::delete`](crate::Register::delete)
+    /// for details.
     ///
     /// # Errors
     /// Same as [`Register::delete`](crate::Register::delete).

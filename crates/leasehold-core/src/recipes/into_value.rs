@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-/// A value for a candidate, a group member, a [`Register`](crate::Register), or the result of a
-/// [`Once`](crate::Once).
+/// A value that can be published by a candidate or group member, written to a
+/// [`Register`](crate::Register), or stored as the result of a [`Once`](crate::Once).
 ///
-/// Text and bytes, owned or borrowed, are stored unchanged. A typed register takes its own type
-/// `T`. Implement the trait to encode a type of your own:
+/// Text and bytes are stored as they are, whether owned or borrowed. A typed register,
+/// `Register<T>`, takes a `T` instead. You can implement this trait to encode your own types:
 ///
 /// ```
 /// # use leasehold_core::{Bytes, IntoValue};
@@ -22,7 +22,7 @@ use bytes::{Bytes, BytesMut};
 /// }
 /// ```
 ///
-/// `()` is no value:
+/// `()` is not accepted as a value, so this mistake does not compile:
 ///
 /// ```compile_fail,E0277
 /// # async fn example(register: leasehold_core::Register, mut text: String) {
@@ -55,7 +55,7 @@ impl<const N: usize> IntoValue for [u8; N] {
     }
 }
 
-// Coherence forbids an implementation for every `AsRef<[u8]>` beside the implementations above.
+// A blanket implementation for `AsRef<[u8]>` would conflict with the implementations above.
 macro_rules! by_copy {
     ($($value:ty),*) => {$(
         impl IntoValue for $value {

@@ -1,4 +1,4 @@
-//! The locks and the other recipes. `README.md` in this folder says how to add one.
+//! The locks and other recipes. See `README.md` in this folder for how to add one.
 
 pub(crate) mod barrier;
 pub(crate) mod composite;

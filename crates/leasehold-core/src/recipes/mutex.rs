@@ -1,6 +1,7 @@
 //! The mutex.
 //!
-//! [`FifoRule`] decides which entries hold. Its module explains safety and wake-ups.
+//! [`FifoRule`] decides which entry holds the lock. Its module explains why this is safe and how
+//! waiters are woken.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,6 +23,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A fair distributed mutual-exclusion lock.
 ///
+/// Use a mutex to protect a critical section that spans processes or machines. You get one from
+/// [`Coordinator::mutex`], and handles with the same name and namespace refer to the same lock.
+///
 /// ```
 /// # use std::time::Duration;
 /// # use leasehold_core::{Coordinator, Error, FencingToken};
@@ -29,44 +33,63 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let mutex = coordinator.mutex("index/users");
 ///
-/// // Waits for the lock, runs the work, and releases. A loss drops the work, and is an error.
+/// // Run the closure under the lock. Losing the lock cancels the closure and returns an error.
 /// mutex.with(async |held| rebuild_index(held.fencing_token()).await).await?;
 ///
-/// // The same, but fails with `Busy` after a wait of a second.
+/// // The same, but give up with `Busy` after waiting for one second.
 /// let guard = mutex.try_lock_for(Duration::from_secs(1)).await?;
 /// guard.with(async |held| rebuild_index(held.fencing_token()).await).await?;
 /// # Ok(()) }
 /// ```
 ///
-/// Contenders of all processes are granted in the order in which the service received their
-/// requests (FIFO), unless they give up or lose their session. Each acquisition has its own queue
-/// entry, so two tasks exclude each other like two machines.
+/// The lock is granted in the order in which the service received the requests (FIFO), no matter
+/// which process they came from. A waiter keeps its position unless it gives up or loses its
+/// session. Because each acquisition has its own queue entry, two tasks in the same process exclude
+/// each other just as two machines do.
 ///
-/// A coordinator has at most 128 waiting entries in the queue of a mutex. Further tasks wait in
-/// the process, in their order unless many of them give up. Until they have an entry, other
-/// processes and tries can overtake them.
+/// A coordinator keeps at most 128 waiting entries in a mutex's queue. Any additional tasks wait
+/// inside the process and join the queue in the order in which they arrived, unless [many of them
+/// give up](#large-backlogs). Until a task has joined the queue, it can be overtaken by other
+/// processes and by `try_lock` calls.
 ///
-/// A `Mutex` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
-/// reentrant: a task that locks a name twice deadlocks, and logs a
-/// [warning](crate::observability) after 10 s.
+/// A `Mutex` is just a name and a [`Coordinator`], so creating one involves no I/O. The lock is not
+/// reentrant: a task that locks the same name twice will deadlock, and a
+/// [warning](crate::observability) is logged after 10 s.
 ///
-/// [`Admin`](crate::admin::Admin) lists the contenders, and asks for a release or forces it.
+/// You can use [`Admin`](crate::admin::Admin) to see who is holding or waiting for the lock, to ask
+/// the holder to release it, or to release it by force.
 ///
 /// # Guarantees and limits
 ///
-/// At any time, at most one guard of a name is held according to its local deadline
-/// ([`Held::is_held`]), subject to the backend's [`Capabilities`](crate::backend::Capabilities).
+/// For a given name, at most one guard holds the lock at any time. A guard stops counting as the
+/// holder once its local deadline has passed (see [`Held::is_held`]). This guarantee is subject to
+/// the backend's [`Capabilities`](crate::backend::Capabilities).
 ///
-/// No lease-based lock can guarantee that *code* never runs concurrently: a process may be paused
-/// right after checking its lock. Send the [`fencing_token`](Held::fencing_token) to the resource,
-/// and make the resource reject lower tokens.
+/// No lease-based lock can guarantee that your *code* never runs concurrently, because a process
+/// may be paused right after checking its lock and resume after losing it. To protect a resource,
+/// send it the [`fencing_token`](Held::fencing_token) and have it reject tokens lower than the
+/// highest it has seen.
 ///
 /// # Losing the lock
 ///
-/// A holder loses the lock if its session is not renewed for a TTL, or if an administrator removes
-/// its entry. [`Mutex::with`] then drops the work. A guard reports the loss through [`Held::lost`]
-/// and [`Held::is_held`]. If a *waiter* loses its session, it rejoins the end of the queue with a
-/// new session.
+/// A holder loses the lock if its session is not renewed within the TTL, or if an administrator
+/// removes its entry. When that happens, [`Mutex::with`] cancels your closure by dropping its
+/// future. If you hold a guard instead, you find out through [`Held::lost`] or [`Held::is_held`]. A
+/// *waiter* that loses its session rejoins at the back of the queue under a new session.
+///
+/// # Large backlogs
+///
+/// Timeouts, cancellation and shutdown also apply to tasks that are waiting inside the process for
+/// a place in the queue. If such a task times out, it gets `Busy` if one of the coordinator's
+/// queued entries was waiting for another holder or waiter. Otherwise, it gets `Unavailable`.
+///
+/// A free place in the queue normally goes to the task that has waited longest. However, when calls
+/// with timeouts arrive faster than the lock can be granted, that task has too little time left to
+/// reach the front. Once 128 tasks from a backlog have joined the queue and then given up, any more
+/// that give up hand their place to the *newest* waiting task instead. That task passes the place
+/// back to the oldest one when it is done, so some calls succeed and older tasks still move
+/// forward.
+#[doc(alias("InterProcessMutex", "InterProcessSemaphoreMutex"))]
 #[derive(Clone)]
 pub struct Mutex {
     key: KeyHandle,
@@ -74,11 +97,14 @@ pub struct Mutex {
 }
 
 impl Coordinator {
-    /// Returns a handle to the mutex `name`. Performs no I/O; an invalid name is reported on first
-    /// use.
+    /// Returns a handle to the mutex called `name`.
     ///
-    /// A semaphore or a read/write lock of the same name is a separate lock, and does not exclude
-    /// this mutex. The same applies to redis-py's lock of this name.
+    /// This does not contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
+    ///
+    /// A semaphore, read/write lock or redis-py lock with the same name is a separate lock and does
+    /// not exclude this mutex.
+    #[doc(alias = "NewMutex")]
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
         Mutex::from_key(KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()))
     }
@@ -89,9 +115,9 @@ impl ForeignPath {
     ///
     /// # Errors
     /// - [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) if the backend does not support
-    ///   the client layout for this recipe.
+    ///   the other client's layout for this recipe.
     /// - [`ErrorKind::InvalidName`](crate::ErrorKind::InvalidName) if the path is invalid in the
-    ///   client layout, or overlaps the coordinator's own namespace.
+    ///   other client's layout, or overlaps the coordinator's own namespace.
     pub fn mutex(&self) -> Result<Mutex, Error> {
         Ok(Mutex::from_key(self.key(Recipe::Mutex, None)?))
     }
@@ -102,14 +128,15 @@ impl Mutex {
         Self { key, limits: HoldLimits::default() }
     }
 
-    /// Acquires the lock, runs `work` while the lock is held, and releases.
+    /// Acquires the lock, runs `work` while holding it, and then releases it.
     ///
-    /// `work` receives the [`Held`] and may pass clones to other tasks. If the lock is lost first,
-    /// `work` is dropped at its current await point. A coordinator shutdown cancels
-    /// [`Held::cancellation_token`] and waits for `work`.
+    /// `work` receives a [`Held`], which it can clone and pass to other tasks. If the lock is lost
+    /// before `work` finishes, `work` is dropped at its current await point. If the coordinator
+    /// shuts down, it cancels [`Held::cancellation_token`] and waits for `work` to return.
     ///
-    /// An `async |held| { … }` closure can borrow local variables, also mutably. To limit the wait,
-    /// use [`Mutex::try_lock_for`]. A timeout around this call would also interrupt `work`.
+    /// An `async |held| { … }` closure can borrow local variables, even mutably. To limit how long
+    /// you wait for the lock, use [`Mutex::try_lock_for`]. Wrapping this call in a timeout would
+    /// interrupt `work` as well.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -123,13 +150,13 @@ impl Mutex {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Mutex::lock`], and [`Lost`](crate::ErrorKind::Lost) if the lock was lost during
-    /// `work` or before the release. A release that is not confirmed in time is not an error, and
-    /// continues in the background.
+    /// Returns the same errors as [`Mutex::lock`], plus [`Lost`](crate::ErrorKind::Lost) if the
+    /// lock was lost while `work` was running or before it could be released. If the release is not
+    /// confirmed in time, it continues in the background and no error is returned.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and releases the lock or leaves the queue as in
-    /// [`Mutex::lock`].
+    /// Dropping the future drops `work` and either releases the lock or leaves the queue, as
+    /// described for [`Mutex::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -138,64 +165,74 @@ impl Mutex {
         self.lock().await?.with(work).await
     }
 
-    /// Acquires the lock, waiting without a timeout.
+    /// Acquires the lock, waiting as long as necessary.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
     /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
     /// let guard = coordinator.mutex("cache/users").lock().await?;
     /// guard.with(async |held| {
-    ///     // Dropped if the lock is lost.
+    ///     // This closure is cancelled if the lock is lost.
     ///     println!("under token {}", held.fencing_token());
     /// }).await?;
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
-    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the hold limits are invalid.
-    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, even during the
-    ///   wait.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    /// - [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the [`Mutex::min_hold`] or
+    ///   [`Mutex::max_hold`] setting is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down before or during the
+    ///   call.
     /// - [`Unauthenticated`](crate::ErrorKind::Unauthenticated),
     ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied),
-    ///   [`TooLarge`](crate::ErrorKind::TooLarge), … if the service refuses permanently.
+    ///   [`TooLarge`](crate::ErrorKind::TooLarge) or a similar error if the service rejects the
+    ///   request permanently.
     ///
-    /// While the service is unreachable or full, the call keeps waiting.
+    /// If the service is unreachable or full, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the position in the queue, and nothing stays held. The entry is
-    /// withdrawn in the background within about a round trip, at the latest when the session ends.
-    /// This includes an entry created later by a request in flight.
+    /// If you drop the future, you lose your place in the queue and nothing is left locked. Your
+    /// queue entry is removed in the background within about one round trip, or at the latest when
+    /// the session ends. The entry is removed even if the request that creates it is still in
+    /// flight.
+    #[doc(alias = "acquire")]
     pub async fn lock(&self) -> Result<MutexGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if there is no holder or waiter.
+    /// Acquires the lock if nobody is holding it or waiting for it.
     ///
-    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
-    /// request timeout. A try on a busy lock writes nothing, except on ZooKeeper and Kubernetes if
-    /// the lock becomes busy during the call.
+    /// This method never overtakes a waiter in the queue. It waits only for the service to reply,
+    /// up to the request timeout. If the lock is busy, the call normally writes nothing to the
+    /// service. On ZooKeeper and Kubernetes, however, a write can occur if the lock becomes busy
+    /// during the call.
     ///
-    /// On Kubernetes, a new session must observe a dead holder for the holder's TTL. So if the
-    /// holder looks dead, this call and [`Mutex::try_lock_for`] take up to that TTL longer.
+    /// On Kubernetes, a new session can't take the lock from a dead holder until it has watched
+    /// that holder for the length of the holder's TTL. When the holder appears to be dead, this
+    /// method and [`Mutex::try_lock_for`] can therefore be delayed by up to that TTL.
     ///
-    /// The try first waits for the release of this coordinator's dropped guards of the lock.
+    /// If you recently dropped any guards for this lock on the same coordinator, the call first
+    /// waits for them to be released.
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.
+    /// - [`Busy`](crate::ErrorKind::Busy) if someone is holding the lock or waiting for it.
     ///   [`optional`](crate::OptionalExt::optional) converts this error into `None`.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - The errors of [`Mutex::lock`].
+    /// - Any error from [`Mutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`Mutex::lock`].
+    #[doc(alias = "TryLock")]
     pub async fn try_lock(&self) -> Result<MutexGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the lock, waiting at most `timeout`, including the time for requests. A zero
-    /// timeout acts like [`Mutex::try_lock`].
+    /// Acquires the lock, giving up after `timeout`.
+    ///
+    /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
+    /// behaves like [`Mutex::try_lock`].
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
@@ -213,11 +250,11 @@ impl Mutex {
     /// ```
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy, even if an outage began during
-    ///   the wait.
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout, even if an
+    ///   outage began while you were waiting.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
     ///   `timeout`.
-    /// - The errors of [`Mutex::lock`].
+    /// - Any error from [`Mutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`Mutex::lock`].
@@ -227,17 +264,19 @@ impl Mutex {
 
     /// Sets the minimum time for which this handle keeps the lock.
     ///
-    /// An earlier release or drop ends the hold immediately, but the entry stays for the remaining
-    /// time. [`MutexGuard::release`] waits until then. This prevents a peer with a late clock from
-    /// repeating a short job.
+    /// Use a minimum to stop a short job from being repeated by a peer that starts late because its
+    /// clock is behind. If you release or drop the guard early, you stop being the holder
+    /// immediately, but your entry stays in the queue and blocks others until the minimum has
+    /// elapsed. [`MutexGuard::release`] waits until then.
     ///
-    /// The minimum hold time applies only while the session is alive. The lock is free after a
-    /// session loss, or a TTL after a crash. A [shutdown](Coordinator::shutdown) waits for the
-    /// remaining time, at most for its grace period. The entry then expires with the session, a TTL
-    /// later. To run a job once per occurrence despite crashes, use [`Coordinator::once`].
+    /// The minimum applies only while the session is alive: the lock becomes free if the session is
+    /// lost, or one TTL after a crash. A [shutdown](Coordinator::shutdown) waits for the minimum to
+    /// elapse, but no longer than its grace period. If the grace period runs out first, your entry
+    /// stays in the queue until the session expires one TTL later. To run a job once per occurrence
+    /// even when processes crash, use [`Coordinator::once`].
     ///
-    /// The minimum applies only if the caller receives the guard. An acquisition dropped at the
-    /// moment of its grant leaves no entry.
+    /// The minimum takes effect only if you actually receive the guard. If you cancel an
+    /// acquisition just as the lock is granted, no entry is left behind.
     ///
     /// If the minimum exceeds the [maximum](Mutex::max_hold), every acquisition fails with
     /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
@@ -247,19 +286,21 @@ impl Mutex {
         self
     }
 
-    /// Sets the maximum time for which this handle keeps the lock. The hold is then
-    /// [lost](crate::LossReason::MaxHoldPassed), and the next waiter is granted.
+    /// Sets the maximum time for which this handle keeps the lock.
     ///
-    /// This process measures the time, with a clock that may stop while the machine sleeps. A dead
-    /// or sleeping holder loses the lock with its session. With zero, every acquisition fails with
-    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
+    /// When the time is up, the lock is [lost](crate::LossReason::MaxHoldPassed) and passes to the
+    /// next waiter.
+    ///
+    /// The time is measured in this process, using a clock that may stop while the machine is
+    /// asleep. A dead or sleeping holder loses the lock when its session expires. If `time` is
+    /// zero, every acquisition fails with [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     #[must_use]
     pub fn max_hold(mut self, time: Duration) -> Self {
         self.limits.max = Some(time);
         self
     }
 
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
@@ -300,11 +341,12 @@ impl fmt::Debug for Mutex {
     }
 }
 
-/// A held [`Mutex`]. The guard is owned and can move between tasks.
+/// An owned guard for a locked [`Mutex`].
 ///
-/// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
-/// [`MutexGuard::release`] waits and reports errors. The TTL is the fallback for both. The guard
-/// dereferences to [`Held`].
+/// The guard dereferences to [`Held`] and can be moved between tasks. Dropping it releases the lock
+/// in the background, even if you drop it outside a runtime, and any errors are ignored. To wait
+/// for the release and see whether it succeeded, call [`MutexGuard::release`]. In both cases, if
+/// the release never reaches the service, the lock is freed when the session expires.
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct MutexGuard {
     inner: HeldGuard,

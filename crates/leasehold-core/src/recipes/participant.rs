@@ -1,4 +1,4 @@
-//! The facts that observers learn about a candidate of an election or a member of a group.
+//! What observers can see of an election candidate or a group member.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub(super) struct Participant {
 }
 
 impl Participant {
-    /// Describes `entry`, which has the decoded `value`.
+    /// Describes `entry`, given its decoded `value`.
     pub(super) fn new(entry: &Entry, value: EntryValue, epoch: u32) -> Self {
         let token = FencingToken::new(epoch, entry.order, 0);
         Self { value: value.payload, token, holder: value.holder, since: value.since }
@@ -37,7 +37,7 @@ impl Participant {
     }
 }
 
-/// Defines the getters of a public type with the field `participant`.
+/// Defines the getters for a public type that has a `participant` field.
 macro_rules! participant_methods {
     () => {
         /// Returns the published value.
@@ -45,19 +45,24 @@ macro_rules! participant_methods {
             &self.participant.value
         }
 
-        /// Returns the fencing token of the entry, with the reading coordinator's epoch. Tokens
-        /// rise in the order of joining.
+        /// Returns the entry's fencing token.
+        ///
+        /// Tokens increase in the order in which the participants joined. The token carries the
+        /// epoch configured on the coordinator that read the entry, regardless of the participant's
+        /// own setting.
         pub fn fencing_token(&self) -> $crate::contract::fencing_token::FencingToken {
             self.participant.token
         }
 
-        /// Returns the process that has joined.
+        /// Returns information about the process that joined.
         pub fn holder(&self) -> &$crate::contract::holder_info::HolderInfo {
             &self.participant.holder
         }
 
-        /// Returns the time of joining by the [holder](Self::holder)'s wall clock, for display
-        /// and not for deadlines.
+        /// Returns the time at which this participant joined, according to the
+        /// [holder](Self::holder)'s wall clock.
+        ///
+        /// This is meant for display. Don't use it to compute deadlines.
         pub fn since(&self) -> std::time::SystemTime {
             self.participant.since
         }

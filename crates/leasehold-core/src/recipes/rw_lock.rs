@@ -1,6 +1,7 @@
 //! The read/write lock.
 //!
-//! [`RwLockRule`] decides which entries hold. Its module explains safety and wake-ups.
+//! [`RwLockRule`] decides which entries hold the lock. Its module explains why this is safe and how
+//! waiters are woken.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,21 +22,12 @@ use crate::error::Error;
 use crate::rules::RwLockRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A fair distributed read/write lock: any number of readers, or one writer.
+/// A fair distributed read/write lock that allows any number of readers or a single writer.
 ///
-/// Readers and writers of all processes share a queue, in the order in which the service received
-/// their requests. A writer waits for all earlier contenders. A reader waits for all earlier
-/// *writers*, including waiting writers, even while readers hold the lock. So neither readers nor
-/// writers starve.
-///
-/// Readers that queue behind the same writer get the lock together. As with a
-/// [`Mutex`](crate::Mutex), a coordinator has 128 places in the queue, but readers can take extra
-/// ones: about 1,000 per coordinator, or fewer if names are long or it holds many other locks. Any
-/// remaining tasks wait in the process, where newer readers can overtake them.
-///
-/// An `RwLock` is a name and a [`Coordinator`]. Creating it performs no I/O. The lock is not
-/// reentrant. A task with a read lock deadlocks if it requests the write lock, or a second read
-/// lock behind a waiting writer.
+/// Readers and writers from all processes share one queue, in the order in which the service
+/// received their requests. A writer waits for everyone ahead of it. A reader waits for every
+/// *writer* ahead of it, even if that writer is itself waiting and only readers hold the lock. This
+/// way, neither readers nor writers can starve.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error, ErrorKind};
@@ -48,50 +40,64 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// other.release().await?;
 ///
 /// let writer = lock.write().await?;
-/// let reader = writer.downgrade().await?; // without letting a writer in between
+/// let reader = writer.downgrade().await?; // no other writer can get in between
 /// reader.release().await?;
 /// # Ok(()) }
 /// ```
 ///
+/// An `RwLock` is just a name and a [`Coordinator`], so creating one involves no I/O. The lock is
+/// not reentrant: a task that holds a read lock will deadlock if it requests the write lock, or if
+/// it requests a second read lock while a writer is waiting.
+///
+/// Readers that queue behind the same writer get the lock together. As with a
+/// [`Mutex`](crate::Mutex), up to 128 tasks per coordinator can wait in the queue. Each coordinator
+/// also has about 1,000 extra places for readers, or fewer if lock names are long or it holds many
+/// other locks. Tasks that don't get a place wait inside the process, where newer readers can
+/// overtake them.
+///
 /// # Guarantees and limits
 ///
-/// A write guard is never held together with another guard of the name, according to the local
-/// deadlines ([`Held::is_held`]) and subject to the backend's
-/// [`Capabilities`](crate::backend::Capabilities). No lease-based lock can guarantee this for
-/// *code*: a process may be paused right after checking its lock. Only fencing tokens close this
-/// gap.
+/// While a write guard holds the lock, no other guard for the same name holds it. A guard stops
+/// counting as a holder once its local deadline has passed (see [`Held::is_held`]), and the
+/// guarantee is subject to the backend's [`Capabilities`](crate::backend::Capabilities). No
+/// lease-based lock can guarantee that your *code* never runs concurrently, because a process may
+/// be paused right after checking its lock and resume after losing it. Only fencing tokens protect
+/// a resource from such a process.
 ///
 /// # Fencing with two marks
 ///
-/// Every guard has a [fencing token](Held::fencing_token). A writer's token is higher than the
-/// tokens of all earlier holders. A reader's token is higher than the tokens of all earlier
-/// writers.
+/// Every guard has a [fencing token](Held::fencing_token). A writer's token is higher than that of
+/// every earlier holder, and a reader's token is higher than that of every earlier writer.
 ///
-/// Concurrent readers have different tokens, so a resource storing only the highest token would
-/// reject valid readers. The resource must store **two** marks, the highest writer token and the
-/// highest reader token, and check both reads and writes:
+/// Concurrent readers have different tokens, so a resource that remembered only the highest token
+/// would reject valid readers. Instead, it must store **two** high-water marks: the highest token
+/// from a writer (the *writer mark*) and the highest from a reader. It must then check the token on
+/// reads as well as writes:
 ///
-/// * Accept a reader's token unless lower than the writer mark.
-/// * Accept a writer's token unless lower than either mark.
+/// * Accept a reader's token unless it is lower than the writer mark.
+/// * Accept a writer's token only if it is at least as high as both marks.
 ///
-/// A downgraded guard keeps its token and counts as a reader. Its token equals the writer mark, and
-/// so is accepted.
+/// A downgraded guard keeps its token but is treated as a reader. The token is still accepted
+/// because it equals the writer mark.
 ///
 /// # Losing the lock
 ///
-/// As with a [`Mutex`](crate::Mutex), a holder loses the lock if its session is not renewed for a
-/// TTL, or if an administrator removes its entry. If a *waiter* loses its session, it rejoins the
-/// end of the queue with a new session.
+/// As with a [`Mutex`](crate::Mutex), a holder loses the lock if its session is not renewed within
+/// the TTL, or if an administrator removes its entry. A *waiter* that loses its session rejoins at
+/// the back of the queue under a new session.
+#[doc(alias("InterProcessReadWriteLock", "RWMutex"))]
 #[derive(Clone)]
 pub struct RwLock {
     key: KeyHandle,
 }
 
 impl Coordinator {
-    /// Returns a handle to the read/write lock `name`. Performs no I/O; an invalid name is reported
-    /// on first use.
+    /// Returns a handle to the read/write lock called `name`.
     ///
-    /// A mutex or a semaphore of the same name is a separate lock, and does not exclude this lock.
+    /// This does not contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
+    ///
+    /// A mutex or semaphore with the same name is a separate lock and does not exclude this one.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
         RwLock::from_key(KeyHandle::new(self.clone(), KeyKind::RwLock, name.as_ref()))
     }
@@ -112,24 +118,24 @@ impl RwLock {
         Self { key }
     }
 
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Acquires a read lock, runs `work` while the lock is held, and releases.
+    /// Acquires a read lock, runs `work` while holding it, and then releases it.
     ///
-    /// `work` receives the [`Held`] and may pass clones to other tasks. If the lock is lost first,
-    /// `work` is dropped at its current await point.
+    /// `work` receives a [`Held`], which it can clone and pass to other tasks. If the lock is lost
+    /// before `work` finishes, `work` is dropped at its current await point.
     ///
     /// # Errors
-    /// Same as [`RwLock::read`], and [`Lost`](crate::ErrorKind::Lost) if the lock was lost during
-    /// `work` or before the release. A release that is not confirmed in time is not an error, and
-    /// continues in the background.
+    /// Returns the same errors as [`RwLock::read`], plus [`Lost`](crate::ErrorKind::Lost) if the
+    /// lock was lost while `work` was running or before it could be released. If the release is not
+    /// confirmed in time, it continues in the background and no error is returned.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and releases the lock or leaves the queue as in
-    /// [`RwLock::read`].
+    /// Dropping the future drops `work` and either releases the lock or leaves the queue, as
+    /// described for [`RwLock::read`].
     pub async fn with_read<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -138,8 +144,9 @@ impl RwLock {
         self.read().await?.with(work).await
     }
 
-    /// Acquires the write lock, runs `work` while the lock is held, and releases. See
-    /// [`RwLock::with_read`].
+    /// Acquires the write lock, runs `work` while holding it, and then releases it.
+    ///
+    /// See [`RwLock::with_read`] for details.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -165,36 +172,39 @@ impl RwLock {
         self.write().await?.with(work).await
     }
 
-    /// Acquires a read lock, waiting without a timeout.
+    /// Acquires a read lock, waiting as long as necessary.
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
-    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, even during the
-    ///   wait.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down before or during the
+    ///   call.
     /// - [`Unauthenticated`](crate::ErrorKind::Unauthenticated),
     ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied),
-    ///   [`TooLarge`](crate::ErrorKind::TooLarge), … if the service refuses permanently.
+    ///   [`TooLarge`](crate::ErrorKind::TooLarge) or a similar error if the service rejects the
+    ///   request permanently.
     ///
-    /// While the service is unreachable, the call keeps waiting.
+    /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the position in the queue, and nothing stays held. The entry is
-    /// withdrawn in the background within about a round trip, at the latest when the session ends.
-    /// This includes an entry created later by a request in flight.
+    /// If you drop the future, you lose your place in the queue and nothing is left locked. Your
+    /// queue entry is removed in the background within about one round trip, or at the latest when
+    /// the session ends. The entry is removed even if the request that creates it is still in
+    /// flight.
+    #[doc(alias("readLock", "RLock"))]
     pub async fn read(&self) -> Result<RwLockReadGuard, Error> {
         self.acquire_read("read", AcquireTimeout::Never).await
     }
 
-    /// Acquires a read lock if no writer holds or waits.
+    /// Acquires a read lock if no writer is holding the lock or waiting for it.
     ///
-    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
-    /// request timeout.
+    /// This method never overtakes a waiter in the queue. It waits only for the service to reply,
+    /// up to the request timeout.
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if a writer holds or waits.
+    /// - [`Busy`](crate::ErrorKind::Busy) if a writer is holding the lock or waiting for it.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - The errors of [`RwLock::read`].
+    /// - Any error from [`RwLock::read`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
@@ -202,14 +212,17 @@ impl RwLock {
         self.acquire_read("try_read", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires a read lock, waiting at most `timeout`, including the time for requests. A zero
-    /// timeout acts like [`RwLock::try_read`].
+    /// Acquires a read lock, giving up after `timeout`.
+    ///
+    /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
+    /// behaves like [`RwLock::try_read`].
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if a writer is still ahead.
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is still a writer ahead of you when the timeout
+    ///   expires.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
     ///   `timeout`.
-    /// - The errors of [`RwLock::read`].
+    /// - Any error from [`RwLock::read`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
@@ -217,27 +230,28 @@ impl RwLock {
         self.acquire_read("try_read_for", timeout.into()).await
     }
 
-    /// Acquires the write lock, waiting without a timeout.
+    /// Acquires the write lock, waiting as long as necessary.
     ///
     /// # Errors
     /// Same as [`RwLock::read`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`]. Later readers proceed as if the writer had never queued.
+    #[doc(alias = "writeLock")]
     pub async fn write(&self) -> Result<RwLockWriteGuard, Error> {
         self.acquire_write("write", AcquireTimeout::Never).await
     }
 
-    /// Acquires the write lock if there is no holder or waiter.
+    /// Acquires the write lock if nobody is holding the lock or waiting for it.
     ///
-    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
-    /// request timeout.
+    /// This method never overtakes a waiter in the queue. It waits only for the service to reply,
+    /// up to the request timeout.
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.
+    /// - [`Busy`](crate::ErrorKind::Busy) if someone is holding the lock or waiting for it.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - The errors of [`RwLock::write`].
+    /// - Any error from [`RwLock::write`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::read`].
@@ -245,14 +259,16 @@ impl RwLock {
         self.acquire_write("try_write", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the write lock, waiting at most `timeout`, including the time for requests. A zero
-    /// timeout acts like [`RwLock::try_write`].
+    /// Acquires the write lock, giving up after `timeout`.
+    ///
+    /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
+    /// behaves like [`RwLock::try_write`].
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy.
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
     ///   `timeout`.
-    /// - The errors of [`RwLock::write`].
+    /// - Any error from [`RwLock::write`].
     ///
     /// # Cancel safety
     /// Same as [`RwLock::write`].
@@ -289,16 +305,20 @@ impl fmt::Debug for RwLock {
     }
 }
 
-/// An [`RwLock`] held for reading, shared with any number of readers. The guard is owned and can
-/// move between tasks.
+/// An owned guard for an [`RwLock`] that is locked for reading, possibly by several readers at
+/// once.
 ///
-/// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
-/// [`RwLockReadGuard::release`] waits and reports errors. The TTL is the fallback for both. The
-/// guard dereferences to [`Held`]. See [`RwLock`] for how to check its token.
+/// The guard dereferences to [`Held`] and can be moved between tasks. Dropping it releases the lock
+/// in the background, even if you drop it outside a runtime, and any errors are ignored. To wait
+/// for the release and see whether it succeeded, call [`RwLockReadGuard::release`]. In both cases,
+/// if the release never reaches the service, the lock is freed when the session expires.
 ///
-/// There is no upgrade, because two readers upgrading at the same time would deadlock. Release the
-/// guard, call [`RwLock::write`], and *read the data again*. If no writer may come in between,
-/// start with the write lock and [downgrade](RwLockWriteGuard::downgrade) after the last write.
+/// See [`RwLock`] for how a resource should check the guard's fencing token.
+///
+/// You can't upgrade a read lock, because two readers that upgraded at the same time would
+/// deadlock. Instead, release the guard, call [`RwLock::write`] and *read the data again*. If you
+/// can't allow another writer to get in between, start with the write lock and
+/// [downgrade](RwLockWriteGuard::downgrade) it after your last write.
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct RwLockReadGuard {
     inner: HeldGuard,
@@ -306,11 +326,14 @@ pub struct RwLockReadGuard {
 
 guard_methods!(RwLockReadGuard);
 
-/// An [`RwLock`] held exclusively, for writing. The guard is owned and can move between tasks.
+/// An owned guard for an [`RwLock`] that is locked exclusively for writing.
 ///
-/// Dropping the guard releases the lock in the background, ignores errors and needs no runtime.
-/// [`RwLockWriteGuard::release`] waits and reports errors. The TTL is the fallback for both. The
-/// guard dereferences to [`Held`]. See [`RwLock`] for how to check its token.
+/// The guard dereferences to [`Held`] and can be moved between tasks. Dropping it releases the lock
+/// in the background, even if you drop it outside a runtime, and any errors are ignored. To wait
+/// for the release and see whether it succeeded, call [`RwLockWriteGuard::release`]. In both cases,
+/// if the release never reaches the service, the lock is freed when the session expires.
+///
+/// See [`RwLock`] for how a resource should check the guard's fencing token.
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct RwLockWriteGuard {
     inner: HeldGuard,
@@ -319,26 +342,27 @@ pub struct RwLockWriteGuard {
 guard_methods!(RwLockWriteGuard);
 
 impl RwLockWriteGuard {
-    /// Converts the write lock into a read lock, without admitting a writer in between.
+    /// Converts the write lock into a read lock without letting another writer in.
     ///
-    /// The [`Held`] and the token stay the same, and count as a reader's once this call returns.
-    /// Waiting readers are granted, unless they are behind a waiting writer. A pending
-    /// [guarded write](crate::Register::write_held) is applied before the downgrade, or never.
+    /// You keep the same [`Held`] and fencing token, but once this call returns they represent a
+    /// read lock. Waiting readers get the lock too, unless they are queued behind a writer. A
+    /// pending [guarded write](crate::Register::write_held) is either applied before the downgrade
+    /// or not applied at all.
     ///
     /// # Errors
     /// - [`Lost`](crate::ErrorKind::Lost) if the lock was lost before the service confirmed the
     ///   change. The change may still have been applied.
-    /// - [`Unsupported`](crate::ErrorKind::Unsupported) at a path in [another client's
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) if the lock uses [another client's
     ///   layout](crate::Coordinator::at).
-    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses
-    ///   permanently.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) or a similar error if the service
+    ///   rejects the request permanently.
     ///
-    /// Any error releases the lock. While the service is unreachable, the call waits until the lock
-    /// is lost.
+    /// The lock is released on any error. If the service stays unreachable, the call waits until
+    /// the lock is lost.
     ///
     /// # Cancel safety
-    /// Dropping the future releases the lock in the background within about a round trip, at the
-    /// latest when the session ends.
+    /// Dropping the future releases the lock in the background within about one round trip, or at
+    /// the latest when the session ends.
     pub async fn downgrade(self) -> Result<RwLockReadGuard, Error> {
         let change = EntryPatch { mode: Some(Mode::Shared), ..EntryPatch::default() };
         self.inner.change("downgrade", change).await?;

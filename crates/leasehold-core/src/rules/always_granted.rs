@@ -1,4 +1,4 @@
-//! The grant rule of groups and double barriers.
+//! The grant rule for groups and double barriers.
 
 use super::{Decision, GrantRule};
 use crate::contract::contenders::{AttemptId, Contenders};

@@ -1,4 +1,4 @@
-//! The grant rule of the mutex and of the election.
+//! The grant rule for mutexes and elections.
 //!
 //! # Implementation
 //!
@@ -6,20 +6,20 @@
 //!
 //! *Mutual exclusion:*
 //!
-//! 1. The service orders all entries and only appends. So only one entry is first, and it stays
-//!    first until removed.
-//! 2. Every acquisition has its own entry, even within a process. So grants never share an entry.
-//! 3. The owner learns of every removal. It withdraws the entry itself, or its local deadline
-//!    passes before the session expires, or its watch reports a removal by an administrator.
+//! 1. The service orders all entries and only ever appends, so only one entry is first, and it
+//!    stays first until it is removed.
+//! 2. Grants never share an entry, because every acquisition has its own, even within a process.
+//! 3. The owner learns of every removal: either it withdraws the entry itself, its local deadline
+//!    passes before the session expires, or its watch reports that an administrator removed it.
 //!
 //! *No lost wake-up:*
 //!
 //! 1. Each waiter has exactly one predecessor and watches it.
 //! 2. A removal changes the predecessor of at most one waiter, which was watching the removed
 //!    entry.
-//! 3. So a release wakes one waiter. A withdrawal from the middle wakes the successor, which then
-//!    watches its new predecessor. A backend may also let the second waiter
-//!    [prepare its grant](crate::backend::WaitOutcome::First).
+//! 3. A release therefore wakes one waiter. Withdrawing from the middle of the queue wakes the
+//!    successor, which then watches its new predecessor. A backend may also let the second waiter
+//!    [prepare for its grant](crate::backend::WaitOutcome::First).
 
 use super::{Decision, GrantRule};
 use crate::contract::contenders::{AttemptId, Contenders};

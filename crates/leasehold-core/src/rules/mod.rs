@@ -1,4 +1,4 @@
-//! Grant rules: pure functions that decide which entries hold, and what each waiter watches.
+//! Grant rules: pure functions that decide which entries are granted and what each waiter watches.
 
 mod always_granted;
 mod fifo;
@@ -42,14 +42,14 @@ pub(crate) enum Decision {
     Granted,
     /// Wait until the target changes.
     WaitFor(WatchTarget),
-    /// The removal of any entry ahead may grant the entry. Wait in the session's
+    /// The entry may be granted when any entry ahead is removed, so it should wait in the session's
     /// [line](crate::engine::waiting_line).
     ///
-    /// A rule that decides this must grant the entries of a queue in their order.
+    /// A rule that returns this must grant entries in queue order.
     WaitInLine,
 }
 
-/// Returns the rule that decides which entries of the recipe hold; `None` if all of them hold.
+/// Returns the recipe's grant rule, or `None` if all of its entries are granted.
 pub(crate) fn rule_of(recipe: Recipe) -> Option<&'static dyn GrantRule> {
     match recipe {
         Recipe::Mutex | Recipe::Election | Recipe::Partition | Recipe::Once | Recipe::Schedule => {

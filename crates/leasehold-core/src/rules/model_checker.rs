@@ -1,8 +1,9 @@
 //! A model checker that explores all histories of small queues under a rule.
 //!
-//! It models the engine and a fault-free service. Contenders enqueue, read, wait, wake, get
-//! granted, change mode and withdraw, in every possible order. Reads are never stale. In every
-//! state, the holders must be compatible. In every idle state, all entitled contenders must hold.
+//! It models the engine and a fault-free service on which reads are never stale. Contenders
+//! enqueue, read, wait, wake, get granted, change mode and withdraw in every possible order. The
+//! holders must be compatible in every state, and in every idle state, all contenders that are
+//! entitled to the lock must hold it.
 
 use std::collections::HashSet;
 
@@ -15,14 +16,14 @@ pub(crate) struct Model {
     pub(crate) rule: &'static dyn GrantRule,
     /// Returns `true` if the mode belongs to the recipe. Foreign entries only enqueue and withdraw.
     pub(crate) is_own: fn(Mode) -> bool,
-    /// Returns `true` if the entry at the index may hold, given all modes in order. An entry stays
-    /// entitled until it withdraws.
+    /// Returns `true` if the entry at the given index may hold the lock, given all modes in queue
+    /// order. An entry stays entitled until it withdraws.
     pub(crate) entitled: fn(&[Mode], usize) -> bool,
-    /// Returns `true` if these modes may hold concurrently.
+    /// Returns `true` if entries with these modes may hold the lock at the same time.
     pub(crate) compatible: fn(&[Mode]) -> bool,
     /// `true` if an exclusive holder may become shared.
     pub(crate) downgrades: bool,
-    /// The number of sessions. The contenders belong to the sessions in rotation.
+    /// The number of sessions. Contenders are assigned to them round-robin.
     pub(crate) sessions: usize,
     /// Returns the maximum number of wake-ups when the entry at the index withdraws.
     pub(crate) max_woken_by_withdrawal: fn(&[Mode], usize) -> usize,
@@ -47,7 +48,8 @@ enum ContenderPhase {
     NotEnqueued,
     /// The contender has just enqueued or woken, and must read the queue.
     Evaluating,
-    /// The contender is in its session's line, and must check if it is the follower and fits.
+    /// The contender is in its session's line and must check whether it is the follower and can be
+    /// granted.
     Observing,
     Waiting(WaitTarget),
     Granted,
@@ -58,11 +60,11 @@ enum ContenderPhase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum WaitTarget {
-    /// A change of the queue, for the follower of a line.
+    /// A change to the queue, for a line's follower.
     Queue,
-    /// The turn to follow the queue, for a further waiter in a line.
+    /// Its turn to follow the queue, for any other waiter in a line.
     Turn,
-    /// A change of the entry with this index.
+    /// A change to the entry with this index.
     Entry(usize),
 }
 
@@ -194,7 +196,7 @@ impl Model {
         state
     }
 
-    /// Takes the step of a woken waiter in a line.
+    /// Advances a waiter in a line after it has been woken.
     fn observe(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
         let mut next = state.clone();
         if self.follower(state, index) != Some(index) {
@@ -208,7 +210,7 @@ impl Model {
         next
     }
 
-    /// Returns the earliest waiter in the line of the session of `index`.
+    /// Returns the earliest waiter in the line for contender `index`'s session.
     fn follower(&self, state: &ModelState, index: usize) -> Option<usize> {
         let mut of_session = (index % self.sessions..state.phases.len()).step_by(self.sessions);
         of_session.find(|other| state.phases[*other].is_in_line())
@@ -239,7 +241,8 @@ impl ModelState {
         (0..self.phases.len()).filter(present).collect()
     }
 
-    /// Wakes the waiters that watch the queue or the entry at `index`, and returns their number.
+    /// Wakes the waiters that are watching the queue or the entry at `index`, and returns how many
+    /// there were.
     fn wake_after_change_of(&mut self, index: usize) -> usize {
         let mut woken = 0;
         for phase in &mut self.phases {

@@ -1,31 +1,33 @@
-//! The grant rule of the read/write lock.
+//! The grant rule for read/write locks.
 //!
 //! # Implementation
 //!
 //! Readers have shared entries and writers have exclusive entries. Two entries *conflict* unless
 //! both are shared. An entry is granted if no entry ahead conflicts with it, and otherwise waits
-//! for the nearest conflicting entry. So a reader waits for the nearest writer ahead, and a writer
-//! waits for its predecessor.
+//! for the nearest conflicting entry. In other words, a reader waits for the nearest writer ahead,
+//! and a writer waits for its predecessor.
 //!
-//! 1. *Mutual exclusion.* The service orders all entries and only appends. A read shows every
-//!    existing entry ahead of the reader. So the later of two conflicting entries is never granted.
-//! 2. *Grants stay valid.* Removals are final, and modes only change from exclusive to shared, so
-//!    no new conflict appears ahead. A stale read shows extra entries or stricter modes, which only
-//!    causes waiting.
-//! 3. *No overtaking.* Readers also wait for a waiting writer, so they cannot starve it. A try also
-//!    fails behind a conflicting waiter.
+//! 1. *Mutual exclusion.* The service orders all entries and only ever appends, and a read shows
+//!    every existing entry ahead of the caller's. The later of two conflicting entries is therefore
+//!    never granted.
+//! 2. *Grants stay valid.* Removals are final and modes only change from exclusive to shared, so no
+//!    new conflict can appear ahead. A stale read shows extra entries or stricter modes, which at
+//!    worst makes an entry wait longer.
+//! 3. *No overtaking.* Readers queue behind a waiting writer too, so they cannot starve it. A
+//!    non-blocking attempt likewise fails behind a conflicting waiter.
 //! 4. *No lost wake-up.* Only entries ahead matter, and they can only be removed or become shared.
 //!    A waiter cannot be granted while its nearest conflicting entry is unchanged. A change wakes
 //!    the waiter, which then searches for the next conflict.
-//! 5. *Wake-ups.* A writer's release wakes and grants either the readers up to the next writer, or
-//!    the writer directly behind. A reader's release wakes only a writer directly behind. So if `n`
-//!    readers release in queue order, only the last wakes the writer. Readers never watch readers.
+//! 5. *Wake-ups.* When a writer releases, it wakes either the readers up to the next writer or the
+//!    writer directly behind it, and they are granted. A reader only wakes a writer directly behind
+//!    it, so if `n` readers release in queue order, only the last one wakes the writer. Readers
+//!    never watch other readers.
 //! 6. *Wake-ups without a grant.* A writer wakes if its predecessor leaves early or becomes shared.
 //!    Readers wake if a *waiting* writer withdraws, and then watch the previous writer.
 //! 7. *Downgrade.* The entry becomes shared atomically and keeps its position and token, so no
-//!    writer can get in between. The mode change wakes the readers directly behind. The downgrade
-//!    uses the same command channel as the release. So a guard dropped during the downgrade
-//!    releases the lock, after the change or without it.
+//!    writer can get in between. The mode change wakes the readers directly behind it. Because
+//!    downgrades and releases use the same command channel, dropping a guard mid-downgrade releases
+//!    the lock, either after the change or without making it.
 
 use super::{Decision, GrantRule};
 use crate::contract::contenders::{AttemptId, Contenders, Mode};
@@ -57,7 +59,7 @@ mod tests {
 
     const PERMITS: Mode = Mode::Permits { count: 1, limit: 2, marked: false };
 
-    /// Returns `true` if entry `me` may hold. Written independently of the rule.
+    /// Returns `true` if entry `me` may hold the lock. Written independently of the rule.
     fn entitled(modes: &[Mode], me: usize) -> bool {
         match modes[me] {
             Mode::Shared => modes[..me].iter().all(|mode| *mode == Mode::Shared),

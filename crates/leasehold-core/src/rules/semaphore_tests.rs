@@ -31,8 +31,8 @@ fn model(sessions: usize) -> Model {
         compatible,
         downgrades: false,
         sessions,
-        // Waiters that join a line in reverse order are each a follower until the next change. The
-        // conformance suite counts the wake-ups.
+        // If waiters join a line in reverse order, each acts as a follower until the next change.
+        // We leave counting wake-ups to the conformance suite.
         max_woken_by_withdrawal: |_, _| usize::MAX,
     }
 }

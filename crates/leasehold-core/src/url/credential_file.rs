@@ -1,11 +1,12 @@
-//! Files with passwords, keys or certificates, which can be replaced while the process runs.
+//! Password, key and certificate files that can be replaced while the process is running.
 //!
 //! # Implementation
 //!
-//! 1. A read runs on a thread of its own, so a hanging file system stops no renewal.
-//! 2. The thread owns the `reading` lock until the read returns. So a file blocks at most one
-//!    thread, and an earlier read never overwrites a later read.
-//! 3. After a drop or a timeout, the thread still stores the content for the next caller.
+//! 1. Each read runs on its own thread, so a hung file system cannot block session renewals.
+//! 2. The thread holds the `reading` lock until the read returns. As a result, a file blocks at
+//!    most one thread, and an earlier read never overwrites a later one.
+//! 3. If the caller is cancelled or times out, the thread still stores the contents for the next
+//!    caller.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,12 +19,12 @@ use tokio::time::timeout;
 use crate::util::off_thread::off_thread;
 use crate::util::sync::Mutex;
 
-/// The time after which a caller continues with the last content.
+/// How long a caller waits before falling back to the cached contents.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A file that is read again for each new connection. Clones share the last content.
+/// A credential file that is reread for each new connection.
 ///
-/// Two values are equal if they have the same path.
+/// Clones share the cached contents. Two `CredentialFile`s are equal if they have the same path.
 #[derive(Clone)]
 pub struct CredentialFile {
     path: PathBuf,
@@ -35,10 +36,10 @@ pub struct CredentialFile {
 }
 
 impl CredentialFile {
-    /// Reads the file for the first time, and blocks meanwhile.
+    /// Reads the file for the first time, blocking the current thread.
     ///
     /// # Errors
-    /// If the file is unreadable, empty, or larger than `max_bytes`.
+    /// Fails if the file is unreadable, empty or larger than `max_bytes`.
     pub fn open(path: &Path, max_bytes: u64) -> io::Result<Self> {
         // Keep symbolic links: Kubernetes replaces a mounted secret by changing a link.
         let path = std::path::absolute(path)?;
@@ -48,15 +49,16 @@ impl CredentialFile {
         Ok(Self { is_regular: path.is_file(), path, max_bytes, last, reading: Arc::default() })
     }
 
-    /// Returns the content as of the last successful read.
+    /// Returns the contents as of the last successful read.
     pub fn last(&self) -> Arc<[u8]> {
         self.last.lock().clone()
     }
 
-    /// Reads the file again. Returns the last content if the read fails or takes over a second.
+    /// Rereads the file, falling back to the cached contents if that fails or takes more than a
+    /// second.
     ///
     /// # Cancel safety
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub async fn read(&self) -> Arc<[u8]> {
         let read_again = async {
             let reading = self.reading.clone().lock_owned().await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Parses a duration such as `500ms`, `15s` or `1h 30m`, as written in a URL's option.
+/// Parses a duration in the format used by URL options, such as `500ms`, `15s` or `1h 30m`.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -16,8 +16,8 @@ use std::time::Duration;
 /// ```
 ///
 /// # Errors
-/// If `text` is no duration, exceeds [`Duration::MAX`], or has the unit `M`. Some programs read `M`
-/// as minutes, and others as months.
+/// Fails if `text` is not a duration or exceeds [`Duration::MAX`]. The unit `M` is also rejected,
+/// because some programs read it as minutes and others as months.
 pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     if !text.contains('M') {
         return sum_of_terms(text).ok_or(ParseDurationError(Reason::Malformed));
@@ -30,7 +30,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, ParseDurationError> {
     Err(ParseDurationError(reason))
 }
 
-/// The error of [`parse_duration`]. The message says what to write instead.
+/// The error returned by [`parse_duration`].
+///
+/// Its message suggests what to write instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(transparent)]
 pub struct ParseDurationError(Reason);

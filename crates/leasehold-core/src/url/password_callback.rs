@@ -1,14 +1,14 @@
-//! Passwords that a callback of the application provides.
+//! Passwords supplied by an application callback.
 //!
 //! # Implementation
 //!
-//! 1. The callback runs on a thread and a runtime of its own, so it can block no renewal.
-//! 2. One call runs at a time. The next starts when the password is due, after a failure, or on
-//!    demand. So concurrent logins share a call.
-//! 3. A login waits only if there is no password yet, or if the service has refused the newest.
-//! 4. A demand names the number of calls that the login has seen. So a call that has ended since
-//!    satisfies the demand, and a dropped login causes at most one call.
-//! 5. The thread ends with the last handle, unless the callback blocks.
+//! 1. The callback runs on its own thread and runtime, so it cannot block session renewals.
+//! 2. Only one call runs at a time, and concurrent logins share it. The next call starts when the
+//!    password is due for a refresh, after a failure, or on demand.
+//! 3. A login waits only if there is no password yet or the service has rejected the latest one.
+//! 4. When a login demands a call, it specifies how many calls it has already seen. Any call that
+//!    has finished since then satisfies the demand, and a cancelled login causes at most one call.
+//! 5. The thread exits when the last handle is dropped, unless the callback is blocking it.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -21,10 +21,11 @@ use tokio::time::{sleep, timeout};
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::util::environment::Backoff;
 
-/// The time after which a call is dropped.
+/// How long a call may run before it is cancelled.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest wait of a login. Below the default timeouts, so that the error names the callback.
+/// How long a login waits for the callback. This is shorter than the default timeouts, so that the
+/// error points to the callback.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 const MIN_PAUSE: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ const MAX_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub(super) struct PasswordCallback {
     state: watch::Receiver<State>,
-    /// The number of calls that logins wait for.
+    /// The call count that logins are waiting for.
     demand: watch::Sender<u64>,
 }
 
@@ -41,7 +42,7 @@ pub(super) struct PasswordCallback {
 struct State {
     calls: u64,
     password: Option<String>,
-    /// The error of the last call.
+    /// The error from the last call.
     error: Option<BackendError>,
 }
 
@@ -78,7 +79,8 @@ impl PasswordCallback {
         Ok(Self { state, demand })
     }
 
-    /// Returns the newest password. First waits for a call if there is none, or if it is `refused`.
+    /// Returns the latest password. If there is none or it equals `refused`, this first waits for
+    /// the callback to run.
     pub(super) async fn password(&self, refused: Option<&str>) -> Result<String, BackendError> {
         let mut state = self.state.clone();
         let next_call = {

@@ -8,7 +8,8 @@ use crate::url::service_url::ServiceUrl;
 
 /// A factory for backends, selected by URL scheme.
 ///
-/// Every backend provides a `Scheme` for `leasehold::Connector`, including the built-in backends.
+/// Implement this trait to make your backend available through `leasehold::Connector`, like the
+/// built-in backends.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -33,7 +34,9 @@ use crate::url::service_url::ServiceUrl;
 /// #     fn capabilities(&self) -> Capabilities {
 /// #         Capabilities::full(std::time::Duration::ZERO, 0)
 /// #     }
-/// #     fn clock(&self) -> leasehold_core::backend::Clock { unimplemented!() }
+/// #     fn clock(&self) -> leasehold_core::backend::Clock {
+/// #         leasehold_core::backend::Clock::system()
+/// #     }
 /// #     async fn open_session(
 /// #         &self,
 /// #         _: SessionOptions,
@@ -41,7 +44,7 @@ use crate::url::service_url::ServiceUrl;
 /// #         Err(BackendError::new(BackendErrorKind::Unavailable, "no server replied"))
 /// #     }
 /// # }
-/// /// The scheme `mine://`.
+/// /// The `mine://` scheme.
 /// #[derive(Debug, Clone, Copy)]
 /// pub struct MyScheme;
 ///
@@ -61,17 +64,20 @@ use crate::url::service_url::ServiceUrl;
 /// }
 /// ```
 pub trait Scheme: Send + Sync + std::fmt::Debug + 'static {
-    /// Returns the supported URL schemes, starting with the service's name. A scheme begins with a
-    /// letter and consists of lower-case letters, digits, `+`, `-` and `.`.
+    /// Returns the supported URL schemes, starting with the one that is named after the service.
+    ///
+    /// A scheme must start with a letter and may contain only lower-case letters, digits, `+`, `-`
+    /// and `.`.
     fn names(&self) -> &'static [&'static str];
 
     /// Creates the backend for `url`, without connecting.
     ///
-    /// Must take the backend's options out of the URL, because any remaining option is an error.
-    /// The coordinator handles namespace, TTL, timeouts and epoch.
+    /// Your implementation must remove its own options from the URL, because any option left over
+    /// is reported as an error. The coordinator takes care of the namespace, TTL, timeouts and
+    /// epoch.
     ///
     /// # Errors
-    /// `InvalidConfig` if the URL is invalid. The message names the invalid part and never contains
-    /// a password.
+    /// Returns `InvalidConfig` if the URL is invalid. The message identifies the invalid part and
+    /// never includes a password.
     fn backend(&self, url: &mut ServiceUrl) -> Result<Arc<dyn LockBackend>, BackendError>;
 }

@@ -15,7 +15,8 @@ const MAX_BYTES: u64 = 64 * 1024;
 
 /// A password that never appears in `Debug` output or in this library's errors.
 ///
-/// The default is the empty password.
+/// You can create one from a string, a file, an environment variable or a callback. The default is
+/// an empty password.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -26,7 +27,7 @@ const MAX_BYTES: u64 = 64 * 1024;
 /// ```
 #[derive(Clone, Default)]
 pub struct Secret {
-    /// The password of the last successful login, or else the first password.
+    /// The password that was last accepted, or the initial password if none has been yet.
     accepted: Arc<Mutex<String>>,
     source: Option<Source>,
 }
@@ -39,14 +40,18 @@ enum Source {
 }
 
 impl Secret {
-    /// Reads a password from a file, now and again for each login. So a new password needs no
-    /// restart. Removes a trailing line feed, carriage return, or both.
+    /// Reads a password from a file.
     ///
-    /// While the file is missing, or the service refuses its content, logins use the password that
-    /// was last accepted. So the file may be half written for a moment.
+    /// The file is read immediately and again whenever the backend authenticates, so you can rotate
+    /// the password without a restart. A trailing `\n`, `\r` or `\r\n` is removed.
+    ///
+    /// If the file goes missing or the service rejects the password in it, the backend falls back
+    /// to the last password that was accepted. This means that the file can safely be incomplete
+    /// for a moment while you rewrite it.
     ///
     /// # Errors
-    /// `InvalidConfig`, naming the file, if it is unreadable, empty, over 64 KiB, or not UTF-8.
+    /// Returns `InvalidConfig` if the file is unreadable, empty, larger than 64 KiB or not UTF-8.
+    /// The message includes the path.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let path = path.as_ref();
         let refused = |why: &str| invalid(format!("the password file {} {why}", path.display()));
@@ -57,17 +62,13 @@ impl Secret {
         Ok(Self { source: Some(Source::File(file)), ..first })
     }
 
-    /// Gets short-lived passwords from `callback`, such as the tokens of a cloud.
+    /// Creates a secret that gets short-lived passwords, such as cloud access tokens, from
+    /// `callback`.
     ///
-    /// `callback` returns a password, and the time until it wants the next call. Choose about half
-    /// of the password's lifetime. The first login causes the first call, and a refused login
-    /// causes a further call. Calls are at least a second apart, and are dropped after a minute.
-    /// A call that blocks its thread cannot be dropped, and holds all later calls back.
-    ///
-    /// `callback` runs on a thread and a Tokio runtime of its own. While it fails or hangs, logins
-    /// use the last password without any delay. If the service refuses that password, they fail
-    /// with `Unavailable` and the text of the callback's error, which must not contain a secret. A
-    /// [`BackendError`] keeps its kind.
+    /// The callback returns a password and how long to wait before refreshing it. About half the
+    /// password's lifetime is a good choice. The callback isn't called until the backend first
+    /// authenticates. After that, it is called for each refresh and whenever the service rejects
+    /// the password.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
@@ -81,8 +82,18 @@ impl Secret {
     /// # Ok::<(), leasehold::backend::BackendError>(())
     /// ```
     ///
+    /// The callback runs on its own thread and Tokio runtime. Calls are at least a second apart,
+    /// and any call that takes more than a minute is cancelled. A call that blocks its thread
+    /// cannot be cancelled, so it holds up all later calls.
+    ///
+    /// If the callback fails or hangs, the backend doesn't wait for it and keeps using the last
+    /// password. If the service then rejects that password, authentication fails. The error's kind
+    /// is `Unavailable` unless the callback returned a [`BackendError`], in which case that error's
+    /// kind is used. Don't put secrets in the callback's error message, because it is included in
+    /// the authentication error.
+    ///
     /// # Errors
-    /// `Unavailable` if the thread cannot be started.
+    /// Returns `Unavailable` if the thread cannot be started.
     pub fn from_callback<E: Into<Box<dyn std::error::Error>>>(
         mut callback: impl AsyncFnMut() -> Result<(String, Duration), E> + Send + 'static,
     ) -> Result<Self, BackendError> {
@@ -100,8 +111,8 @@ impl Secret {
     /// Reads a password from an environment variable.
     ///
     /// # Errors
-    /// `InvalidConfig`, naming the variable, if it is unset, empty or not UTF-8, or the name is
-    /// invalid.
+    /// Returns `InvalidConfig` if the variable is unset, empty or not UTF-8, or if its name is
+    /// invalid. The message includes the name.
     pub fn from_env(name: impl AsRef<str>) -> Result<Self, BackendError> {
         let name = name.as_ref();
         let refused = |why: &str| Err(invalid(format!("the password variable {name:?} {why}")));
@@ -121,18 +132,20 @@ impl Secret {
         }
     }
 
-    /// Calls a backend's `attempt` with the current password in plain text.
+    /// Authenticates a backend by calling `attempt` with the current password in plain text.
     ///
-    /// If the service refuses a new password, and the last accepted password differs, calls
-    /// `attempt` again with the accepted password. A refusal is `Unauthenticated`, or
-    /// `PermissionDenied` on a service where another password is another user. After that, a
-    /// [callback](Self::from_callback) is asked for a further password.
+    /// If the service rejects the current password and it differs from the last accepted one,
+    /// `attempt` is retried with the last accepted password. As a last resort, this method asks the
+    /// secret's [callback](Self::from_callback), if there is one, for another password.
+    ///
+    /// Both `Unauthenticated` and `PermissionDenied` count as rejections. `PermissionDenied` is
+    /// included because on some services the password determines which user you are.
     ///
     /// # Errors
-    /// The error of the last attempt, or of the callback.
+    /// Returns the error from the last attempt or from the callback.
     ///
     /// # Cancel safety
-    /// As cancel safe as `attempt`.
+    /// This method is cancel safe if `attempt` is.
     pub async fn log_in<T, F>(&self, attempt: impl Fn(String) -> F) -> Result<T, BackendError>
     where
         F: Future<Output = Result<T, BackendError>>,
@@ -168,7 +181,7 @@ impl Secret {
                 continue;
             }
 
-            // The callback is asked only once, so that the loop ends.
+            // Ask the callback only once, so that the loop terminates.
             let Some(Source::Callback(callback)) = source.take() else { return Err(refusal) };
             password = callback.password(Some(&newest)).await?;
             if password == newest {
@@ -178,7 +191,7 @@ impl Secret {
     }
 }
 
-/// Returns the password in a file, or the reason why there is none.
+/// Extracts the password from a file's contents, or explains why they are invalid.
 fn password_in(content: &[u8]) -> Result<&str, &'static str> {
     // Discard the error, so nothing about the content can leak.
     let text = std::str::from_utf8(content).map_err(|_| "is not UTF-8")?;
@@ -209,7 +222,7 @@ impl From<&String> for Secret {
     }
 }
 
-/// Two secrets are equal if they have the same file or callback, or neither and the same password.
+/// Two secrets are equal if they use the same file or callback, or have the same fixed password.
 impl PartialEq for Secret {
     fn eq(&self, other: &Self) -> bool {
         // Clones share the lock.
@@ -250,7 +263,7 @@ mod tests {
         }
     }
 
-    /// Logs in at a service with the password `valid`. Returns the passwords that were sent.
+    /// Logs in to a service whose password is `valid`. Returns the passwords that were sent.
     async fn sent(secret: &Secret, valid: &str) -> Vec<String> {
         let sent = Mutex::new(Vec::new());
         let logged_in = secret.log_in(async |password| {
@@ -267,7 +280,7 @@ mod tests {
         let path = file("h", b"old");
         let secret = Secret::from_file(&path).unwrap();
 
-        // A read that a busy machine delays serves the next login.
+        // On a busy machine, a read may finish late and only take effect at the next login.
         let change = async |content: &str| {
             std::fs::write(&path, content).unwrap();
             let Some(Source::File(file)) = &secret.source else { unreachable!() };
@@ -288,7 +301,7 @@ mod tests {
         assert_eq!(sent(&secret, "new").await, ["new"]);
     }
 
-    /// A shell passes such a pipe for `<(command)`.
+    /// This is the kind of pipe that a shell passes for `<(command)`.
     #[cfg(target_os = "linux")]
     #[tokio::test]
     async fn a_pipe_is_read_only_once() {

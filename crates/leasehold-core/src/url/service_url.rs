@@ -18,10 +18,11 @@ use crate::url::secret::Secret;
 /// scheme://[user[:password]@]host[:port][,host[:port]…][/namespace][?option=value&…]
 /// ```
 ///
-/// A backend may use the first path segment for itself. User, password and namespace are
-/// percent-decoded; write `@` in a namespace as `%40`. `Debug` and `Display` hide the password and
-/// the options. Every service with users also accepts the options `password_file=PATH` and
-/// `password_env=VARIABLE`.
+/// A backend may use the first path segment for its own purposes. The user, password and namespace
+/// are percent-decoded, and an `@` in a namespace must be written as `%40`. Every service that has
+/// user accounts also accepts the `password_file=PATH` and `password_env=VARIABLE` options.
+///
+/// The `Debug` and `Display` implementations hide the password and the options.
 ///
 /// ```
 /// use leasehold_core::backend::ServiceUrl;
@@ -59,7 +60,8 @@ impl ServiceUrl {
     /// Parses a URL.
     ///
     /// # Errors
-    /// `InvalidConfig`, naming the invalid part. The message never quotes a possible password.
+    /// Returns `InvalidConfig` if the URL is malformed. The message identifies the invalid part,
+    /// but never quotes anything that could be a password.
     pub fn parse(text: &str) -> Result<Self, BackendError> {
         let Some((scheme, rest)) = text.split_once("://") else {
             return Err(invalid("the URL has no scheme; try etcd://host:port or sqlite://path"));
@@ -77,7 +79,8 @@ impl ServiceUrl {
             ));
         }
 
-        // Options would become a part of a name, and errors would quote a password among them.
+        // Otherwise, misplaced options would become part of a name, and an error message could leak
+        // a password among them.
         if [hosts, path].iter().any(|part| has_option_after(part, &['&', ';', ',', ' '])) {
             return Err(invalid(
                 "the URL has options in its hosts or its path; put them after a ?, or write = as %3D",
@@ -89,7 +92,7 @@ impl ServiceUrl {
             return Err(invalid("part of the URL ends with a space; remove it, or write it as %20"));
         }
 
-        // Other clients end the URL here, so the rest must not become a part of a name.
+        // Other clients ignore the fragment, so it must not become part of a name.
         if rest.contains('#') {
             return Err(invalid("the URL has a fragment; remove it, or write # as %23"));
         }
@@ -123,7 +126,7 @@ impl ServiceUrl {
         Ok(url)
     }
 
-    /// Adds the options in the text after the `?`.
+    /// Parses the query string and adds its options.
     fn set_options(&mut self, options: &str) -> Result<(), BackendError> {
         for pair in options.split('&').filter(|pair| !pair.is_empty()) {
             let Some((name, value)) = pair.split_once('=') else {
@@ -134,7 +137,7 @@ impl ServiceUrl {
                 return Err(invalid(format!("the {pair:?} URL option has no value; write NAME=VALUE")));
             };
 
-            // The value would swallow an option, such as `sslmode`.
+            // Otherwise, this value would swallow the next option, such as `sslmode`.
             if has_option_after(value, &['?', ';']) {
                 return Err(invalid(format!(
                     "the {name:?} URL option seems to contain another option; separate options with \
@@ -150,16 +153,19 @@ impl ServiceUrl {
         Ok(())
     }
 
-    /// Adds an option, as if the URL ended with `name=value`. A scheme can thus take defaults
-    /// from the environment.
+    /// Adds an option as if the URL ended with `name=value`.
+    ///
+    /// A [`Scheme`](crate::backend::Scheme) can use this method to fill in defaults from
+    /// environment variables.
     ///
     /// # Errors
-    /// `InvalidConfig` if `value` is invalid for an option of the coordinator, such as `ttl`.
+    /// Returns `InvalidConfig` if `name` is a coordinator option, such as `ttl`, and `value` is not
+    /// valid for it.
     pub fn set_option(&mut self, name: &str, value: String) -> Result<(), BackendError> {
         match name {
             "ttl" => self.ttl = Some(duration(name, &value)?),
             "connect_timeout" => {
-                // PostgreSQL's URLs have this option in whole seconds, and zero means no limit.
+                // PostgreSQL URLs give this option in whole seconds, where zero means no limit.
                 let timeout = match value.parse::<i32>() {
                     Ok(..=0) => MAX_SESSION_TIME,
                     Ok(seconds) => Duration::from_secs(seconds.unsigned_abs().into()),
@@ -195,15 +201,18 @@ impl ServiceUrl {
         self.user.as_deref()
     }
 
-    /// Returns the password, if any. The user is optional, as in `scheme://:password@host`.
+    /// Returns the password, if any. A URL can have a password without a user, as in
+    /// `scheme://:password@host`.
     pub fn password(&self) -> Option<&Secret> {
         self.password.as_ref()
     }
 
-    /// Returns user and password, for services that require a user. A missing password is empty.
+    /// Returns the user and password, for services that require a user.
+    ///
+    /// If the URL has a user but no password, the returned password is empty.
     ///
     /// # Errors
-    /// `InvalidConfig` if there is a password and no user.
+    /// Returns `InvalidConfig` if there is a password and no user.
     pub fn user_and_password(&self) -> Result<Option<(&str, Secret)>, BackendError> {
         match (self.user(), self.password()) {
             (Some(user), password) => Ok(Some((user, password.cloned().unwrap_or_default()))),
@@ -232,11 +241,13 @@ impl ServiceUrl {
         self.is_read_only
     }
 
-    /// Takes the `password_file` or `password_env` option and loads the URL's password from it.
-    /// Call this after parsing and before creating a backend.
+    /// Removes the `password_file` or `password_env` option and loads the password it refers to.
+    ///
+    /// Call this after parsing the URL and before creating a backend.
     ///
     /// # Errors
-    /// The errors of [`Secret`], or `InvalidConfig` if more than one password is given.
+    /// Returns an error if the [`Secret`] cannot be loaded. Returns `InvalidConfig` if more than
+    /// one password is specified.
     pub fn read_password(&mut self) -> Result<(), BackendError> {
         match self.take_external_secret("password")? {
             Some(secret) => self.set_password(secret),
@@ -244,10 +255,10 @@ impl ServiceUrl {
         }
     }
 
-    /// Gives the URL a password.
+    /// Sets the URL's password.
     ///
     /// # Errors
-    /// `InvalidConfig` if the URL has a password already.
+    /// Returns `InvalidConfig` if the URL already has a password.
     pub fn set_password(&mut self, secret: Secret) -> Result<(), BackendError> {
         const TWO_PASSWORDS: &str =
             "the URL has two passwords; use only one of password, password_file and password_env";
@@ -265,10 +276,10 @@ impl ServiceUrl {
         Ok(())
     }
 
-    /// Takes a backend-specific secret from the option `<name>`, `<name>_file` or `<name>_env`.
+    /// Takes a backend-specific secret from the `<name>`, `<name>_file` or `<name>_env` option.
     ///
     /// # Errors
-    /// As [`read_password`](Self::read_password).
+    /// Same as [`read_password`](Self::read_password).
     pub fn take_secret(&mut self, name: &str) -> Result<Option<Secret>, BackendError> {
         let inline = self.take_option(name);
         let external = self.take_external_secret(name)?;
@@ -302,7 +313,7 @@ impl ServiceUrl {
     /// Returns the hosts, adding the `default` port where missing.
     ///
     /// # Errors
-    /// `InvalidConfig` if there is no host, or a host is not `host`, `host:port`, `[v6]` or
+    /// Returns `InvalidConfig` if there is no host, or a host is not `host`, `host:port`, `[v6]` or
     /// `[v6]:port`.
     pub fn hosts_with_port(&self, default: u16) -> Result<Vec<String>, BackendError> {
         if self.hosts.is_empty() {
@@ -313,10 +324,11 @@ impl ServiceUrl {
         self.hosts.iter().map(|host| with_port(host, default)).collect()
     }
 
-    /// Returns the remaining path as a namespace, or `None` if the path is empty.
+    /// Parses the path as a namespace, leaving out any segments that you have already removed.
+    /// Returns `None` if nothing is left of the path.
     ///
     /// # Errors
-    /// `InvalidConfig` if the path is not a valid namespace.
+    /// Returns `InvalidConfig` if the path is not a valid namespace.
     pub fn namespace(&self) -> Result<Option<Namespace>, BackendError> {
         let Some(path) = decode_non_empty("namespace", self.path.trim_start_matches('/'))? else {
             return Ok(None);
@@ -328,11 +340,13 @@ impl ServiceUrl {
         }
     }
 
-    /// Takes the first segment off the path, or returns an empty string if there is none, as in
-    /// `scheme://host//namespace`. `part` names the segment in errors.
+    /// Removes and returns the first path segment.
+    ///
+    /// Returns an empty string if the first segment is missing, as in `scheme://host//namespace`.
+    /// `part` is the name to use for the segment in error messages.
     ///
     /// # Errors
-    /// `InvalidConfig` if the segment is not UTF-8 after percent-decoding.
+    /// Returns `InvalidConfig` if the segment is not UTF-8 after percent-decoding.
     pub fn take_segment(&mut self, part: &str) -> Result<String, BackendError> {
         let (first, rest) = self.path.split_once('/').unwrap_or((&self.path, ""));
         let first = decode(part, first)?;
@@ -341,7 +355,7 @@ impl ServiceUrl {
         Ok(first)
     }
 
-    /// Takes the first segment off the path if it is a number.
+    /// Removes and returns the first path segment if it is a number.
     pub fn take_number(&mut self) -> Option<u32> {
         let path = self.path.trim_start_matches('/');
         let (first, rest) = path.split_once('/').unwrap_or((path, ""));
@@ -351,11 +365,14 @@ impl ServiceUrl {
         Some(number)
     }
 
-    /// Takes the hosts and the path as the path of a file, as in `scheme://relative/file` and
-    /// `scheme:///absolute/file`. The option `namespace` then names the namespace.
+    /// Removes the host and path and returns them as a file path.
+    ///
+    /// Use this for URLs such as `scheme://relative/file` and `scheme:///absolute/file`. The
+    /// namespace then comes from the `namespace` option.
     ///
     /// # Errors
-    /// `InvalidConfig` if the URL names no file, ends with `/`, or has a user or several hosts.
+    /// Returns `InvalidConfig` if the URL doesn't specify a file, ends with `/`, includes a user,
+    /// or lists several hosts.
     pub fn take_file_path(&mut self) -> Result<String, BackendError> {
         let scheme = &self.scheme;
         if self.user.is_some() || self.password.is_some() {
@@ -392,28 +409,29 @@ impl ServiceUrl {
         Some(value)
     }
 
-    /// Takes a backend-specific duration option, such as `15s`.
+    /// Removes and parses a backend-specific duration option, such as `15s`.
     ///
     /// # Errors
-    /// `InvalidConfig` if the value is not a [duration](parse_duration).
+    /// Returns `InvalidConfig` if the value is not a [duration](parse_duration).
     pub fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, BackendError> {
         let Some(value) = self.take_option(name) else { return Ok(None) };
         duration(name, &value).map(Some)
     }
 
-    /// Takes a backend-specific boolean option.
+    /// Removes and parses a backend-specific boolean option.
     ///
     /// # Errors
-    /// `InvalidConfig` if the value is neither `true` nor `false`.
+    /// Returns `InvalidConfig` if the value is neither `true` nor `false`.
     pub fn take_flag(&mut self, name: &str) -> Result<Option<bool>, BackendError> {
         let Some(value) = self.take_option(name) else { return Ok(None) };
         flag(name, &value).map(Some)
     }
 
-    /// Validates the rest of the URL after all known options are taken.
+    /// Validates what is left of the URL once all known options have been removed.
     ///
     /// # Errors
-    /// `InvalidConfig` if an option remains, or the remaining path is not a valid namespace.
+    /// Returns `InvalidConfig` if an option remains, or the remaining path is not a valid
+    /// namespace.
     pub fn finish(&self) -> Result<(), BackendError> {
         self.namespace()?;
 
@@ -428,8 +446,8 @@ impl ServiceUrl {
     }
 }
 
-/// Splits off the user and the password. As for libpq, a password may contain a `?`, unless a
-/// `=` follows in the password.
+/// Splits off the user and password. As in libpq, a password may contain a `?` as long as the rest
+/// of the password has no `=`.
 fn split_user_info(text: &str) -> (Option<&str>, &str) {
     match end_of_user_info(text) {
         Some(at) => (Some(&text[..at]), &text[at + 1..]),
@@ -467,8 +485,8 @@ fn has_option_after(text: &str, separators: &[char]) -> bool {
     text.split_once(separators).is_some_and(|(_, rest)| rest.contains('='))
 }
 
-/// Returns `true` if hosts, path or options may contain part of a password that was not
-/// percent-encoded. Errors must not quote them then.
+/// Returns `true` if the hosts, path or options may contain part of a password that was not
+/// percent-encoded, in which case error messages must not quote them.
 fn may_contain_password(hosts: &str, path: &str, options: &str) -> bool {
     let has_at_in_name = |option: &str| option.split('=').next().is_some_and(|name| name.contains('@'));
     if path.contains('@') || options.split('&').any(has_at_in_name) {

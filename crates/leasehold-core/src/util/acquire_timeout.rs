@@ -1,4 +1,4 @@
-//! The timeout of an acquisition, and the time remaining after each step.
+//! Acquisition timeouts, and tracking how much time is left after each step.
 
 use std::time::Duration;
 
@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 use crate::util::environment::deadline_after;
 
-/// The maximum wait for a grant.
+/// How long to wait for a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireTimeout {
-    /// A try: granted immediately or not at all.
+    /// Don't wait: the lock is granted immediately or not at all.
     Immediate,
     /// A limit on the total wait.
     After(Duration),
@@ -18,7 +18,7 @@ pub(crate) enum AcquireTimeout {
 }
 
 impl From<Duration> for AcquireTimeout {
-    /// Converts a duration. Zero means a try.
+    /// Converts a duration, where zero means a non-blocking attempt.
     fn from(time: Duration) -> Self {
         if time.is_zero() { AcquireTimeout::Immediate } else { AcquireTimeout::After(time) }
     }

@@ -1,4 +1,4 @@
-//! Clocks and random numbers, which a simulation can replace, and the backoff for retries.
+//! Retry backoff, plus clocks and random numbers that a simulation can replace.
 
 use std::io;
 use std::sync::Arc;
@@ -18,8 +18,10 @@ impl Timestamp {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Returns the time since the clock's origin. For [`Clock::system`] on Unix, all processes
-    /// of the host share the origin, unless a time namespace shifts it. On Linux this is the boot.
+    /// Returns the time since the clock's origin.
+    ///
+    /// For [`Clock::system`] on Unix, all processes on the host share the same origin unless a time
+    /// namespace shifts it. On Linux, the origin is the time of boot.
     pub fn since_origin(self) -> Duration {
         self.0
     }
@@ -41,14 +43,15 @@ impl std::ops::Sub<Duration> for Timestamp {
     }
 }
 
-/// The clock for local deadlines.
+/// The clock that local deadlines are measured against.
 ///
-/// On Linux and Android, [`Clock::system`] reads `CLOCK_BOOTTIME` (clock_gettime(2)), which never
-/// jumps with the wall clock. Unlike `std::time::Instant`, it keeps running during a suspend, as
-/// the service's clock does.
+/// On Linux and Android, [`Clock::system`] reads `CLOCK_BOOTTIME` (see clock_gettime(2)), which is
+/// unaffected by jumps in the wall clock. Unlike `std::time::Instant`, it keeps running while the
+/// machine is suspended, just as the service's clock does.
 ///
-/// The remaining Unix systems read `CLOCK_MONOTONIC`, and Windows uses `Instant`. If such a clock
-/// stops during a suspend, a holder may notice a loss late, by up to the length of the suspend.
+/// Other Unix systems use `CLOCK_MONOTONIC`, and Windows uses `Instant`. If the platform's clock
+/// stops while the machine is suspended, a holder may be late to notice that it has lost the lock.
+/// The delay can be as long as the time spent suspended.
 #[derive(Debug, Clone)]
 pub struct Clock(ClockSource);
 
@@ -66,22 +69,24 @@ impl Clock {
         Self(ClockSource::System)
     }
 
-    /// Returns a clock on tokio's time, which tests can pause. Call this inside a runtime.
+    /// Returns a clock that follows Tokio's time, which tests can pause. Call this inside a
+    /// runtime.
     ///
     /// Its wall time always starts at the Unix epoch.
     pub fn tokio() -> Self {
         Self(ClockSource::Tokio(tokio::time::Instant::now()))
     }
 
-    /// Returns a clock that tests advance manually. Timers do not advance with it, which simulates
-    /// a suspend. Its wall time starts at the Unix epoch.
+    /// Returns a clock that tests advance manually.
+    ///
+    /// Advancing this clock doesn't advance Tokio's timers, which lets you simulate a machine that
+    /// was suspended. The clock's wall time starts at the Unix epoch.
     pub fn manual() -> (Self, ManualClock) {
         let nanos = Arc::new(AtomicU64::new(0));
         (Self(ClockSource::Manual(nanos.clone())), ManualClock(nanos))
     }
 
-    /// Returns a clock on top of this clock, with a wall time that a test can set. The deadlines of
-    /// both clocks are the same.
+    /// Wraps this clock so that a test can set its wall time. Deadlines are not affected.
     pub fn settable(self) -> (Self, WallClock) {
         let shared = WallClockShared { base: self, offset: watch::Sender::default() };
         let wall_clock = WallClock(Arc::new(shared));
@@ -107,7 +112,7 @@ impl Clock {
         }
     }
 
-    /// Returns the wall-clock time. For records and timetables, never for deadlines.
+    /// Returns the wall-clock time. Use it for records and timetables, never for deadlines.
     pub(crate) fn wall_time(&self) -> SystemTime {
         match &self.0 {
             ClockSource::System => SystemTime::now(),
@@ -118,7 +123,7 @@ impl Clock {
         }
     }
 
-    /// Waits until a test sets the wall time after this call. The system reports no such event.
+    /// Waits until a test next sets the wall time. The system clock never reports such changes.
     pub(crate) fn wall_time_set(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut changes = Vec::new();
         let mut clock = self;
@@ -171,7 +176,7 @@ impl WallClock {
         shifted.unwrap_or(base)
     }
 
-    /// Sets the wall time, which then keeps its distance from the underlying clock.
+    /// Sets the wall time, which then advances in step with the underlying clock.
     pub fn set(&self, time: SystemTime) {
         let offset = match time.duration_since(self.base().wall_time()) {
             Ok(ahead) => Offset::Ahead(ahead),
@@ -213,19 +218,20 @@ fn boottime() -> Duration {
     Duration::new(seconds, nanos)
 }
 
-/// Falls back to `Instant`, which may not count a suspend.
+/// Falls back to `Instant`, which may not include time spent suspended.
 #[cfg(not(unix))]
 fn boottime() -> Duration {
     static ORIGIN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
     ORIGIN.get_or_init(std::time::Instant::now).elapsed()
 }
 
-/// The longest time that a timer counts: about 30 years. Sums of a few such times fit every clock.
+/// The longest timer delay, about 30 years. Adding a few of these won't overflow any clock.
 const MAX_DELAY: Duration = Duration::from_secs(30 * 366 * 24 * 3600);
 
-/// Returns the deadline `time` after `start`, or `None` (no deadline) beyond about 30 years.
+/// Returns `start + time`, or `None` (no deadline) if `time` is more than about 30 years.
 ///
-/// `checked_add` is not enough, because Tokio's timers panic near the end of the clock's range.
+/// Use this function instead of `checked_add`, which can return a time so close to the end of the
+/// clock's range that Tokio's timers panic.
 ///
 /// ```
 /// use std::time::Duration;
@@ -255,7 +261,8 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Creates a backoff that doubles from `first` up to `max_delay`.
+    /// Creates a backoff whose base delay starts at `first` and doubles on each retry, up to
+    /// `max_delay`.
     pub fn new(first: Duration, max_delay: Duration) -> Self {
         Self::with_random_source(first, max_delay, RandomSource::system())
     }
@@ -278,19 +285,21 @@ impl Backoff {
         Self { next: first.min(max_delay), max_delay, random_source }
     }
 
-    /// Returns the next delay: 50 % to 100 % of the current step.
+    /// Returns the next delay, chosen at random between 50% and 100% of the current base delay.
     pub fn next_delay(&mut self) -> Duration {
         let step = self.next;
         self.next = (step * 2).min(self.max_delay);
 
-        // Without randomness the delays are merely not jittered.
+        // If the random source fails, we only lose the jitter.
         step / 2 + (step / 2).mul_f64(self.random_source.next_fraction())
     }
 }
 
-/// A coordinator's source of random numbers, for session nonces, write nonces and jitter.
+/// A coordinator's source of random numbers, which it uses to identify sessions and writes and to
+/// add jitter to delays.
 ///
-/// Applications always use [`RandomSource::system`]. Only the simulation replaces the source.
+/// Applications always use [`RandomSource::system`]. Only leasehold's simulation tests use a
+/// different source.
 #[derive(Debug, Clone)]
 pub struct RandomSource(Generator);
 
@@ -321,7 +330,7 @@ impl RandomSource {
     /// Returns the next number.
     ///
     /// # Errors
-    /// If the operating system provides no random numbers.
+    /// Fails if the operating system cannot provide random numbers.
     pub fn next_u64(&self) -> io::Result<u64> {
         match &self.0 {
             Generator::System => getrandom::u64().map_err(io::Error::from),

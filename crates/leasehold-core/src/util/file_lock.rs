@@ -1,11 +1,13 @@
-//! File locks of the kernel as the proof of a process's death, on Unix.
+//! Uses Unix file locks to prove that a process has died.
 //!
-//! 1. A process keeps an exclusive `flock` on its own file. The kernel releases the lock when the
-//!    last process with this descriptor has exited. A stopped process keeps the lock.
-//! 2. So a free lock proves the death, but only on the same file under the same kernel. A copy has
-//!    a free lock too, so the caller compares the [`FileId`], and refuses a
-//!    [remote file system](remote_file_system).
-//! 3. A missing file proves nothing, because a cleaner may have deleted the file.
+//! 1. A process holds an exclusive `flock` on its own file. The kernel releases the lock when the
+//!    last process that shares the file descriptor exits. A process that is merely suspended keeps
+//!    the lock.
+//! 2. Finding the file unlocked therefore proves that the process is dead, but only if you are
+//!    checking the same file under the same kernel. A copy of the file would be unlocked even while
+//!    the process is alive. To be sure, you must compare the [`FileId`] and reject [remote file
+//!    systems](remote_file_system).
+//! 3. A missing file proves nothing, because a cleanup job may have deleted it.
 
 use std::fs::{File, Metadata, TryLockError};
 use std::os::fd::AsFd;
@@ -17,20 +19,20 @@ use std::{fmt, io};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::{FdFlags, fcntl_setfd};
 
-/// The identity of a file on its device. Inode numbers are reused, so the time of creation counts
-/// too.
+/// Identifies a file on its device by inode number and creation time. The creation time is needed
+/// because inode numbers are reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileId(u64, u128);
 
 impl FileId {
-    /// Returns the identity of the file with `metadata`.
+    /// Returns the identity of the file that `metadata` describes.
     pub fn of(metadata: &Metadata) -> Self {
         let created = metadata.created().unwrap_or(UNIX_EPOCH);
         let since_epoch = created.duration_since(UNIX_EPOCH).unwrap_or_default();
         Self(metadata.ino(), since_epoch.as_nanos())
     }
 
-    /// Returns the identity of the file at `path`, or `None` after an error.
+    /// Returns the identity of the file at `path`, or `None` on error.
     pub fn at(path: &Path) -> Option<Self> {
         let metadata = path.metadata().ok()?;
         Some(Self::of(&metadata))
@@ -44,19 +46,22 @@ impl fmt::Display for FileId {
     }
 }
 
-/// Opens a file without following a link or waiting for a pipe. A new file has the mode 600.
-/// `flags` are the `O_` flags of open(2).
+/// Opens a file without following a symlink or blocking on a pipe.
+///
+/// `flags` takes the `O_` flags from open(2). New files are created with mode 600.
 ///
 /// # Errors
-/// The error of the system.
+/// Returns any error reported by the operating system.
 pub fn open_at(directory: impl AsFd, path: &Path, flags: u32) -> io::Result<File> {
     let flags = OFlags::from_bits_retain(flags) | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let descriptor = rustix::fs::openat(directory, path, flags, Mode::RUSR | Mode::WUSR)?;
     Ok(descriptor.into())
 }
 
-/// Returns whether a process has the exclusive lock of `file`, or `None` if this is unknown.
-/// The probe may leave a shared lock, until the file is closed.
+/// Returns whether any process holds an exclusive lock on `file`, or `None` if that can't be
+/// determined.
+///
+/// This function may take a shared lock on the file, which is held until you close `file`.
 pub fn probe(file: &File) -> Option<bool> {
     match file.try_lock_shared() {
         Ok(()) => Some(false),
@@ -65,18 +70,19 @@ pub fn probe(file: &File) -> Option<bool> {
     }
 }
 
-/// Lets later child processes inherit the descriptor, so they keep its lock until their exit.
+/// Makes the descriptor inheritable, so that child processes started later hold its lock until they
+/// exit.
 ///
 /// # Errors
-/// The error of the system.
+/// Returns any error reported by the operating system.
 pub fn pass_to_children(file: &File) -> io::Result<()> {
     Ok(fcntl_setfd(file, FdFlags::empty())?)
 }
 
-/// Returns the name of the file system at `path`, if a second machine may share it.
+/// Returns the name of the file system at `path` if it might be shared with another machine.
 ///
 /// # Errors
-/// The error of the system.
+/// Returns any error reported by the operating system.
 pub fn remote_file_system(path: &Path) -> io::Result<Option<&'static str>> {
     // The numbers are from statfs(2), and from the sources of the file systems that it omits.
     #[cfg(any(target_os = "linux", target_os = "android"))]

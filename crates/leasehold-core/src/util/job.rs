@@ -1,22 +1,24 @@
-//! The ids by which tools recognise the entries of a process and of its descendants.
+//! Ids that let tools recognise the entries created by a process and its descendants.
 //!
-//! Host names and process ids repeat in containers, so each process draws an id. `leasehold run`
-//! passes its ids to its command. The ids never affect a grant.
+//! Host names and process ids aren't unique across containers, so each process generates a random
+//! id. `leasehold run` passes its ids on to the command it runs. They never affect who is granted a
+//! lock.
 
 use std::sync::{Arc, LazyLock};
 
 use crate::util::environment::RandomSource;
 
-/// The environment variable with the [`job_ids`] of the nearest ancestor that has set it.
+/// The environment variable that holds the [`job_ids`] of the nearest ancestor process that set the
+/// variable.
 pub const JOB_VARIABLE: &str = "LEASEHOLD_JOB";
 
-/// The most ids in an entry.
+/// The maximum number of ids in an entry.
 const MAX_IDS: usize = 8;
 
 const ID_DIGITS: usize = 12;
 const ID_BITS: u32 = 4 * ID_DIGITS as u32;
 
-/// Returns the ids in [`JOB_VARIABLE`], followed by this process's id, and separated by dots.
+/// Returns a dot-separated list of the ids in [`JOB_VARIABLE`], followed by this process's id.
 pub fn job_ids() -> Arc<str> {
     static IDS: LazyLock<Arc<str>> = LazyLock::new(|| {
         let random = RandomSource::system().next_u64().unwrap_or_default();

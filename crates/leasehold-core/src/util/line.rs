@@ -3,8 +3,8 @@
 //! # Implementation
 //!
 //! 1. A task is in the line while it owns its [`Place`]. Each place has its own signal.
-//! 2. Dropping a place signals the first remaining place. The signal is stored until it is awaited,
-//!    and the task then checks the line again. So no wake-up is lost, and a stale one is harmless.
+//! 2. Dropping a place signals the first remaining one. The signal is stored until it is awaited,
+//!    so no wake-up is lost, and the task then rechecks the line, so a stale one is harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct Line<K> {
     places: Mutex<BTreeMap<K, Arc<Notify>>>,
 }
 
-/// A place in a line, until dropped.
+/// A place in a line, which is given up on drop.
 pub(crate) struct Place<K: Ord> {
     line: Arc<Line<K>>,
     key: K,
@@ -32,7 +32,7 @@ impl<K> Default for Line<K> {
 }
 
 impl<K: Ord + Copy> Line<K> {
-    /// Takes the place of `key`, which must be unique in the line.
+    /// Joins the line at `key`, which must be unique within it.
     pub(crate) fn join(self: Arc<Self>, key: K) -> Place<K> {
         let signal = Arc::new(Notify::new());
         self.places.lock().insert(key, signal.clone());
@@ -41,7 +41,7 @@ impl<K: Ord + Copy> Line<K> {
 }
 
 impl<K: Ord> Place<K> {
-    /// Waits until no place has a smaller key. Such a place may join afterwards.
+    /// Waits until no place has a smaller key. A task with a smaller key can still join afterwards.
     pub(crate) async fn wait_until_first(&self) {
         while !self.is_first() {
             self.signal.notified().await;

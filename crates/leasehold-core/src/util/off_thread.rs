@@ -1,4 +1,4 @@
-//! Blocking calls that must not stop the caller's runtime.
+//! Runs blocking calls without stalling the caller's runtime.
 
 use std::io;
 
@@ -6,11 +6,11 @@ use tokio::sync::oneshot;
 
 /// Runs `call` on a new thread.
 ///
-/// Tokio's blocking pool does not fit: a runtime waits for the pool when it shuts down, and a
-/// resolver or a network file system can block for minutes.
+/// Tokio's blocking pool is unsuitable, because a runtime waits for it on shutdown and a resolver
+/// or network file system can block for minutes.
 ///
 /// # Cancel safety
-/// After a drop, the call runs to its end and the result is discarded.
+/// If the future is dropped, the call runs to completion and its result is discarded.
 pub(crate) async fn off_thread<T: Send + 'static>(
     call: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

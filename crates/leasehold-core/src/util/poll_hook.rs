@@ -8,8 +8,8 @@ use std::task::{Context, Poll, ready};
 
 /// A hook that allows or blocks each poll of a task.
 ///
-/// Blocked tasks behave like a paused process: they stop while time continues. Use the hook to
-/// pause and resume a coordinator in tests
+/// Blocked tasks behave like a paused process: they make no progress, but the clock keeps running.
+/// Use the hook to pause and resume a coordinator in tests
 /// ([`CoordinatorBuilder::poll_hook`](crate::CoordinatorBuilder::poll_hook)), or to count or trace
 /// polls.
 #[derive(Clone)]

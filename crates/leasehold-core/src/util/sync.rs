@@ -1,11 +1,11 @@
-//! A mutex between threads, for state in memory.
+//! A blocking mutex for in-memory state.
 
 use std::sync::{MutexGuard, PoisonError, TryLockError};
 
-/// The standard library's mutex without poisoning. After a panic, the next caller gets the state as
-/// it was left.
+/// A wrapper around the standard library's mutex that ignores poisoning.
 ///
-/// Use it only where a partial update is harmless.
+/// After a panic, the next caller sees the state as it was left, so only use this where a partial
+/// update is harmless.
 #[derive(Debug, Default)]
 pub struct Mutex<T: ?Sized>(std::sync::Mutex<T>);
 
@@ -15,7 +15,7 @@ impl<T> Mutex<T> {
         Self(std::sync::Mutex::new(value))
     }
 
-    /// Returns the value.
+    /// Consumes the mutex and returns its value.
     pub fn into_inner(self) -> T {
         self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,10 +1,12 @@
-//! The releases in the background that a later try must not overtake.
+//! Tracks background releases so that a later `try_lock` doesn't overtake them.
 //!
 //! # Implementation
 //!
-//! 1. A single lock protects the table, and is never held across an await or a wake-up.
-//! 2. A guard's drop adds a row before it returns. The task that withdraws owns the row.
-//! 3. A try waits only for the rows that exist at its start, so further drops cannot starve it.
+//! 1. A single lock protects the table and is never held across an await or a wake-up.
+//! 2. Dropping a guard adds a row before `drop` returns. The task that withdraws the entry owns the
+//!    row.
+//! 3. A non-blocking attempt only waits for the rows that existed when it started, so guards
+//!    dropped later cannot starve it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,15 +15,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::util::sync::Mutex;
 
-/// The key of a lock, and a number that separates concurrent withdrawals.
+/// A lock's key, plus a number that distinguishes concurrent withdrawals.
 type RowKey = (Arc<str>, u64);
 
-/// The unfinished withdrawals of a client's dropped guards. For authors of a
-/// [`Guard`](crate::Guard). Clones share the table.
+/// Tracks the background releases (*withdrawals*) that are still in progress after a client has
+/// dropped its guards.
+///
+/// This type is meant for implementors of [`Guard`](crate::Guard). Clones track the same set of
+/// withdrawals.
 #[derive(Debug, Clone, Default)]
 pub struct Withdrawals(Arc<Mutex<BTreeMap<RowKey, CancellationToken>>>);
 
-/// A row in [`Withdrawals`], until dropped.
+/// A pending withdrawal, which is removed from [`Withdrawals`] when dropped.
 #[derive(Debug)]
 #[must_use = "dropping it marks the withdrawal as finished"]
 pub struct Withdrawal {
@@ -35,7 +40,7 @@ fn rows_of(key: Arc<str>) -> std::ops::RangeInclusive<RowKey> {
 }
 
 impl Withdrawals {
-    /// Records the start of a withdrawal from the lock `key`.
+    /// Records that a background release of the lock at `key` has started.
     pub fn begin(&self, key: &str) -> Withdrawal {
         let key = Arc::<str>::from(key);
         let ended = CancellationToken::new();
@@ -51,7 +56,7 @@ impl Withdrawals {
         Withdrawal { table: self.clone(), row: (key, number), _ended: ended.drop_guard() }
     }
 
-    /// Waits for the end of the withdrawals from `key` that have begun so far.
+    /// Waits until every withdrawal that is currently in progress for `key` has finished.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

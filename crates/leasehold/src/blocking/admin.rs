@@ -1,4 +1,4 @@
-//! Blocking administration.
+//! The blocking admin API.
 
 use std::time::Duration;
 
@@ -34,32 +34,35 @@ impl Admin {
     }
 
     twin::waits! {
-        /// Returns the holders and waiters of `name` in queue order, or an empty list.
+        /// Returns the holders and waiters of `name` in queue order, or an empty list if there are
+        /// none.
         contenders(recipe: Recipe, name: impl AsRef<str>) => Vec<ContenderInfo>
     }
 
     twin::waits! {
-        /// Explains a wait for `name`; see [`Admin::why`](crate::admin::Admin::why).
+        /// Explains what is blocking the waiters for `name`; see
+        /// [`Admin::why`](crate::admin::Admin::why).
         why(recipe: Recipe, name: impl AsRef<str>) => WaitChain
     }
 
     twin::waits! {
-        /// Returns the sorted names of `recipe` that begin with `prefix` and have contenders.
+        /// Returns the sorted names of all `recipe` queues that have contenders and whose names
+        /// start with `prefix`.
         names(recipe: Recipe, prefix: impl AsRef<str>) => Vec<String>
     }
 
     twin::waits! {
-        /// Asks the current holders to release, and returns their number.
+        /// Asks the current holders to release the lock, and returns the number of holders.
         ask_to_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => usize
     }
 
     twin::waits! {
-        /// Asks the owner of `entry` to release. Returns `true` if the entry exists.
+        /// Asks the owner of `entry` to release it. Returns `true` if the entry exists.
         ask_entry_to_release(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => bool
     }
 
     twin::waits! {
-        /// Asks the current holders to release, then forces the release if necessary; see
+        /// Asks the current holders to release the lock, then forces the release if necessary; see
         /// [`Admin::force_release`](crate::admin::Admin::force_release).
         force_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => Released
     }
@@ -71,17 +74,18 @@ impl Admin {
     }
 
     twin::waits! {
-        /// Returns the sorted names of `stored` data that begin with `prefix`.
+        /// Lists one kind of stored data, returning the names that start with `prefix` in sorted
+        /// order.
         stored(stored: Stored, prefix: impl AsRef<str>) => Vec<String>
     }
 
     twin::waits! {
-        /// Describes the schedules with a name that begins with `prefix`.
+        /// Describes the schedules whose names start with `prefix`.
         schedules(prefix: impl AsRef<str>) => Vec<ScheduleInfo>
     }
 
     twin::waits! {
-        /// Describes the schedule `name`, if it exists.
+        /// Describes the schedule called `name`, if it exists.
         schedule(name: impl AsRef<str>) => Option<ScheduleInfo>
     }
 
@@ -96,18 +100,19 @@ impl Admin {
     }
 
     twin::waits! {
-        /// Ends the pause of a schedule. Fails with `NotFound` if there is no such schedule.
+        /// Resumes a paused schedule. Fails with `NotFound` if there is no such schedule.
         resume(name: impl AsRef<str>) => ()
     }
 
     twin::waits! {
-        /// Calls off the waiting runs of a schedule, and ends its pause; see
+        /// Resumes a paused schedule, skipping its pending runs; see
         /// [`Admin::resume_skipping`](crate::admin::Admin::resume_skipping).
         resume_skipping(name: impl AsRef<str>) => Option<Skipped>
     }
 
     twin::waits! {
-        /// Deletes the state of a schedule without replicas. Returns `false` if there was no state.
+        /// Deletes the state of a schedule that no replica is running. Returns `false` if there was
+        /// no state.
         delete_schedule(name: impl AsRef<str>) => bool
     }
 }

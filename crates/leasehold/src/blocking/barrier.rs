@@ -6,6 +6,7 @@ use super::twin;
 
 twin::handle! {
     /// The blocking version of [`Barrier`](crate::barrier::Barrier).
+    #[doc(alias = "DistributedBarrier")]
     Barrier of leasehold_core::barrier::Barrier
 }
 
@@ -16,7 +17,7 @@ impl Barrier {
     }
 
     twin::waits! {
-        /// Sets the barrier, so that later waits block.
+        /// Sets the barrier, so that subsequent calls to `wait` block.
         set() => ()
     }
 

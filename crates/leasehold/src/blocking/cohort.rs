@@ -8,12 +8,12 @@ use super::twin;
 
 twin::handle! {
     /// The blocking version of [`CohortMutex`](crate::cohort::CohortMutex): a mutex that threads
-    /// pass on without requests.
+    /// hand to each other without contacting the service.
     CohortMutex of leasehold_core::cohort::CohortMutex
 }
 
 twin::guard! {
-    /// A held [`CohortMutex`].
+    /// A guard that holds a [`CohortMutex`].
     CohortMutexGuard of leasehold_core::cohort::CohortMutexGuard, Held
 }
 
@@ -29,12 +29,12 @@ impl CohortMutex {
     }
 
     twin::waits! {
-        /// Acquires the lock, waiting without a timeout.
+        /// Acquires the lock, waiting as long as necessary.
         lock() -> CohortMutexGuard
     }
 
     twin::waits! {
-        /// Acquires the lock. Fails with `Busy` if there is a holder or waiter, in any process.
+        /// Acquires the lock. Fails with `Busy` if any process is holding it or waiting for it.
         try_lock() -> CohortMutexGuard
     }
 

@@ -17,6 +17,10 @@ twin::handle! {
     /// The blocking version of [`Coordinator`](crate::Coordinator).
     ///
     /// Clones share a session with each other and with the wrapped async coordinator.
+    ///
+    /// Methods that return a recipe handle, such as [`mutex`](Self::mutex), don't contact the
+    /// service.
+    #[doc(alias = "CuratorFramework")]
     Coordinator
 }
 
@@ -26,13 +30,16 @@ twin::handle! {
 /// Same as [`leasehold::connect`](crate::connect).
 ///
 /// # Panics
-/// Panics in async code; see [the module](crate::blocking#panics).
+/// Panics if called from async code; see the [module docs](crate::blocking#panics).
 #[track_caller]
 pub fn connect(url: impl AsRef<str>) -> Result<Coordinator, Error> {
     Coordinator::connect(crate::builder(url)?)
 }
 
-/// Returns immediately and connects in the background. Acquisitions wait for the connection.
+/// Returns a coordinator immediately and connects in the background.
+///
+/// If you try to acquire a lock before the coordinator has connected, that call waits for the
+/// connection.
 ///
 /// # Errors
 /// Same as [`leasehold::connect_lazy`](crate::connect_lazy).
@@ -41,87 +48,96 @@ pub fn connect_lazy(url: impl AsRef<str>) -> Result<Coordinator, Error> {
 }
 
 impl Coordinator {
-    /// Connects with the settings of `builder`.
+    /// Connects using the settings in `builder`.
     ///
     /// # Errors
     /// Same as [`CoordinatorBuilder::connect`].
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn connect(builder: CoordinatorBuilder) -> Result<Self, Error> {
         wait(builder.connect()).map(From::from)
     }
 
-    /// Returns a handle to the mutex `name`, without I/O. Locking reports an invalid name.
+    /// Returns a handle to the mutex called `name`.
+    ///
+    /// If the name is invalid, you get an error when you try to lock the mutex.
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
         self.inner.mutex(name).into()
     }
 
-    /// Returns a handle to the read/write lock `name`, without I/O. Locking reports an invalid
-    /// name.
+    /// Returns a handle to the read/write lock called `name`.
+    ///
+    /// If the name is invalid, you get an error when you try to acquire the lock.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
         self.inner.rw_lock(name).into()
     }
 
-    /// Returns a handle to the semaphore `name` with `limit` permits, without I/O. Acquiring
-    /// reports an invalid name or limit.
+    /// Returns a handle to the semaphore called `name`, which has `limit` permits.
+    ///
+    /// If the name or limit is invalid, you get an error when you try to acquire a permit.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
         self.inner.semaphore(name, limit).into()
     }
 
-    /// Returns a handle to the election `name`, without I/O. The first use reports an invalid name.
+    /// Returns a handle to the election called `name`.
+    ///
+    /// If the name is invalid, you get an error when you first use the handle.
     pub fn election(&self, name: impl AsRef<str>) -> Election {
         self.inner.election(name).into()
     }
 
-    /// Returns a handle to the versioned register `name`, without I/O.
+    /// Returns a handle to the versioned register called `name`.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
         self.inner.register(name).into()
     }
 
-    /// Returns a handle to the counter `name`, without I/O.
+    /// Returns a handle to the counter called `name`.
     pub fn counter(&self, name: impl AsRef<str>) -> Counter {
         self.inner.counter(name).into()
     }
 
-    /// Returns a handle to the barrier `name`, without I/O.
+    /// Returns a handle to the barrier called `name`.
     pub fn barrier(&self, name: impl AsRef<str>) -> Barrier {
         self.inner.barrier(name).into()
     }
 
-    /// Returns a handle to the latch `name`, which counts down from `count`. Performs no I/O.
+    /// Returns a handle to the latch called `name`, which counts down from `count`.
     pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
         self.inner.latch(name, count).into()
     }
 
-    /// Returns a handle to the run-once job `name`, without I/O.
+    /// Returns a handle to the run-once job called `name`.
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         self.inner.once(name).into()
     }
 
-    /// Returns a handle to the periodic job `name`, without I/O.
+    /// Returns a handle to the periodic job called `name`.
     pub fn schedule(&self, name: impl AsRef<str>, timetable: Timetable) -> Schedule {
         self.inner.schedule(name, timetable).into()
     }
 
-    /// Returns a handle to the single flight `name`, without I/O.
+    /// Returns a single-flight handle for the cache key `name`.
     pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
         self.inner.single_flight(name).into()
     }
 
-    /// Returns a handle to the group `name`, without I/O. The first use reports an invalid name.
+    /// Returns a handle to the group called `name`.
+    ///
+    /// If the name is invalid, you get an error when you first use the handle.
     pub fn group(&self, name: impl AsRef<str>) -> Group {
         self.inner.group(name).into()
     }
 
-    /// Returns a handle to the double barrier `name`, without I/O. Entering reports an invalid name
-    /// or number of parties.
+    /// Returns a handle to the double barrier called `name`.
+    ///
+    /// If the name or number of parties is invalid, you get an error when you try to enter.
     pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
         self.inner.double_barrier(name, parties).into()
     }
 
-    /// Returns a handle to list the namespace's contenders, and to request or force releases.
+    /// Returns a handle for listing the namespace's contenders and requesting or forcing releases.
     pub fn admin(&self) -> Admin {
         self.inner.admin().into()
     }
@@ -132,7 +148,7 @@ impl Coordinator {
         self.inner.to_builder()
     }
 
-    /// Returns the guarantees of the backend.
+    /// Returns the guarantees that the backend provides.
     pub fn capabilities(&self) -> Capabilities {
         self.inner.capabilities()
     }
@@ -147,7 +163,9 @@ impl Coordinator {
         self.inner.namespace()
     }
 
-    /// Returns a receiver of the session status. `borrow` reads the current value.
+    /// Returns a receiver that tracks the session status.
+    ///
+    /// Call `borrow` on it to read the current value.
     pub fn status(&self) -> StatusReceiver {
         self.inner.status()
     }
@@ -155,10 +173,11 @@ impl Coordinator {
     /// Shuts down gracefully; see [`Coordinator::shutdown`](crate::Coordinator::shutdown).
     ///
     /// # Errors
-    /// [`Unavailable`](crate::ErrorKind::Unavailable) if acquisitions remain after `grace`.
+    /// Returns [`Unavailable`](crate::ErrorKind::Unavailable) if there are still held locks,
+    /// unconfirmed releases or pending requests after `grace`.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn shutdown(&self, grace: Duration) -> Result<(), Error> {
         wait(self.inner.shutdown(grace))

@@ -4,6 +4,7 @@ use super::twin;
 
 twin::handle! {
     /// The blocking version of [`Counter`](crate::register::Counter).
+    #[doc(alias = "DistributedAtomicLong")]
     Counter of leasehold_core::register::Counter
 }
 
@@ -24,12 +25,12 @@ impl Counter {
     }
 
     twin::waits! {
-        /// Sets the value to `new` if it equals `expected`. Otherwise fails with `Conflict`.
+        /// Sets the value to `new` if it equals `expected`, and fails with `Conflict` otherwise.
         compare_and_set(expected: i64, new: i64) => ()
     }
 
     twin::waits! {
-        /// Deletes the counter, which is then 0. Returns `false` if no number was stored.
+        /// Deletes the counter, which resets it to 0. Returns `false` if no value was stored.
         delete() => bool
     }
 }

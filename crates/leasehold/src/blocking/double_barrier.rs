@@ -30,6 +30,7 @@ twin::handle! {
     /// })
     /// # }
     /// ```
+    #[doc(alias = "DistributedDoubleBarrier")]
     DoubleBarrier of leasehold_core::barrier::DoubleBarrier
 }
 
@@ -59,7 +60,7 @@ impl DoubleBarrier {
 /// The blocking version of [`DoubleBarrierGuard`](crate::barrier::DoubleBarrierGuard).
 ///
 /// Dropping the guard without [leaving](DoubleBarrierGuard::leave) fails the round for all parties.
-/// The drop never blocks or panics.
+/// Dropping it never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping the guard without leaving fails the round for all parties"]
 pub struct DoubleBarrierGuard {
@@ -73,32 +74,35 @@ impl DoubleBarrierGuard {
         self.inner.round()
     }
 
-    /// Returns an owned, cloneable view of this party's hold, for worker threads.
+    /// Returns a cloneable handle that worker threads can use to check that this party still has
+    /// its place in the barrier.
     pub fn held(&self) -> Held {
         self.inner.held()
     }
 
-    /// Runs `work`, and then [leaves](DoubleBarrierGuard::leave). A loss does not interrupt `work`.
+    /// Runs `work`, then [leaves](DoubleBarrierGuard::leave) the barrier.
+    ///
+    /// `work` keeps running even if this party loses its place in the barrier.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The round then fails for all
-    /// parties.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). The panic
+    /// causes the round to fail for all parties.
     #[track_caller]
     pub fn with<T>(self, work: impl FnOnce(Held) -> T) -> Result<T, Error> {
         wait(self.inner.with(|held| ready(work(held))))
     }
 
-    /// Leaves the barrier and waits until all parties leave.
+    /// Leaves the barrier and waits for all the other parties to leave.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The round then fails for all
-    /// parties.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). The panic
+    /// causes the round to fail for all parties.
     #[track_caller]
     pub fn leave(self) -> Result<(), Error> {
         wait(self.inner.leave())

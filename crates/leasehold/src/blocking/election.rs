@@ -24,11 +24,12 @@ twin::handle! {
     /// leadership.release()?;
     /// # Ok(()) }
     /// ```
+    #[doc(alias("LeaderLatch", "LeaderSelector"))]
     Election
 }
 
 twin::guard! {
-    /// The leadership of an [`Election`].
+    /// A guard held by the leader of an [`Election`].
     Leadership, Held
 }
 
@@ -43,57 +44,65 @@ impl Election {
         self.inner.name()
     }
 
-    /// Sets the value that each campaign of this handle publishes. The default is empty.
+    /// Sets the value that this handle publishes when it campaigns. The default is empty.
     #[must_use]
     pub fn value(self, value: impl IntoValue) -> Self {
         self.inner.value(value).into()
     }
 
-    /// Returns `true` if this coordinator leads; see
-    /// [`Election::is_leader`](crate::Election::is_leader). Never blocks.
+    /// Returns `true` if this coordinator is the leader; see
+    /// [`Election::is_leader`](crate::Election::is_leader).
+    ///
+    /// This method never blocks.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.inner.is_leader()
     }
 
-    /// Returns the hold of this coordinator's leadership, if any. Never blocks.
+    /// Returns a handle for observing this coordinator's leadership, or `None` if it isn't the
+    /// leader.
+    ///
+    /// This method never blocks.
     pub fn held(&self) -> Option<Held> {
         self.inner.held()
     }
 
     twin::waits! {
-        /// Waits until this coordinator leads, and returns the hold. Another thread must campaign.
+        /// Waits until this coordinator is the leader, then returns a handle for observing its
+        /// leadership.
+        ///
+        /// This method only waits. Another thread must campaign for this coordinator to be elected.
         wait_until_leader() => Held
     }
 
     twin::waits! {
-        /// Campaigns, and waits until elected.
+        /// Campaigns for leadership and waits until elected.
         campaign() -> Leadership
     }
 
     twin::waits! {
-        /// Becomes the leader if there is no candidate. Otherwise fails with `Busy`.
+        /// Becomes the leader if there are no other candidates, and fails with `Busy` otherwise.
         try_campaign() -> Leadership
     }
 
     twin::waits! {
-        /// Campaigns. Fails with `Busy` if another candidate still leads after
-        /// `timeout`.
+        /// Campaigns for leadership. Fails with `Busy` if another candidate is still the leader
+        /// after `timeout`.
         try_campaign_for(timeout: Duration) -> Leadership
     }
 
     twin::waits! {
-        /// Reads the current leader. Returns `None` if there is no candidate.
+        /// Reads the current leader, returning `None` if there are no candidates.
         leader() => Option<Candidate>
     }
 
     twin::waits! {
-        /// Returns all candidates in order, the leader first.
+        /// Returns all candidates in order, starting with the leader.
         candidates() => Vec<Candidate>
     }
 
     /// Returns an iterator over the current leader and all later changes; see
-    /// [`Election::watch`](crate::Election::watch). Only the iterator blocks.
+    /// [`Election::watch`](crate::Election::watch). This call doesn't block, but iterating does.
     ///
     /// # Errors
     /// Same as the async method.
@@ -101,15 +110,16 @@ impl Election {
         self.inner.watch().map(From::from)
     }
 
-    /// Campaigns, and runs `work` while leading, until `shutdown` resolves or the coordinator shuts
-    /// down. See [`Election::lead`](crate::Election::lead).
+    /// Campaigns for leadership and runs `work` whenever elected, until `shutdown` resolves or the
+    /// coordinator shuts down.
     ///
-    /// The work starts again whenever it returns or panics, as in the async method. But `work` is
-    /// never interrupted, and has no grace period of its own. After a stop request, the leadership
-    /// lasts until `work` returns. After a loss, the next campaign waits for `work` too. So call
-    /// [`Held::check_stop`] between the steps.
+    /// As with the async [`Election::lead`](crate::Election::lead), `work` is restarted whenever it
+    /// returns or panics. However, it is never interrupted and has no grace period of its own, so
+    /// you should call [`Held::check_stop`] between steps. After a stop request, this candidate
+    /// remains the leader until `work` returns. Likewise, if the candidate loses the leadership, it
+    /// doesn't campaign again until `work` returns.
     ///
-    /// A further thread polls `shutdown`, which must need no runtime.
+    /// `shutdown` is polled on a separate thread and must not depend on a runtime.
     ///
     /// ```
     /// use leasehold::{CancellationToken, blocking};
@@ -120,7 +130,7 @@ impl Election {
     /// let election = coordinator.election("scheduler").value("10.0.0.7:4000");
     /// election.lead(shutdown.cancelled(), |held| loop {
     ///     held.check_stop()?;
-    ///     // Schedule, under held.fencing_token().
+    ///     // Do the leader's work, fenced with held.fencing_token().
     /// #   shutdown.cancel();
     /// })?;
     /// # Ok(()) }
@@ -130,8 +140,8 @@ impl Election {
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). Also panics if the thread
-    /// cannot be started, or if `shutdown` panics.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). Also panics
+    /// if the thread that polls `shutdown` cannot be started, or if `shutdown` panics.
     #[track_caller]
     pub fn lead(
         &self,
@@ -147,7 +157,8 @@ impl Election {
 
 impl Leadership {
     twin::waits! {
-        /// Publishes a new value. The leadership and its token do not change.
+        /// Publishes a new value without affecting the leadership or its fencing token.
+        #[doc(alias = "Proclaim")]
         set_value(value: impl IntoValue) => ()
     }
 }

@@ -27,12 +27,12 @@ twin::handle! {
 }
 
 twin::guard! {
-    /// A membership in a [`Group`].
+    /// A guard that represents membership of a [`Group`].
     Membership of leasehold_core::group::Membership, Held
 }
 
 twin::stream! {
-    /// An iterator over the member list after each change; see [`Group::watch`].
+    /// An iterator that yields the member list after each change; see [`Group::watch`].
     MemberStream in group of Vec<Member>
 }
 
@@ -53,7 +53,7 @@ impl Group {
     }
 
     twin::waits! {
-        /// Joins the group, and rejoins after each loss; see
+        /// Joins the group and rejoins whenever the membership is lost; see
         /// [`Group::join_persistent`](crate::group::Group::join_persistent).
         join_persistent(value: impl IntoValue) -> PersistentMembership
     }
@@ -63,8 +63,8 @@ impl Group {
         members() => Vec<Member>
     }
 
-    /// Returns an iterator over the member list, now and after each change; see
-    /// [`Group::watch`](crate::group::Group::watch). Only the iterator blocks.
+    /// Returns an iterator that yields the member list now and after each change; see
+    /// [`Group::watch`](crate::group::Group::watch). This call doesn't block, but iterating does.
     ///
     /// # Errors
     /// Same as the async method.
@@ -73,7 +73,7 @@ impl Group {
     }
 
     /// Returns an iterator over joins, value changes and departures; see
-    /// [`Group::events`](crate::group::Group::events). Only the iterator blocks.
+    /// [`Group::events`](crate::group::Group::events). This call doesn't block, but iterating does.
     ///
     /// # Errors
     /// Same as the async method.
@@ -89,15 +89,15 @@ impl Membership {
     }
 
     twin::waits! {
-        /// Publishes a new value. The order of the members does not change.
+        /// Publishes a new value without changing the order of the members.
         set_value(value: impl IntoValue) => ()
     }
 }
 
 /// The blocking version of [`PersistentMembership`](crate::group::PersistentMembership), which
-/// rejoins its [`Group`] in the background after each loss.
+/// rejoins its [`Group`] in the background whenever the membership is lost.
 ///
-/// Dropping the membership leaves the group in the background, and never blocks or panics.
+/// If you drop it, the member leaves the group in the background. Dropping never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
@@ -110,7 +110,7 @@ impl PersistentMembership {
         self.inner.id()
     }
 
-    /// Sets the value for this and later memberships, and publishes it in the background.
+    /// Publishes a new value in the background. The member keeps that value if it has to rejoin.
     pub fn set_value(&self, value: impl IntoValue) {
         self.inner.set_value(value);
     }
@@ -125,15 +125,17 @@ impl PersistentMembership {
         self.inner.ended()
     }
 
-    /// Runs `work`, and then leaves the group; see
-    /// [`PersistentMembership::with`](crate::group::PersistentMembership::with). The end of the
-    /// membership does not interrupt `work`.
+    /// Runs `work`, then leaves the group; see
+    /// [`PersistentMembership::with`](crate::group::PersistentMembership::with).
+    ///
+    /// `work` keeps running even if the membership ends.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The member still leaves.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). The member
+    /// leaves the group despite the panic.
     #[track_caller]
     pub fn with<T>(
         self,
@@ -142,13 +144,16 @@ impl PersistentMembership {
         wait(self.inner.with(async |membership| work(membership)))
     }
 
-    /// Leaves the group and waits for the service to confirm. Also succeeds while rejoining.
+    /// Leaves the group and waits for the service to confirm.
+    ///
+    /// This succeeds even if the member is in the middle of rejoining.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The member still leaves.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). The member
+    /// leaves the group despite the panic.
     #[track_caller]
     pub fn release(self) -> Result<(), Error> {
         wait(self.inner.release())

@@ -42,7 +42,7 @@ impl CountDownLatch {
     }
 
     twin::waits! {
-        /// Deletes a latch at zero; see
+        /// Deletes a latch that has reached zero; see
         /// [`CountDownLatch::delete`](crate::barrier::CountDownLatch::delete).
         delete() => bool
     }

@@ -11,43 +11,45 @@ twin::handle! {
     /// its mutexes or none.
     #[derive(Default)]
     #[must_use = "a multi-lock does nothing until it is locked"]
+    #[doc(alias = "InterProcessMultiLock")]
     MultiLock of leasehold_core::composite::MultiLock
 }
 
 twin::guard! {
-    /// A held [`MultiLock`] or [`QuorumLock`](super::QuorumLock).
+    /// A guard that holds a [`MultiLock`] or [`QuorumLock`](super::QuorumLock).
     CompositeGuard of leasehold_core::composite::CompositeGuard, CompositeHeld
 }
 
 impl MultiLock {
-    /// Creates a multi-lock without members.
+    /// Creates an empty multi-lock.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a member. See [`MultiLock`](crate::composite::MultiLock#labels) for the meaning of the
-    /// label.
+    /// Adds `mutex` as a member of this lock. See [`MultiLock`](crate::composite::MultiLock#labels)
+    /// for the meaning of the label.
     pub fn member(self, label: impl AsRef<str>, mutex: Mutex) -> Self {
         self.inner.member(label, mutex.as_async().clone()).into()
     }
 
     twin::with! {
-        /// Acquires all members, runs `work`, and releases them.
+        /// Acquires all of the mutexes, runs `work`, and then releases the mutexes.
         with by lock, CompositeHeld
     }
 
     twin::waits! {
-        /// Acquires all members, waiting without a timeout.
+        /// Acquires all of the mutexes, waiting as long as necessary.
         lock() -> CompositeGuard
     }
 
     twin::waits! {
-        /// Acquires all members. Fails with `Busy` if any member has a holder or waiter.
+        /// Acquires all of the mutexes. Fails with `Busy` if any of them has a holder or waiter.
         try_lock() -> CompositeGuard
     }
 
     twin::waits! {
-        /// Acquires all members. Fails with `Busy` if any member is still busy after `timeout`.
+        /// Acquires all of the mutexes. Fails with `Busy` if any of them is still busy after
+        /// `timeout`.
         try_lock_for(timeout: Duration) -> CompositeGuard
     }
 }

@@ -9,11 +9,12 @@ use super::{CohortMutex, twin};
 
 twin::handle! {
     /// The blocking version of [`Mutex`](crate::Mutex): a FIFO lock for threads and processes.
+    #[doc(alias = "InterProcessMutex")]
     Mutex
 }
 
 twin::guard! {
-    /// A held [`Mutex`].
+    /// A guard that holds a [`Mutex`].
     MutexGuard, Held
 }
 
@@ -46,7 +47,7 @@ impl Mutex {
     }
 
     twin::waits! {
-        /// Acquires the lock, waiting without a timeout.
+        /// Acquires the lock, waiting as long as necessary.
         lock() -> MutexGuard
     }
 

@@ -26,22 +26,22 @@ impl Once {
         self.inner.occurrence(occurrence).into()
     }
 
-    /// Sets how long completions are kept; see [`Once::retention`](crate::Once::retention).
+    /// Sets how long completion records are kept; see [`Once::retention`](crate::Once::retention).
     #[must_use]
     pub fn retention(self, time: Duration) -> Self {
         self.inner.retention(time).into()
     }
 
-    /// Runs `work` unless the job is complete, and returns the completion; see
+    /// Runs `work` unless the job has already completed, and returns the completion record; see
     /// [`Once::run`](crate::Once::run).
     ///
-    /// Losing the lock does not interrupt `work`, but the completion is then not recorded.
+    /// If the lock is lost, `work` keeps running but its completion is not recorded.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn run<R: JobResult, E>(
         &self,
@@ -50,7 +50,8 @@ impl Once {
         wait(self.inner.run(|held| ready(work(held))))
     }
 
-    /// Runs like [`Once::run`], but fails with `Busy` instead of waiting for another runner.
+    /// Like [`Once::run`], but fails with `Busy` instead of waiting if another caller is running
+    /// the job.
     ///
     /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
     /// silently discards the job's error.
@@ -59,7 +60,7 @@ impl Once {
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn try_run<R: JobResult, E>(
         &self,
@@ -74,12 +75,13 @@ impl Once {
     }
 
     twin::waits! {
-        /// Lists the completed, damaged and running occurrences.
+        /// Lists the occurrences that have completed, are running, or have a damaged record.
         history() => Vec<Occurrence>
     }
 
     twin::waits! {
-        /// Deletes the record, so the work runs again. Returns `false` if there was no record.
+        /// Deletes the completion record so that the job can run again. Returns `false` if there
+        /// was no record.
         delete() => bool
     }
 

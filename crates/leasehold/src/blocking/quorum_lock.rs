@@ -15,7 +15,7 @@ twin::handle! {
 }
 
 impl QuorumLock {
-    /// Creates the lock `name` over the labelled members; see
+    /// Creates a lock called `name` that spans the given labelled members; see
     /// [`QuorumLock`](crate::composite::QuorumLock#the-members).
     ///
     /// # Errors
@@ -40,12 +40,12 @@ impl QuorumLock {
         self.inner.name()
     }
 
-    /// Returns the labels in the order in which the lock waits for the members.
+    /// Returns the label of each member, in the order the lock waits for them.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.inner.labels()
     }
 
-    /// Returns the number of members in a majority.
+    /// Returns the number of members needed for a majority.
     pub fn majority(&self) -> usize {
         self.inner.majority()
     }
@@ -62,13 +62,13 @@ impl QuorumLock {
     }
 
     twin::waits! {
-        /// Acquires the lock, waiting without a timeout.
+        /// Acquires the lock, waiting as long as necessary.
         lock() -> CompositeGuard
     }
 
     twin::waits! {
-        /// Acquires the lock if a majority is free. Fails with `Busy` if too many members are
-        /// busy.
+        /// Acquires the lock if it is free on a majority of the member services. Fails with `Busy`
+        /// if it is busy on too many of them.
         try_lock() -> CompositeGuard
     }
 

@@ -34,7 +34,8 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Returns the value and its version, or `None` if the register is unwritten or deleted.
+        /// Returns the value and its version, or `None` if the register was never written or has
+        /// been deleted.
         read() => Option<VersionedValue<T>>
     }
 
@@ -44,32 +45,35 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Writes if `held` is still held.
+        /// Writes `value` only if the lock that `held` refers to is still held.
         write_held(held: &Held, value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
-        /// Writes if the current version is `version`. Otherwise fails with `Conflict`.
+        /// Writes `value` if the current version is `version`, and fails with `Conflict` otherwise.
         compare_and_set(version: u64, value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
-        /// Writes if the current version is `version` and `held` is still held.
+        /// Writes `value` only if the current version is `version` and the lock that `held` refers
+        /// to is still held.
         compare_and_set_held(held: &Held, version: u64, value: impl IntoValue<T>) => u64
     }
 
     twin::waits! {
-        /// Replaces the value with the result of `compute`. Retries after a concurrent write.
+        /// Replaces the value with the result of `compute`, retrying if there is a concurrent
+        /// write.
         update(compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
     twin::waits! {
-        /// Updates like [`Register::update`], but fails with `Conflict` after `timeout`.
+        /// Like [`Register::update`], but fails with `Conflict` if concurrent writes are still
+        /// forcing retries after `timeout`.
         update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
     twin::waits! {
-        /// Waits until the version differs from `version`, and returns the current value.
+        /// Waits until the version differs from `version`, then returns the current value.
         changed(version: u64) => Option<VersionedValue<T>>
     }
 
@@ -79,7 +83,7 @@ impl<T> Register<T> {
     }
 
     twin::waits! {
-        /// Deletes the register if its version is `version`. Otherwise fails with `Conflict`.
+        /// Deletes the register if its version is `version`, and fails with `Conflict` otherwise.
         compare_and_delete(version: u64) => ()
     }
 }

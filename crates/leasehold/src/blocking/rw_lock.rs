@@ -9,16 +9,17 @@ use super::wait::wait;
 
 twin::handle! {
     /// The blocking version of [`RwLock`](crate::RwLock).
+    #[doc(alias = "InterProcessReadWriteLock")]
     RwLock
 }
 
 twin::guard! {
-    /// A [`RwLock`] held for reading.
+    /// A guard that holds an [`RwLock`] for reading.
     RwLockReadGuard, Held
 }
 
 twin::guard! {
-    /// A [`RwLock`] held for writing.
+    /// A guard that holds an [`RwLock`] for writing.
     RwLockWriteGuard, Held
 }
 
@@ -29,17 +30,17 @@ impl RwLock {
     }
 
     twin::with! {
-        /// Locks for reading, runs `work`, and releases.
+        /// Acquires a read lock, runs `work` and releases the lock.
         with_read by read, Held
     }
 
     twin::with! {
-        /// Locks for writing, runs `work`, and releases.
+        /// Acquires the write lock, runs `work` and releases the lock.
         with_write by write, Held
     }
 
     twin::waits! {
-        /// Locks for reading, waiting without a timeout.
+        /// Locks for reading, waiting as long as necessary.
         read() -> RwLockReadGuard
     }
 
@@ -49,12 +50,13 @@ impl RwLock {
     }
 
     twin::waits! {
-        /// Locks for reading. Fails with `Busy` if a writer is still ahead after `timeout`.
+        /// Locks for reading. Fails with `Busy` if a writer is still ahead in the queue after
+        /// `timeout`.
         try_read_for(timeout: Duration) -> RwLockReadGuard
     }
 
     twin::waits! {
-        /// Locks for writing, waiting without a timeout.
+        /// Locks for writing, waiting as long as necessary.
         write() -> RwLockWriteGuard
     }
 
@@ -77,7 +79,8 @@ impl RwLockWriteGuard {
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). The lock is then released.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). The panic
+    /// causes the lock to be released.
     #[track_caller]
     pub fn downgrade(self) -> Result<RwLockReadGuard, Error> {
         wait(self.inner.downgrade()).map(From::from)

@@ -20,7 +20,7 @@ twin::handle! {
     ///
     /// # fn main() -> Result<(), leasehold::Error> {
     /// let coordinator = blocking::connect("memory://")?;
-    /// let shutdown = CancellationToken::new(); // a signal handler's thread cancels a clone
+    /// let shutdown = CancellationToken::new(); // cancel a clone from your signal-handling thread
     /// let cleanup = coordinator.schedule("cleanup", Timetable::every(Duration::from_millis(50))?);
     /// cleanup.run(shutdown.cancelled(), |run| {
     ///     println!("cleaning up until {:?}, with token {}", run.due(), run.fencing_token());
@@ -44,58 +44,60 @@ impl Schedule {
         self.inner.timetable()
     }
 
-    /// Sets how often an occurrence is tried; see [`attempts`](crate::Schedule::attempts).
+    /// Sets how many times an occurrence may be attempted; see
+    /// [`attempts`](crate::Schedule::attempts).
     pub fn attempts(self, attempts: u32) -> Self {
         self.inner.attempts(attempts).into()
     }
 
-    /// Sets the pause before the second attempt; see [`backoff`](crate::Schedule::backoff).
+    /// Sets the delay before the first retry; see [`backoff`](crate::Schedule::backoff).
     pub fn backoff(self, pause: Duration) -> Self {
         self.inner.backoff(pause).into()
     }
 
-    /// Sets the longest time of an attempt; see [`timeout`](crate::Schedule::timeout).
+    /// Sets the time limit for each attempt; see [`timeout`](crate::Schedule::timeout).
     pub fn timeout(self, timeout: Duration) -> Self {
         self.inner.timeout(timeout).into()
     }
 
-    /// Sets the time that the work gets after a stop request; see
+    /// Sets how much time the job gets to finish after a stop request; see
     /// [`grace`](crate::Schedule::grace).
     pub fn grace(self, grace: Duration) -> Self {
         self.inner.grace(grace).into()
     }
 
-    /// Sets how many due occurrences run; see [`catch_up`](crate::Schedule::catch_up).
+    /// Sets how many overdue occurrences to run; see [`catch_up`](crate::Schedule::catch_up).
     pub fn catch_up(self, count: u32) -> Self {
         self.inner.catch_up(count).into()
     }
 
-    /// Sets the latest start of an attempt; see [`max_delay`](crate::Schedule::max_delay).
+    /// Sets how late an attempt may start; see [`max_delay`](crate::Schedule::max_delay).
     pub fn max_delay(self, delay: Duration) -> Self {
         self.inner.max_delay(delay).into()
     }
 
-    /// Sets a function that gets the skipped occurrences; see
+    /// Sets a function to call when occurrences are skipped; see
     /// [`on_skip`](crate::Schedule::on_skip).
     pub fn on_skip(self, hook: impl Fn(Skipped) + Send + Sync + 'static) -> Self {
         self.inner.on_skip(hook).into()
     }
 
-    /// Takes part in the schedule, until `shutdown` resolves or the coordinator shuts down. See
-    /// [`Schedule::run`](crate::Schedule::run).
+    /// Takes part in running the schedule until `shutdown` resolves or the coordinator shuts down;
+    /// see [`Schedule::run`](crate::Schedule::run).
     ///
-    /// `work` is never interrupted, so call [`check_stop`](crate::Held::check_stop) between its
-    /// steps. If `work` outlasts a timeout and the grace period, its hold ends. Another replica
-    /// then goes on a TTL later, and **only the fencing token stops the late work**.
+    /// `work` is never interrupted, so call [`check_stop`](crate::Held::check_stop) between steps.
+    /// If `work` is still running after both the timeout and the grace period have passed, this
+    /// replica loses the job's lock. One TTL later, another replica takes over, and **only the
+    /// fencing token protects you from the run that is still going**.
     ///
-    /// A further thread polls `shutdown`, which must need no runtime.
+    /// `shutdown` is polled on a separate thread and must not depend on a runtime.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics). Also panics if the thread
-    /// cannot be started, or if `shutdown` panics.
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics). Also panics
+    /// if the thread that polls `shutdown` cannot be started, or if `shutdown` panics.
     #[track_caller]
     pub fn run(
         &self,

@@ -8,11 +8,12 @@ use super::twin;
 
 twin::handle! {
     /// The blocking version of [`Semaphore`](crate::Semaphore).
+    #[doc(alias = "InterProcessSemaphoreV2")]
     Semaphore
 }
 
 twin::guard! {
-    /// Permits of a [`Semaphore`].
+    /// A guard that holds one or more permits from a [`Semaphore`].
     SemaphorePermit, Held
 }
 
@@ -35,17 +36,17 @@ impl Semaphore {
     }
 
     twin::with! {
-        /// Acquires a permit, runs `work`, and releases it.
+        /// Runs `work` while holding a permit, then releases the permit.
         with by acquire, Held
     }
 
     twin::waits! {
-        /// Acquires a permit, waiting without a timeout.
+        /// Acquires a permit, waiting as long as necessary.
         acquire() -> SemaphorePermit
     }
 
     twin::waits! {
-        /// Acquires `count` permits, waiting without a timeout.
+        /// Acquires `count` permits, waiting as long as necessary.
         acquire_many(count: u32) -> SemaphorePermit
     }
 

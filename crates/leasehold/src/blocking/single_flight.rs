@@ -19,16 +19,17 @@ impl SingleFlight {
         self.inner.name()
     }
 
-    /// Returns the cached value, loads the value, or waits for a running load; see
-    /// [`SingleFlight::get_or_load`](crate::SingleFlight::get_or_load).
+    /// Returns the cached value. On a cache miss, this either loads the value or waits for another
+    /// caller to load it; see [`SingleFlight::get_or_load`](crate::SingleFlight::get_or_load).
     ///
-    /// Losing the lock does not interrupt `load`. The call reports the loss afterwards.
+    /// If the lock is lost, `load` is not interrupted, and you don't get an error until `load`
+    /// returns.
     ///
     /// # Errors
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn get_or_load<T, E>(
         &self,
@@ -41,8 +42,9 @@ impl SingleFlight {
     /// Works like [`SingleFlight::get_or_load`], but fails with `Busy` if a different caller is
     /// still loading after `timeout`.
     ///
-    /// To fall back on a stale value, use a short but nonzero timeout. With a zero timeout, each
-    /// miss can block for the whole request timeout during an outage.
+    /// To fall back on a stale value, use a short but nonzero timeout. With a zero timeout, the
+    /// call still waits for the service to say whether the lock is free. During an outage, each
+    /// cache miss can therefore block for the whole request timeout.
     ///
     /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
     /// silently discards an error from `lookup` or `load`.
@@ -51,7 +53,7 @@ impl SingleFlight {
     /// Same as the async method.
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn try_get_or_load_for<T, E>(
         &self,

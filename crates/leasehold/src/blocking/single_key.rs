@@ -26,19 +26,20 @@ twin::handle! {
 }
 
 impl SingleKeyClient {
-    /// Connects with the settings of `builder`.
+    /// Connects using the settings in `builder`.
     ///
     /// # Errors
     /// Same as [`SingleKeyClientBuilder::connect`].
     ///
     /// # Panics
-    /// Panics in async code; see [the module](crate::blocking#panics).
+    /// Panics if called from async code; see the [module docs](crate::blocking#panics).
     #[track_caller]
     pub fn connect(builder: SingleKeyClientBuilder) -> Result<Self, Error> {
         wait(builder.connect()).map(From::from)
     }
 
-    /// Returns a handle to the lock at exactly this key, without I/O.
+    /// Returns a handle to the lock stored at `key`, without contacting Redis. The key is used
+    /// verbatim.
     pub fn lock(&self, key: impl Into<String>) -> SingleKeyLock {
         self.inner.lock(key).into()
     }
@@ -75,12 +76,12 @@ impl SingleKeyLock {
     }
 
     twin::waits! {
-        /// Acquires the lock, waiting without a timeout.
+        /// Acquires the lock, waiting as long as necessary.
         lock() -> SingleKeyGuard
     }
 
     twin::waits! {
-        /// Acquires the lock if it is free. Otherwise fails with `Busy`.
+        /// Acquires the lock if it is free, and fails with `Busy` otherwise.
         try_lock() -> SingleKeyGuard
     }
 
@@ -91,6 +92,6 @@ impl SingleKeyLock {
 }
 
 twin::guard! {
-    /// A held [`SingleKeyLock`].
+    /// A guard that holds a [`SingleKeyLock`].
     SingleKeyGuard of leasehold_redis::SingleKeyGuard, SingleKeyHeld
 }

@@ -27,8 +27,8 @@ macro_rules! handle {
     };
 }
 
-/// Defines a guard that wraps the core type of the same name, or the type after `of`, given its
-/// `Deref` target.
+/// Defines a guard that wraps the core type of the same name, or the type after `of`. The last
+/// argument is the guard's `Deref` target.
 macro_rules! guard {
     ($(#[$attribute:meta])* $name:ident, $held:ty) => {
         $crate::blocking::twin::guard! { $(#[$attribute])* $name of leasehold_core::$name, $held }
@@ -36,7 +36,7 @@ macro_rules! guard {
     ($(#[$attribute:meta])* $name:ident of $twin:ty, $held:ty) => {
         $(#[$attribute])*
         ///
-        /// Dropping the guard releases the hold in the background, and never blocks or panics.
+        /// Dropping the guard releases it in the background, without ever blocking or panicking.
         #[derive(Debug)]
         #[must_use = "dropping the guard releases the hold immediately"]
         pub struct $name {
@@ -44,43 +44,48 @@ macro_rules! guard {
         }
 
         impl $name {
-            /// Returns an owned, cloneable view of the hold, for worker threads.
+            /// Returns a cloneable handle that worker threads can use to observe what this guard
+            /// holds.
             pub fn held(&self) -> $held {
                 self.inner.held()
             }
 
-            /// Runs `work`, and then releases the hold. Skips `work` if the hold is already lost.
+            /// Runs `work`, then releases the guard.
             ///
-            /// A loss does not interrupt `work`. If `work` panics, the hold is released.
+            /// If the lock has already been lost, `work` is not called. Once `work` has started, it
+            /// keeps running even if the lock is lost. If `work` panics, the guard is released.
             ///
             /// # Errors
-            /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold was lost before the release;
-            /// the output is then dropped. An unconfirmed release is not an error and continues in
-            /// the background.
+            /// Returns [`ErrorKind::Lost`](crate::ErrorKind::Lost) and discards the output of
+            /// `work` if the lock was lost before it was released. If the service doesn't confirm
+            /// the release, no error is returned and the release continues in the background.
             ///
             /// # Panics
-            /// Panics in async code; see [the module](crate::blocking#panics).
+            /// Panics if called from async code; see the [module docs](crate::blocking#panics).
             #[track_caller]
             pub fn with<T>(self, work: impl FnOnce($held) -> T) -> Result<T, leasehold_core::Error> {
                 $crate::blocking::wait(self.inner.with(|held| std::future::ready(work(held))))
             }
 
-            /// Releases the hold and waits for the service to confirm.
+            /// Releases the guard and waits for the service to confirm the release.
             ///
             /// # Errors
             /// Same as the async method.
             ///
             /// # Panics
-            /// Panics in async code; see [the module](crate::blocking#panics). The hold is still
-            /// released.
+            /// Panics if called from async code; see the [module docs](crate::blocking#panics). The
+            /// guard is released despite the panic.
             #[track_caller]
+            #[doc(alias = "unlock")]
             pub fn release(self) -> Result<(), leasehold_core::Error> {
                 $crate::blocking::wait(self.inner.release())
             }
 
-            /// Converts to a cloneable guard, which is released with its last clone.
+            /// Converts this guard into a cloneable one that releases the lock when the last clone
+            /// is gone.
             ///
-            /// To wait for a release, call [`wait(shared.release())`](crate::blocking::wait).
+            /// To release a clone from blocking code, use
+            /// [`wait(shared.release())`](crate::blocking::wait).
             pub fn share(self) -> leasehold_core::SharedGuard<$twin> {
                 self.inner.share()
             }
@@ -117,7 +122,7 @@ macro_rules! waits {
         /// Same as the async method.
         ///
         /// # Panics
-        /// Panics in async code; see [the module](crate::blocking#panics).
+        /// Panics if called from async code; see the [module docs](crate::blocking#panics).
         #[track_caller]
         pub fn $method(&self, $($argument: $type),*) -> Result<$guard, leasehold_core::Error> {
             $crate::blocking::wait(self.inner.$method($($argument),*)).map(From::from)
@@ -130,7 +135,7 @@ macro_rules! waits {
         /// Same as the async method.
         ///
         /// # Panics
-        /// Panics in async code; see [the module](crate::blocking#panics).
+        /// Panics if called from async code; see the [module docs](crate::blocking#panics).
         #[track_caller]
         pub fn $method(&self, $($argument: $type),*) -> Result<$output, leasehold_core::Error> {
             $crate::blocking::wait(self.inner.$method($($argument),*))
@@ -143,15 +148,16 @@ macro_rules! with {
     ($(#[$attribute:meta])* $method:ident by $acquire:ident, $held:ty) => {
         $(#[$attribute])*
         ///
-        /// A loss does not interrupt `work`. If `work` panics, the hold is released.
+        /// `work` keeps running even if the lock is lost. If `work` panics, the lock is released.
         ///
         /// # Errors
-        /// The errors of the acquisition. [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold
-        /// was lost before `work` returned; the output is then dropped. An unconfirmed release is
-        /// not an error and continues in the background.
+        /// Fails if the lock cannot be acquired. Returns
+        /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) and discards the output of `work` if the
+        /// lock was lost before `work` returned. If the service doesn't confirm the release, no
+        /// error is returned and the release continues in the background.
         ///
         /// # Panics
-        /// Panics in async code; see [the module](crate::blocking#panics).
+        /// Panics if called from async code; see the [module docs](crate::blocking#panics).
         #[track_caller]
         pub fn $method<T>(&self, work: impl FnOnce($held) -> T) -> Result<T, leasehold_core::Error> {
             self.$acquire()?.with(work)
@@ -159,15 +165,17 @@ macro_rules! with {
     };
 }
 
-/// Defines an iterator that wraps the stream of the same name in a module of the core.
+/// Defines an iterator that wraps the stream of the same name from the given `leasehold_core`
+/// module.
 macro_rules! stream {
     ($(#[$attribute:meta])* $name:ident in $module:ident of $item:ty) => {
         $(#[$attribute])*
         ///
-        /// The iterator blocks until the next item, and ends when the coordinator shuts down.
+        /// The iterator blocks until the next item is available. It ends when the coordinator shuts
+        /// down.
         ///
         /// # Panics
-        /// `next` panics in async code; see [the module](crate::blocking#panics).
+        /// `next` panics if called from async code; see the [module docs](crate::blocking#panics).
         #[derive(Debug)]
         #[must_use = "iterators do nothing unless consumed"]
         pub struct $name {
@@ -180,13 +188,16 @@ macro_rules! stream {
                 self.inner.name()
             }
 
-            /// Waits for the next item. Returns `Ok(None)` after `timeout`, without losing an item.
+            /// Waits up to `timeout` for the next item.
+            ///
+            /// Returns `Ok(None)` if the timeout expires. Timing out never causes you to miss an
+            /// item.
             ///
             /// # Errors
-            /// [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the stream has ended.
+            /// Returns [`ErrorKind::Closed`](crate::ErrorKind::Closed) if the stream has ended.
             ///
             /// # Panics
-            /// Panics in async code; see [the module](crate::blocking#panics).
+            /// Panics if called from async code; see the [module docs](crate::blocking#panics).
             #[track_caller]
             pub fn next_for(&mut self, timeout: std::time::Duration) -> Result<Option<$item>, leasehold_core::Error> {
                 match $crate::blocking::wait_for(self.inner.next(), timeout) {

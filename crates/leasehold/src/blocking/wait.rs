@@ -3,13 +3,13 @@
 //! # Implementation
 //!
 //! 1. Tasks on the driver thread do the work, and this crate's futures only wait for their results.
-//!    So no runtime is needed here: a waker that unparks the thread is enough.
-//! 2. The polled future may park this thread itself and consume the token of `unpark`. So a flag
-//!    records each wake-up.
-//! 3. The flag is set before `unpark` and cleared before the poll. So a wake-up during a poll
-//!    causes another poll.
-//! 4. After a timeout, the future is polled exactly once more, regardless of the flag. So a ready
-//!    result is not missed, and a future that always wakes itself still times out.
+//!    A waker that unparks the thread is therefore enough, and no runtime is needed.
+//! 2. Each wake-up is recorded in a flag, because the future may park this thread itself and
+//!    consume the `unpark` token.
+//! 3. The flag is set before `unpark` and cleared before polling, so a wake-up during a poll causes
+//!    another poll.
+//! 4. After a timeout, the future is polled exactly once more, regardless of the flag. This ensures
+//!    that a ready result is not missed and that a future that always wakes itself still times out.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-/// Blocks on a future of this crate and returns its output.
+/// Blocks the current thread on one of this crate's futures and returns its output.
 ///
 /// ```
 /// use leasehold::blocking::{self, wait};
@@ -32,11 +32,11 @@ use tokio::sync::oneshot;
 /// # Ok(()) }
 /// ```
 ///
-/// Any future works if it needs no runtime. In this crate, only the Redis backend's `inspect` needs
-/// a runtime.
+/// This works with any future that doesn't need a runtime. In this crate, the only future that
+/// needs one is the Redis backend's `inspect`.
 ///
 /// # Panics
-/// Panics in async code; see [the module](crate::blocking#panics).
+/// Panics if called from async code; see the [module docs](crate::blocking#panics).
 #[track_caller]
 pub fn wait<F: Future>(future: F) -> F::Output {
     let parker = Parker::new();
@@ -50,10 +50,12 @@ pub fn wait<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Blocks like [`wait`], but drops the future and returns `None` after `timeout`.
+/// Blocks like [`wait`], but drops the future and returns `None` if it hasn't finished within
+/// `timeout`.
 ///
-/// See each future's "Cancel safety" section for the effect of the drop. Methods with their own
-/// timeout, such as `try_lock_for`, return more precise results.
+/// Each method's "Cancel safety" section explains what happens when its future is dropped. Methods
+/// that take their own timeout, such as `try_lock_for`, return an error that tells you more than
+/// `None` does.
 ///
 /// ```
 /// use leasehold::blocking::{self, wait_for};
@@ -68,8 +70,8 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 /// ```
 ///
 /// # Panics
-/// Panics in async code; see [the module](crate::blocking#panics).
-// With a `Result`, a single `?` would compile, and would hide the error of the future itself.
+/// Panics if called from async code; see the [module docs](crate::blocking#panics).
+// If this returned a `Result`, a single `?` would compile and hide the future's own error.
 #[must_use = "`None` means that the future did not complete"]
 #[track_caller]
 pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
@@ -94,8 +96,9 @@ pub fn wait_for<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
     }
 }
 
-/// Panics if this thread drives Tokio tasks. Tokio reveals this only by a panic in its blocking
-/// methods. Checking for a runtime handle would wrongly reject `spawn_blocking` threads.
+/// Panics if this thread drives Tokio tasks. The only way to find out is to call one of Tokio's
+/// blocking methods, which panic on such a thread. Checking for a runtime handle would wrongly
+/// reject `spawn_blocking` threads.
 #[track_caller]
 fn panic_in_async_code() {
     let (sender, receiver) = oneshot::channel::<()>();
@@ -188,7 +191,7 @@ mod tests {
                     return Poll::Ready("done");
                 }
                 context.waker().wake_by_ref();
-                // Consumes the unpark token, as a lock of the standard library may do.
+                // Consume the unpark token, as a standard library lock might.
                 thread::park();
                 Poll::Pending
             });

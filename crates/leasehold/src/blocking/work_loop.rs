@@ -1,4 +1,4 @@
-//! The wait for a loop with blocking work.
+//! Runs an election or schedule loop whose closure blocks.
 
 use std::pin::pin;
 use std::thread;
@@ -8,8 +8,8 @@ use leasehold_core::{CancellationToken, Error};
 
 use super::wait::{wait, wait_for};
 
-/// Runs a loop on this thread. A further thread polls `shutdown`, and then cancels the loop's
-/// token `stop`.
+/// Runs a loop on this thread. A second thread waits for `shutdown` and then cancels the loop's
+/// `stop` token.
 #[track_caller]
 pub(super) fn wait_for_loop(
     shutdown: impl Future + Send,
@@ -22,7 +22,7 @@ pub(super) fn wait_for_loop(
         return Ok(());
     }
 
-    // Either thread ends the other through `stop`, also after a panic.
+    // Whichever thread finishes first stops the other through `stop`, even if it panics.
     thread::scope(|scope| {
         scope.spawn(|| {
             let _stop_the_loop = stop.drop_guard_ref();

@@ -108,7 +108,7 @@ impl Done {
     }
 }
 
-/// Loses the leadership in the first term, and ends the loop in the second term.
+/// Loses leadership in the first term and exits the loop in the second.
 async fn term(service: &MemoryService, number: u32, done: &Done, held: &Held) -> Result<(), BoxError> {
     if number == 1 {
         service.expire_sessions();
@@ -208,7 +208,7 @@ async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
         };
         election.lead(soon(), cloning).await?;
 
-        // Errors of several types need no annotation, and neither does a loop without an end.
+        // Mixed error types don't need an annotation, and neither does an infinite loop.
         let leading = election.lead(soon(), async |held| {
             loop {
                 held.unless_stopped(sleep(Duration::from_millis(100))).await?;

@@ -60,7 +60,7 @@ pub(crate) fn set_all(behaviour: Behaviour) {
     [&LOG, &RECORDER, &HOOK].iter().for_each(|switch| switch.set(behaviour));
 }
 
-/// Installs the subscriber and the recorder. The returned value keeps further tests waiting.
+/// Installs the subscriber and the recorder. Other tests wait until the returned value is dropped.
 pub(crate) fn install() -> impl Sized {
     static TURN: LazyLock<Mutex<()>> = LazyLock::new(|| {
         tracing::subscriber::set_global_default(Application).unwrap();

@@ -136,7 +136,8 @@ fn locks_stay_safe_while_the_application_blocks() {
     run(async || locks_stay_safe(Behaviour::Block, None).await);
 }
 
-/// A blocked report in place would silence a hold, while further threads renew its session.
+/// If a report were made inline and blocked, a holder would miss its notifications while other
+/// threads kept renewing its session.
 #[test]
 fn locks_on_a_runtime_with_several_threads_stay_safe_while_the_application_blocks() {
     let runtime = Builder::new_multi_thread().worker_threads(4).enable_time().build().unwrap();

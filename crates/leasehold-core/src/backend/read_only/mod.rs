@@ -1,8 +1,8 @@
-//! A connection that only reads, and so works with a read-only role and on a full service.
+//! Read-only connections, which work even with a read-only role or a service that is out of space.
 //!
-//! A backend implements [`Reader`], and calls [`open`] in
-//! [`open_read_only`](crate::backend::LockBackend::open_read_only). This module makes a
-//! [`Session`](crate::backend::Session) of the reader: waits poll, and every change fails with
+//! To support them, implement [`Reader`] and call [`open`] from
+//! [`open_read_only`](crate::backend::LockBackend::open_read_only). `open` wraps your reader in a
+//! [`Session`](crate::backend::Session) that waits by polling and rejects every change with
 //! [`ReadOnly`](crate::backend::BackendErrorKind::ReadOnly).
 
 mod queue;

@@ -1,12 +1,12 @@
-//! A queue of a read-only connection.
+//! A queue accessed through a read-only connection.
 //!
 //! # Implementation
 //!
-//! 1. Observers use a replica, which a single task loads at intervals. So the requests do not
-//!    depend on the number of waits. Any other view asks the service.
-//! 2. The loads are numbered, and their numbers are the replica's revisions.
-//! 3. A read can be ahead of the replica. Later waits then need the next load, because they would
-//!    take the older state for a change.
+//! 1. Observers share a replica that a single task reloads periodically, so the number of requests
+//!    doesn't depend on how many are waiting. All other views query the service.
+//! 2. Loads are numbered, and those numbers serve as the replica's revisions.
+//! 3. A direct read can be more recent than the replica. Later calls to `wait` must then wait for
+//!    the next load, or they would mistake the replica's older state for a change.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,7 +43,7 @@ impl QueuePoller {
     }
 }
 
-/// In another client's layout, entries can share an order. So the index is the position.
+/// Uses the index as the position, because entries in another client's layout can share an order.
 fn listed(entries: &[Entry]) -> impl Iterator<Item = ListedEntry> {
     entries.iter().zip(1..).map(|(&Entry { attempt, mode, version, .. }, position)| ListedEntry {
         contender: Contender { attempt, position, mode },

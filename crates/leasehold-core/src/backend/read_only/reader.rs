@@ -1,4 +1,4 @@
-//! The requests of a read-only connection.
+//! The requests that a read-only connection can make.
 
 use std::time::Duration;
 
@@ -9,24 +9,25 @@ use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::contract::queue::Entry;
 use crate::contract::session::VersionedValue;
 
-/// The pause between two reads of an awaited queue or register.
+/// How often to poll a queue or register that someone is waiting on.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The requests of a read-only connection to a namespace.
+/// Read-only access to a namespace.
 ///
-/// A method has the contract of the method with the same name in
-/// [`Session`](crate::backend::Session) or [`Queue`](crate::backend::Queue). No method changes the
-/// service's data, so the entries of expired sessions are hidden instead of removed.
+/// Each method follows the same contract as its counterpart in [`Session`](crate::backend::Session)
+/// or [`Queue`](crate::backend::Queue). None of them may change the service's data, so entries from
+/// expired sessions are hidden rather than removed.
 ///
 /// # Errors
-/// The general kinds. After `SessionLost`, the engine opens a new reader.
+/// Methods fail with the general errors listed under `Session`. After `SessionLost`, the engine
+/// opens a new reader.
 ///
 /// # Cancel safety
 /// Dropping a future must have no effect.
 #[async_trait]
 pub trait Reader: Send + Sync + 'static {
-    /// Lists the non-empty queues with a last segment that starts with `prefix`. The result may
-    /// have any order, and repetitions.
+    /// Lists the non-empty queues whose last segment starts with `prefix`. The result may be in any
+    /// order and may contain duplicates.
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError>;
 
     /// Reads the entries of a queue, in order.
@@ -35,7 +36,7 @@ pub trait Reader: Send + Sync + 'static {
     /// Reads a register.
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
-    /// Lists the next registers of a kind.
+    /// Lists the next page of registers of the given kind.
     async fn registers(
         &self,
         kind: KeyKind,
@@ -44,6 +45,6 @@ pub trait Reader: Send + Sync + 'static {
         count: usize,
     ) -> Result<Vec<KeyPath>, BackendError>;
 
-    /// Ends the connection, if the service expects more than a closed socket.
+    /// Closes the connection cleanly, for services where closing the socket is not enough.
     async fn close(&self) {}
 }

@@ -1,12 +1,13 @@
-//! The session of a read-only connection, which exists only in this process.
+//! The session for a read-only connection. It exists only in this process.
 //!
 //! # Implementation
 //!
-//! 1. The session can create no entry, so no lock depends on its deadline.
-//! 2. A renewal is a read of the format version. So the status shows an outage, and a format that
-//!    is written later is checked too. A permanent error ends the session, and the next opening
-//!    reports the error.
-//! 3. The session owns its [tasks](SessionTasks). Dropping any future leaves at most a read.
+//! 1. The session cannot create entries, so no lock depends on its deadline.
+//! 2. It renews itself by reading the format version. This way, outages show up in the status, and
+//!    the version is checked even if it is written after the session opens. A permanent error ends
+//!    the session and is reported by the next attempt to open one.
+//! 3. The session owns its [tasks](SessionTasks). Dropping a future leaves at most a read in
+//!    flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,16 +34,17 @@ use crate::contract::session::{
 };
 use crate::contract::session_deadline::{LivenessCell, SessionTasks};
 
-/// No service checks the TTL. A shorter TTL would only cause requests.
+/// The service never sees this TTL, so a shorter one would only cause more requests.
 const MIN_TTL: Duration = Duration::from_secs(2);
 
-/// Implements [`LockBackend::open_read_only`] for data of the version `format`.
+/// Implements [`LockBackend::open_read_only`] for a backend whose format version is `format`.
 ///
-/// A namespace without a format version counts as empty.
+/// A namespace without a format version is treated as empty.
 ///
 /// # Errors
-/// `Unavailable` after the connect timeout, `Unsupported` for another format, `Corrupt` for an
-/// unreadable version, and the errors of `connect` and [`Reader::read`].
+/// Returns `Unavailable` if the connect timeout elapses, `Unsupported` if the format differs and
+/// `Corrupt` if the version is unreadable. Errors from `connect` and [`Reader::read`] are passed
+/// on.
 ///
 /// # Cancel safety
 /// Dropping the future drops the reader.
@@ -63,7 +65,7 @@ pub async fn open<R: Reader>(
     let reader = tokio::select! {
         biased;
         opened = opening => opened?,
-        // Starts after any timeout of the backend, which has the better message.
+        // Start after the backend's own timeout, if any, since that has a better message.
         () = async { sleep(limit).await } => {
             let message = format!("{} at {} did not answer within {limit:?}", backend.name(), backend.endpoint());
             return Err(BackendError::new(BackendErrorKind::Unavailable, message));

@@ -1,22 +1,23 @@
 //! Local copies (replicas) of queues and registers, for backend authors.
 //!
-//! All waiters of a session share a replica, which serves
-//! [`Queue::view`](crate::backend::Queue::view) and
-//! [`Queue::wait`](crate::backend::Queue::wait). So a handoff costs the service one event per
-//! process and wakes only the affected waiters, however long the queue is. If the service reports
-//! changes, by a watch or a subscription, the backend only has to implement [`ReplicaSource`].
+//! A replica serves [`Queue::view`](crate::backend::Queue::view) and
+//! [`Queue::wait`](crate::backend::Queue::wait) from memory. All of a session's waiters share the
+//! replica. When a lock changes hands, the service therefore sends just one event per process,
+//! however long the queue is, and only the affected waiters are woken. If your service reports
+//! changes through a watch or subscription, all you have to implement is [`ReplicaSource`].
 //!
 //! - [`ReplicaSource`] opens a watch and loads snapshots.
 //! - [`QueueReplica`] and [`RegisterReplica`] store the state, its revision and the waiters.
 //! - [`ReplicaTask`] updates a replica from its source while the replica is in use.
-//! - [`WatchPacer`] opens the watches of waiters before the watches of holders.
+//! - [`WatchPacer`] gives waiters priority over holders when opening watches.
 //! - [`PathCache`] shares state between the handles for a path.
 //! - [`Subscriptions`] serves all watches of a session over one publish/subscribe connection.
-//! - [`Waiters`] is the waiter table alone, for custom state.
+//! - [`Waiters`] is a standalone waiter table that you can use with your own state.
 //!
 //! # Example
 //!
-//! A service with a single queue, which numbers its changes and publishes them on a channel.
+//! This example models a service with a single queue. The service numbers its changes and publishes
+//! them on a channel.
 //!
 //! ```
 //! use std::future::ready;
@@ -175,7 +176,7 @@ pub struct Registration<K> {
     notify: Arc<Notify>,
 }
 
-/// The waiters to wake after unlocking.
+/// The waiters to wake once you have released the lock that protects the [`Waiters`] table.
 #[derive(Debug, Default)]
 #[must_use]
 pub struct WakeList(Vec<Arc<Notify>>);
@@ -194,7 +195,8 @@ impl<K> Default for Waiters<K> {
 }
 
 impl<K: Ord + Clone> Waiters<K> {
-    /// Registers a waiter. The future completes at the topic's next change, even if not yet polled.
+    /// Registers a waiter. The returned future completes when the topic next changes, even if the
+    /// change happens before the future is first polled.
     pub fn register(&mut self, topic: K) -> (Registration<K>, OwnedNotified) {
         let waiting = self.0.entry(topic.clone()).or_default();
         waiting.waiters += 1;
@@ -203,7 +205,7 @@ impl<K: Ord + Clone> Waiters<K> {
         (Registration { topic, notify: notify.clone() }, notify.notified_owned())
     }
 
-    /// Removes a registration. Also valid after a change.
+    /// Removes a registration. You can call this even after the topic has changed.
     pub fn unregister(&mut self, registration: &Registration<K>) {
         // After a change, the topic is absent or belongs to newer waiters.
         if let Some(waiting) = self.0.get_mut(&registration.topic)

@@ -1,8 +1,8 @@
-//! The delays between the loads of a replica that receives no notifications.
+//! The polling interval for a replica that doesn't receive notifications.
 //!
-//! The delay is a quarter of the expected wait. The expected wait is the number of entries ahead,
-//! multiplied by the time that an entry has needed to leave so far. So a waiter polls seldom at the
-//! end of a long queue, and often just before its turn.
+//! The interval is a quarter of the expected waiting time, which is the number of entries ahead
+//! multiplied by the average time that entries have taken to leave so far. As a result, a waiter
+//! polls rarely at the back of a long queue and frequently just before its turn.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ pub(super) const BACKGROUND_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct PollSchedule {
-    /// The start of the last load.
+    /// When the last load started.
     pub(super) loaded_at: Instant,
-    /// The start of the current wait.
+    /// When the caller started waiting.
     waiting_since: Instant,
-    /// The most entries ahead during the current wait.
+    /// The highest number of entries ahead since the caller started waiting.
     most_ahead: usize,
 }
 

@@ -8,18 +8,18 @@
 //! 2. `revision` is the revision the replica has reached. `min_revision` is the newest revision the
 //!    session knows from its own writes and reads. Reads wait for `min_revision`, so they never go
 //!    back in time. Both refer to changes of this queue, so a working watch always gets there.
-//! 3. After a restore or failover, the server may have lost data. A snapshot is then older than the
-//!    `min_revision` known before the request. In this case `min_revision` drops to the snapshot's
-//!    revision, also for reads already waiting. A late reply of the former server can raise
-//!    `min_revision` again, until the next [reload](super::ReplicaTask::reload).
-//! 4. The revision in [`Contenders`] is local. It follows the service's revision if known, and
-//!    increases with every change of membership or mode, even across a failure or reset. So no two
-//!    states share a revision.
-//! 5. A watch can skip events without a `Resync`, as etcd's gRPC proxy does after a restore. A
-//!    missed entry would let a later entry be granted too early. So the reply to an enqueue and the
-//!    event of the same entry must agree on the length of the queue. If they differ, or if the
-//!    service lacks an entry that the replica shows, the replica is *incomplete*: reads wait, and
-//!    the task loads it again. A backend can also declare an old replica incomplete.
+//! 3. A server may lose data in a restore or failover, which shows up as a snapshot older than the
+//!    `min_revision` known before the request. In that case `min_revision` drops to the snapshot's
+//!    revision, even for reads that are already waiting. A late reply from the old server can raise
+//!    it again until the next [reload](super::ReplicaTask::reload).
+//! 4. The revision in [`Contenders`] is local. It follows the service's revision where that is
+//!    known, and increases with every change of membership or mode, even across a failure or reset,
+//!    so no two states share a revision.
+//! 5. A watch can skip events without a `Resync`, as etcd's gRPC proxy does after a restore. Since
+//!    a missed entry would let a later one be granted too early, the reply to an enqueue and the
+//!    event for the same entry must agree on the queue's length. If they don't, or if the replica
+//!    shows an entry that the service doesn't have, the replica is *incomplete*, and reads wait
+//!    while the task reloads it. A backend can also declare an old replica incomplete.
 //! 6. A single lock protects the state. Except for a load, it is held for O(log n) steps, and never
 //!    across an await. Waiters register under the lock and are woken after unlocking ([`Waiters`]).
 //!    A dropped future unregisters itself.
@@ -38,19 +38,20 @@ use crate::contract::contenders::{AttemptId, Contender, Contenders, Mode};
 use crate::contract::queue::{VisitContenders, WatchTarget};
 use crate::util::sync::Mutex;
 
-/// Stands for the revision of a change that the service has not numbered.
+/// A placeholder revision for a change that the service has not numbered.
 const UNKNOWN_REVISION: u64 = 0;
 
 /// A local copy of a queue's contenders, with change notifications.
 ///
 /// It implements [`Queue::view`](crate::backend::Queue::view) and
-/// [`Queue::wait`](crate::backend::Queue::wait). To meet their contract, the backend must
-/// report everything the session learns outside the watch:
+/// [`Queue::wait`](crate::backend::Queue::wait). To meet their contract, the backend must tell the
+/// replica about everything that the session learns from its own requests rather than from the
+/// watch:
 ///
-/// - [`QueueReplica::require_revision`] after the session's own changes, and with the version of
-///   each entry it reads.
-/// - [`QueueReplica::remove_entry`] when an entry is found missing.
-/// - [`ReplicaTask::require_len`] after an enqueue.
+/// - Call [`QueueReplica::require_revision`] with the revision of each change that the session
+///   makes, and with the version of each entry that it reads.
+/// - Call [`QueueReplica::remove_entry`] when an entry turns out to be missing.
+/// - Call [`ReplicaTask::require_len`] after an enqueue.
 #[derive(Debug, Default)]
 pub struct QueueReplica {
     state: Mutex<QueueReplicaState>,
@@ -62,7 +63,7 @@ pub struct QueueReplica {
 pub struct ListedEntry {
     /// The entry.
     pub contender: Contender,
-    /// The revision of the last change of mode or value:
+    /// The revision at which the mode or value last changed, as in
     /// [`Entry::version`](crate::backend::Entry::version).
     pub version: u64,
 }
@@ -76,7 +77,7 @@ pub struct QueueSnapshot {
     pub entries: Vec<ListedEntry>,
 }
 
-/// A change of an entry.
+/// A change to an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EntryChange {
     /// The entry was created or updated. Its version is the revision of this change.
@@ -88,15 +89,15 @@ pub enum EntryChange {
         /// The revision of the removal.
         revision: u64,
     },
-    /// The predecessor of an entry, for a [partial replica](crate::backend::QueueScope::Own).
-    /// The replica removes all entries between the two, or all entries ahead if there is no
-    /// predecessor.
+    /// Tells a [partial replica](crate::backend::QueueScope::Own) which entry is directly ahead of
+    /// a given entry. The replica removes any entries that it has between the two. If there is no
+    /// predecessor, it removes all entries ahead of the given one.
     Predecessor {
         /// The entry's attempt. The change is ignored if the replica lacks this entry.
         of: AttemptId,
         /// The predecessor.
         ahead: Option<ListedEntry>,
-        /// The revision at which this is true.
+        /// The revision at which `ahead` was the entry's predecessor.
         revision: u64,
     },
 }
@@ -141,8 +142,8 @@ struct QueueReplicaState {
     loaded_at: Option<Instant>,
     revision: u64,
     min_revision: u64,
-    /// The length of the queue when the entry at a position was created, according to the first of
-    /// the event and the reply.
+    /// The queue's length when the entry at each position was created, according to the event or
+    /// the reply, whichever came first.
     lens_at_creation: HashMap<u64, usize>,
     is_incomplete: bool,
     waiters: Waiters<Topic>,
@@ -154,14 +155,15 @@ enum CheckOutcome {
 }
 
 impl QueueReplica {
-    /// Makes later reads wait for `revision`, which must be the revision of a change in this queue.
+    /// Makes later reads wait until the replica has reached `revision`, which must be the revision
+    /// of a change to this queue.
     pub fn require_revision(&self, revision: u64) {
         let mut state = self.state.lock();
         state.min_revision = state.min_revision.max(revision);
     }
 
-    /// Removes an entry that the service reported as missing. A replica that still shows the entry
-    /// may have missed further changes, so it is loaded again.
+    /// Removes an entry that the service reported as missing. A replica that still had the entry is
+    /// reloaded, because it may have missed other changes too.
     pub fn remove_entry(&self, attempt: AttemptId) {
         self.update_and_wake(|state, wake_list| {
             state.is_incomplete |= state.contenders.get(attempt).is_some();
@@ -171,14 +173,14 @@ impl QueueReplica {
 
     fn require_len(&self, position: u64, len: usize) {
         self.update_and_wake(|state, _| {
-            // A snapshot with the entry is complete.
+            // If the last snapshot already included the entry, nothing ahead of it was missed.
             if position > state.loaded_revision {
                 state.compare_len(position, len);
             }
         });
     }
 
-    /// Makes reads wait for a new snapshot, if the last is older than `max_age`.
+    /// Makes reads wait for a new snapshot if the last one is older than `max_age`.
     pub(in crate::backend) fn limit_age(&self, max_age: Duration) {
         self.update_and_wake(|state, _| {
             state.is_incomplete |= state.loaded_at.is_some_and(|at| at.elapsed() > max_age);
@@ -188,7 +190,7 @@ impl QueueReplica {
     /// Passes the contenders to `visit`, once the replica has reached the required revision.
     ///
     /// # Errors
-    /// If the session has ended or the service refused the watch.
+    /// Fails if the session has ended or the service rejected the watch.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect. `visit` was called if and only if the result is `Ok`.
@@ -209,7 +211,7 @@ impl QueueReplica {
     /// Waits until the queue or entry differs from the state in `target`.
     ///
     /// # Errors
-    /// As [`QueueReplica::visit_contenders`].
+    /// Returns the same errors as [`QueueReplica::visit_contenders`].
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
@@ -278,13 +280,14 @@ impl QueueReplica {
 }
 
 impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
-    /// Waits like [`QueueReplica::changed`], and keeps the replica up to date meanwhile.
+    /// Like [`QueueReplica::changed`], but keeps the replica up to date while waiting.
     ///
-    /// Only a holder or an observer waits for an entry's version. Such a wait is not
-    /// [urgent](super::WatchPacer).
+    /// If `target` includes an entry's version, opening the watch is not treated as
+    /// [urgent](super::WatchPacer), because only holders and observers wait for a version to
+    /// change.
     ///
     /// # Errors
-    /// As [`QueueReplica::changed`].
+    /// Returns the same errors as [`QueueReplica::changed`].
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.
@@ -293,11 +296,12 @@ impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
         self.handle_with_urgency(is_urgent).changed(target).await
     }
 
-    /// Reports that an enqueue created the entry at `position`, and that the queue then had `len`
-    /// entries. A replica that has seen another length has missed an event, and is loaded again.
+    /// Reports that an enqueue created the entry at `position`, bringing the queue to `len`
+    /// entries.
     ///
-    /// Call this before the enqueue returns, and only for a replica of the whole queue. `len` may
-    /// include foreign data, at the cost of a load.
+    /// If the replica saw a different length, it has missed an event and is reloaded. Call this
+    /// method before `enqueue` returns, and only for a replica of the whole queue. It is safe for
+    /// `len` to count keys that aren't leasehold entries, but doing so causes an extra reload.
     pub fn require_len(&self, position: u64, len: usize) {
         if self.is_running() {
             self.replica().require_len(position, len);
@@ -376,7 +380,8 @@ impl QueueReplicaState {
 
         let Some(predecessor) = ahead else { return };
 
-        // Any further entry may leave without reaching the head, which clears the replica.
+        // The replica is only cleared when our entry reaches the head of the queue. A non-exclusive
+        // entry may leave before then, so we don't store its predecessor.
         let is_exclusive = self.contenders.get(of).is_some_and(|own| own.mode == Mode::Exclusive);
         if !is_exclusive {
             return;
@@ -425,7 +430,7 @@ impl QueueReplicaState {
         self.waiters.mark_changed(&Topic::Queue, wake_list);
     }
 
-    /// Wakes the reads that wait for the current revision or an earlier revision.
+    /// Wakes the reads that are waiting for the current revision or an earlier one.
     fn wake_revision_waiters(&mut self, wake_list: &mut WakeList) {
         self.waiters.mark_range_changed(Topic::Revision(0)..=Topic::Revision(self.revision), wake_list);
     }
@@ -461,7 +466,7 @@ impl QueueReplicaState {
 
         self.phase = SyncPhase::Synced;
         self.is_incomplete = false;
-        // Keep only the replies that still wait for their events.
+        // Keep only the replies that are still waiting for their events.
         self.lens_at_creation.retain(|position, _| *position > revision.max(self.revision));
         self.loaded_revision = revision;
         self.loaded_at = Some(Instant::now());

@@ -2,11 +2,11 @@
 //!
 //! # Implementation
 //!
-//! 1. The replica serves only waits. Reads go to the service.
+//! 1. The replica is only used for waiting. Reads go to the service.
 //! 2. The state is a `watch` channel, so a dropped waiter needs no cleanup.
 //! 3. The replica may lag behind a waiter's read, so an older version does not count as a change.
-//! 4. After a server restore, versions restart lower, and a load returns a lower revision. Existing
-//!    waiters then accept any different version as a change.
+//! 4. After a server is restored, versions restart from a lower number and a load returns a lower
+//!    revision. Existing waiters then treat any different version as a change.
 
 use tokio::sync::watch;
 
@@ -31,7 +31,7 @@ struct RegisterReplicaState {
     phase: RegisterSyncPhase,
     /// The newest revision from a load, an event or a waiter.
     newest_revision: u64,
-    /// The number of loads that returned a lower revision than known.
+    /// How many loads returned a lower revision than one we had already seen.
     restore_count: u64,
 }
 
@@ -53,7 +53,7 @@ impl RegisterReplica {
     /// Waits until the version differs from `seen`, and returns the new version.
     ///
     /// # Errors
-    /// If the session has ended or the service refused the watch.
+    /// Fails if the session has ended or the service rejected the watch.
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing behind.

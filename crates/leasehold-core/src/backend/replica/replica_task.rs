@@ -3,27 +3,28 @@
 //! # Implementation
 //!
 //! 1. Users of a [`ReplicaTask`] hold a [`ReplicaHandle`]. The first handle starts the task.
-//! 2. The task ends after [`LINGER`] without users, so a busy lock does not keep reopening its
-//!    watch. An unused task can also be [stopped](ReplicaTask::stop_if_unused) early.
-//! 3. The task opens the watch and loads a snapshot at each `Resync`. Events wait in the stream
-//!    meanwhile. A load is retried after transient errors.
-//! 4. `running` changes together with the replica's `reset` or `fail`, under the `usage` lock. So a
-//!    user finds the task running, starts a new task, or gets the replica's error.
-//! 5. After clearing `running`, the task applies no more events: it drops the stream without
-//!    another poll.
-//! 6. A [reload](ReplicaTask::reload) is a load between two events, so the task stays the only
-//!    writer of snapshots. It also works before the watch is open: the `Resync` loads again. The
-//!    task takes the list of callers before it sends the request, so each gets a newer snapshot.
-//!    Clearing `running` releases the callers, because the next user starts with a new load.
-//! 7. When the session closes, the task fails the replica and ends. It is dropped only with its
-//!    runtime.
-//! 8. The task waits for its [turn](WatchPacer) before it opens the watch, also after an
-//!    interruption. The watch is urgent while there is an urgent handle or a caller of `reload`.
-//!    Both notify `urgent_signal`, which the task awaits from before its check.
+//! 2. The task keeps running for [`LINGER`] after its last use, so that a busy lock doesn't keep
+//!    reopening its watch. An unused task can also be [stopped](ReplicaTask::stop_if_unused) early.
+//! 3. The task opens the watch and loads a snapshot at each `Resync`, retrying after transient
+//!    errors. In the meantime, events wait in the stream.
+//! 4. `running` changes together with the replica's `reset` or `fail`, under the `usage` lock. A
+//!    user therefore either finds the task running, starts a new one or gets the replica's error.
+//! 5. Once it has cleared `running`, the task drops the stream without polling it again, so no more
+//!    events are applied.
+//! 6. A [reload](ReplicaTask::reload) is just a load between two events, which keeps the task the
+//!    only writer of snapshots. It works even before the watch is open, since the `Resync` triggers
+//!    another load. The task takes the list of callers before sending the request, so each gets a
+//!    snapshot newer than its call. Clearing `running` releases the callers, because the next user
+//!    starts with a fresh load.
+//! 7. When the session closes, the task marks the replica as failed and exits. It is only ever
+//!    dropped with its runtime.
+//! 8. The task waits for its [turn](WatchPacer) before opening the watch, even after an
+//!    interruption. The watch is urgent while there is an urgent handle or a pending `reload`. Both
+//!    notify `urgent_signal`, which the task starts listening to before it checks for them.
 //! 9. If the source needs polling, the task also loads on a [schedule](PollSchedule). Each new
-//!    urgent handle restarts the schedule, so a read soon sees the session's own changes. An own
-//!    change restarts the schedule for the current waiters too. Events and finished reads do not
-//!    interrupt the wait for the pacer, so they cannot postpone a load.
+//!    urgent handle restarts the schedule, so that a read soon sees the session's own changes. A
+//!    change made by the session restarts it for existing waiters too. Events and finished reads
+//!    don't interrupt the task while it waits for the pacer, so they cannot postpone a load.
 
 use std::ops::Deref;
 use std::pin::pin;
@@ -42,13 +43,14 @@ use crate::contract::backend_error::BackendError;
 use crate::util::environment::Backoff;
 use crate::util::sync::Mutex;
 
-/// The time for which an unused replica is still updated.
+/// How long an unused replica keeps being updated.
 const LINGER: Duration = Duration::from_secs(5);
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A replica, updated from a [`ReplicaSource`] while in use and for some seconds afterwards.
+/// Uses a [`ReplicaSource`] to keep a replica up to date while the replica is in use, and for a few
+/// seconds afterwards.
 pub struct ReplicaTask<S: ReplicaSource> {
     source: S,
     replica: S::Replica,
@@ -65,13 +67,13 @@ pub struct ReplicaTask<S: ReplicaSource> {
 struct Usage {
     users: usize,
     urgent_users: usize,
-    /// The last restart of the polling schedule.
+    /// When the polling schedule was last restarted.
     urgent_since: Instant,
     last_used: Instant,
     running: bool,
     /// `true` if no handle was created since `stop_if_unused`.
     stop_requested: bool,
-    /// The callers that wait for the next load. Dropping a sender releases its caller.
+    /// The callers waiting for the next load. Dropping a sender wakes its caller.
     reloads: Vec<oneshot::Sender<()>>,
 }
 
@@ -140,16 +142,17 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         &self.source
     }
 
-    /// Returns the possibly stale replica, for reporting changes learned outside the watch. To read
-    /// or wait, use [`ReplicaTask::handle`].
+    /// Returns the replica so that you can tell it about changes that didn't arrive through the
+    /// watch. The replica may be stale, so use [`ReplicaTask::handle`] instead if you want to read
+    /// it or wait for a change.
     pub fn replica(&self) -> &S::Replica {
         &self.replica
     }
 
-    /// Returns a handle, and spawns the task on the current runtime if needed.
+    /// Returns a handle, spawning the task on the current runtime if needed.
     ///
     /// # Panics
-    /// Outside a runtime, if the task is not already running.
+    /// Panics if called outside a Tokio runtime when the task is not already running.
     pub fn handle(self: &Arc<Self>) -> ReplicaHandle<'_, S> {
         let is_urgent = true;
         self.handle_with_urgency(is_urgent)
@@ -177,7 +180,8 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         ReplicaHandle { task: self, is_urgent }
     }
 
-    /// Makes a polling replica load soon if a caller waits, because the session has made a change.
+    /// Tells a polling replica that the session made a change, so that it reloads soon if a caller
+    /// is waiting.
     pub(in crate::backend) fn poll_soon(&self) {
         let mut usage = self.usage.lock();
         if usage.urgent_users > 0 {
@@ -187,7 +191,8 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
-    /// Stops the task without the usual delay, unless a handle exists or is created first.
+    /// Stops the task without letting it idle for the usual few seconds. This has no effect if a
+    /// handle exists, or if one is created before the task stops.
     pub fn stop_if_unused(&self) {
         let mut usage = self.usage.lock();
         if usage.running && usage.users == 0 {
@@ -196,8 +201,9 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         }
     }
 
-    /// Loads a new snapshot if the replica is in use, even if its watch is silent. Implements
-    /// [`Queue::reload`](crate::backend::Queue::reload). Concurrent callers share a load.
+    /// Loads a new snapshot if the replica is in use, even if its watch hasn't reported any
+    /// changes. Use this method to implement [`Queue::reload`](crate::backend::Queue::reload).
+    /// Concurrent callers share a single request.
     ///
     /// # Cancel safety
     /// After the first poll, the load happens even if the future is dropped.
@@ -209,7 +215,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
                 return;
             }
 
-            // During an outage, callers give up and come again.
+            // During an outage, callers repeatedly give up and retry.
             if usage.reloads.len() == usage.reloads.capacity() {
                 usage.reloads.retain(|done| !done.is_closed());
             }
@@ -226,8 +232,9 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         self.usage.lock().running
     }
 
-    /// Waits until the replica is no longer updated. So a caller can use the replica without a
-    /// handle, while other callers keep it running.
+    /// Waits until the replica stops being updated.
+    ///
+    /// This lets you use the replica without a handle for as long as other callers keep it running.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -322,7 +329,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         let mut schedule = PollSchedule::new();
 
         loop {
-            // The block ends the wait for the pacer before the load starts.
+            // This block stops waiting for the pacer before the load starts.
             {
                 let poll_wait = if self.source.needs_polling() {
                     // Boxed, because most replicas never poll, and a session can have many.

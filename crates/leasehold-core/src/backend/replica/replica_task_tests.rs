@@ -203,7 +203,7 @@ async fn user_arriving_while_the_task_stops_is_served() {
     let task = scripted((0..1_000).map(|_| Ok(1)));
     for round in 0..400_u32 {
         let handle = task.handle();
-        // The old or the new task has a watch, and each `Resync` causes a load.
+        // Either the old task or the new one has a watch open, and each `Resync` triggers a load.
         run_until_idle().await;
         task.source().send_event(WatchEvent::Resync);
         let served = timeout(Duration::from_secs(1), handle.changed(0)).await;
@@ -279,13 +279,13 @@ async fn urgent_watches_open_before_the_watches_of_holders() {
     }
 }
 
-/// The time that a polled service needs for a load.
+/// How long a load takes on a polled service.
 const LOAD_TIME: Duration = Duration::from_millis(1);
 
-/// The longest time from an own change to its load.
+/// The maximum delay before the session's own change is loaded.
 const SOON: Duration = Duration::from_millis(5);
 
-/// A session at a service without notifications. A single connection serves the loads in order.
+/// A session on a service without notifications. A single connection serves the loads in order.
 #[derive(Default)]
 struct PolledSession {
     pacer: WatchPacer,
@@ -355,7 +355,8 @@ impl PolledSession {
     }
 }
 
-/// Lets a waiter wait for `waited`, calls `remove`, and returns the time until the waiter wakes.
+/// Starts a waiter, calls `remove` after `waited`, and returns how long the waiter takes to wake
+/// up.
 async fn wake_delay(task: &PolledTask, waited: Duration, remove: impl FnOnce()) -> Duration {
     let Contender { attempt, mode, .. } = task.source().entry;
     let mut waiting = pin!(task.changed(WatchTarget::Entry { attempt, mode, version: None }));

@@ -1,21 +1,22 @@
-//! The traits for a replica and for its source at the service.
+//! Traits for a replica and the source that feeds it.
 
 use futures_util::Stream;
 
 use crate::contract::backend_error::BackendError;
 
-/// The backend's access to a queue or register: a watch and a snapshot.
+/// Provides the watch and the snapshots that keep a queue or register replica up to date.
 ///
 /// # Contract
 ///
-/// 1. After a [`WatchEvent::Resync`], the stream reports every change in order, until the next
-///    `Resync` or its end. Every gap is followed by a `Resync`, or by an
-///    [`Interrupted`](WatchEvent::Interrupted) if the watch is lost, as with a broken connection.
+/// 1. After a [`WatchEvent::Resync`], the stream reports every change in order until it yields
+///    another `Resync` or ends. Whenever the stream misses changes, it must yield a `Resync`
+///    afterwards. If the watch itself is lost, for example because the connection broke, the stream
+///    yields [`Interrupted`](WatchEvent::Interrupted) instead.
 /// 2. A snapshot requested after receiving a `Resync` contains all changes before the `Resync`. It
 ///    may contain later changes too: the replica skips events up to the snapshot's revision.
-/// 3. Revisions and versions come from a single sequence, which increases with every change of the
-///    queue or register. A snapshot has a lower revision than already known only if the service
-///    lost data.
+/// 3. Revisions and versions come from a single sequence that increases with every change to the
+///    queue or register. Unless the service has lost data, a snapshot's revision is never lower
+///    than a revision that was already seen.
 /// 4. Snapshots and changes omit data that is not in the backend's format.
 /// 5. While the source [needs polling](ReplicaSource::needs_polling), the stream may omit changes.
 pub trait ReplicaSource: Send + Sync + 'static {
@@ -23,30 +24,35 @@ pub trait ReplicaSource: Send + Sync + 'static {
     /// [`RegisterReplica`](super::RegisterReplica).
     type Replica: Replica;
 
-    /// Opens a watch. Dropping the stream closes the watch. The stream ends only with the session,
-    /// or after its last event: `Interrupted` or `Denied`.
+    /// Opens a watch, which stays open until the stream is dropped.
+    ///
+    /// The stream doesn't end until the session ends or the stream has yielded a final
+    /// `Interrupted` or `Denied` event.
     fn watch(&self) -> impl Stream<Item = WatchEvent<Change<Self>>> + Send;
 
     /// Loads a snapshot from the service.
     ///
     /// # Errors
-    /// Any read error. Transient errors are retried. Permanent errors are reported to all waiters.
+    /// This method may fail with any error that a read can return. After a transient error, the
+    /// load is retried. A permanent error is reported to all waiters.
     ///
     /// # Cancel safety
-    /// The future may be dropped at any await when the replica is no longer needed.
+    /// The future may be dropped at any `.await` point once the replica is no longer needed.
     fn load(&self) -> impl Future<Output = Result<Snapshot<Self>, BackendError>> + Send;
 
-    /// Returns `true` if the watch omits changes, so snapshots must be loaded repeatedly. The
-    /// result may change only together with a `Resync` or the end of the watch.
+    /// Returns `true` if the watch omits changes, which means that the replica has to poll.
     ///
-    /// A [`ReplicaTask`](super::ReplicaTask) then loads every 1 to 100 ms while a caller waits, and
-    /// twice a second for holders and observers. The delays grow if a session polls many paths.
+    /// When polling, a [`ReplicaTask`](super::ReplicaTask) loads a snapshot every 1 to 100 ms while
+    /// a caller is waiting, and twice a second if only holders and observers are using the replica.
+    /// These intervals grow if a session polls many paths.
+    ///
+    /// The return value must not change except when the watch yields a `Resync` or ends.
     fn needs_polling(&self) -> bool {
         false
     }
 
-    /// Returns the number of entries ahead of this session's first entry at the last load, or 0 if
-    /// unknown. A polling replica estimates the wait from this number.
+    /// Returns the number of entries ahead of this session's first entry as of the last load, or 0
+    /// if unknown. A polling replica uses this to estimate how long it will have to wait.
     fn entries_ahead(&self) -> usize {
         0
     }
@@ -65,10 +71,10 @@ pub enum WatchEvent<T> {
     Resync,
     /// The watched data changed.
     Changed(T),
-    /// The watch is lost. No events follow, and the caller opens a new watch when it is its
-    /// [turn](super::WatchPacer).
+    /// The watch was lost and no more events will follow. The caller opens a new watch as soon as
+    /// the [`WatchPacer`](super::WatchPacer) allows.
     Interrupted,
-    /// The service refused the watch. No events follow.
+    /// The service rejected the watch, and no more events will follow.
     Denied(BackendError),
 }
 
@@ -86,8 +92,9 @@ impl<T> WatchEvent<T> {
 
 /// A local copy of a queue or register.
 ///
-/// A [`ReplicaTask`](super::ReplicaTask) calls these methods, never concurrently, in the order
-/// `reset`, `load`, (`apply` | `load`)…, `fail`, `reset`…
+/// A [`ReplicaTask`](super::ReplicaTask) calls these methods one at a time. It starts with `reset`
+/// and `load`, followed by any number of `apply` and `load` calls. It calls `fail` after a
+/// permanent error or when the session ends. If the task restarts, it begins again with `reset`.
 pub trait Replica: Default + Send + Sync + 'static {
     /// The complete state at a revision.
     type Snapshot: Send;
@@ -97,21 +104,22 @@ pub trait Replica: Default + Send + Sync + 'static {
     /// Clears the replica before a watch is opened.
     fn reset(&self);
 
-    /// Returns the newest revision known to this session from outside the watch. Called before
-    /// requesting a snapshot.
+    /// Returns the newest revision that this session has learned of other than through the watch.
+    /// This method is called before a snapshot is requested.
     fn known_revision(&self) -> u64;
 
-    /// Applies a snapshot, requested when [`Replica::known_revision`] was `known`.
+    /// Applies a snapshot. `known` is the value that [`Replica::known_revision`] returned before
+    /// the snapshot was requested.
     fn load(&self, known: u64, snapshot: Self::Snapshot);
 
     /// Applies a change, which may be older than the snapshot.
     fn apply(&self, change: Self::Change);
 
-    /// Waits until the replica finds that it has missed a change, and so needs a `load`.
+    /// Waits until the replica detects that it has missed a change and needs another `load`.
     fn wait_incomplete(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 
-    /// Fails all waiters, because the replica is no longer updated.
+    /// Reports `error` to all waiters, because the replica is no longer being updated.
     fn fail(&self, error: &BackendError);
 }

@@ -5,19 +5,19 @@
 //! 1. A single task owns the connection and the channel table. [`Subscriptions`] sends it commands
 //!    to subscribe. A dropped [`Subscription`] closes its receiver and sends a command with its
 //!    channel's name. The task unsubscribes if the channel has no open receiver left.
-//! 2. The connection exists only while there are subscriptions. The task connects, subscribes to
-//!    all channels, and sends each subscription a [`Resync`](WatchEvent::Resync), because earlier
-//!    messages are lost. Then it forwards messages in order. If the connection breaks, all
-//!    subscriptions end with [`Interrupted`](WatchEvent::Interrupted). Their owners subscribe
-//!    again, [waiters first](super::WatchPacer). The backoff grows while connections are
+//! 2. The connection only exists while there are subscriptions. The task connects, subscribes to
+//!    all channels and sends each subscription a [`Resync`](WatchEvent::Resync), because earlier
+//!    messages are lost. From then on it forwards messages in order. If the connection breaks, all
+//!    subscriptions end with [`Interrupted`](WatchEvent::Interrupted) and their owners resubscribe,
+//!    [waiters first](super::WatchPacer). The backoff keeps growing as long as connections are
 //!    short-lived.
 //! 3. Queued commands run in batches, so a new subscription does not wait a round trip for each
 //!    earlier command. A batch unsubscribes first and subscribes second, so a channel that was
 //!    dropped and added again ends up subscribed. The connection buffers messages meanwhile.
-//! 4. If the service refuses a batch, the task tries each channel alone. The subscriptions of a
-//!    refused channel end. Any other failure closes the connection and notifies `renew_now`,
-//!    because the session's connection may be broken too.
-//! 5. The task is dropped only with its session or runtime. Then the subscriptions end.
+//! 4. If the service rejects a batch, the task retries each channel individually and ends the
+//!    subscriptions to any that are rejected. Any other failure closes the connection and notifies
+//!    `renew_now`, because the session's connection may be broken too.
+//! 5. The task is only dropped with its session or runtime, which ends all subscriptions.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -39,14 +39,15 @@ const MAX_BATCH_SIZE: usize = 100;
 const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(10);
 const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
-/// The lifetime of a connection after which the backoff is reset.
+/// How long a connection must stay up for the backoff to be reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
 /// A backend's connection for subscriptions. Its methods are never called concurrently.
 ///
 /// # Errors
-/// A transient error causes a reconnect. A permanent error of `connect` denies all channels. A
-/// channel is also denied if `subscribe` fails permanently for this channel alone.
+/// A transient error triggers a reconnect. If `connect` fails with a permanent error, every
+/// subscription receives [`Denied`](WatchEvent::Denied). If `subscribe` fails with a permanent
+/// error when called with a single channel, only that channel's subscriptions receive `Denied`.
 pub trait Subscriber: Send + 'static {
     /// The type of published messages.
     type Message: Clone + Send + 'static;
@@ -71,7 +72,7 @@ pub trait Subscriber: Send + 'static {
     /// Dropping the future loses no message.
     fn next(&mut self) -> impl Future<Output = SubscriberEvent<Self::Message>> + Send;
 
-    /// Checks that the service still replies, after [`SubscriberEvent::Idle`].
+    /// Checks that the service is still responding after a [`SubscriberEvent::Idle`].
     fn check(&mut self) -> impl Future<Output = Result<(), BackendError>> + Send {
         std::future::ready(Ok(()))
     }
@@ -82,20 +83,20 @@ pub trait Subscriber: Send + 'static {
 pub enum SubscriberEvent<M> {
     /// A message.
     Message {
-        /// The channel of the message.
+        /// The channel that the message was published on.
         channel: String,
         /// The published message.
         message: M,
     },
-    /// The connection has been silent for long enough to need a check.
+    /// The connection has been silent for long enough that it should be checked.
     Idle,
-    /// The connection has broken.
+    /// The connection was lost.
     Disconnected,
     /// The session moved to another server, so this connection may miss changes.
     ServerChanged,
 }
 
-/// A stream of a channel's events, which ends with the connection or the session.
+/// A stream of a channel's events. The stream ends when either the connection or the session ends.
 #[derive(Debug)]
 pub struct Subscription<M> {
     channel: String,
@@ -130,15 +131,15 @@ enum SubscriptionCommand<M> {
 /// The task's end of a [`Subscription`].
 type EventSender<M> = mpsc::UnboundedSender<WatchEvent<M>>;
 
-/// A handle for creating a session's subscriptions. Cheap to clone.
+/// A cheaply cloneable handle for creating a session's subscriptions.
 #[derive(Debug, Clone)]
 pub struct Subscriptions<M> {
     commands: mpsc::UnboundedSender<SubscriptionCommand<M>>,
 }
 
 impl<M: Clone + Send + 'static> Subscriptions<M> {
-    /// Returns the handle and its task, which the backend must spawn with the session. `renew_now`
-    /// is notified when the connection breaks.
+    /// Returns a handle and the background task that serves it. The backend must spawn that task as
+    /// one of the session's tasks. `renew_now` is notified when the connection breaks.
     pub fn new(
         subscriber: impl Subscriber<Message = M>,
         renew_now: Arc<Notify>,
@@ -148,11 +149,12 @@ impl<M: Clone + Send + 'static> Subscriptions<M> {
         (Self { commands }, task.run())
     }
 
-    /// Subscribes to a channel. Earlier subscriptions to the channel also receive the outcome:
-    /// [`Resync`](WatchEvent::Resync) or [`Denied`](WatchEvent::Denied).
+    /// Subscribes to a channel. The outcome, either [`Resync`](WatchEvent::Resync) or
+    /// [`Denied`](WatchEvent::Denied), is sent to the new subscription and to any existing
+    /// subscriptions to the same channel.
     pub fn subscribe(&self, channel: String) -> Subscription<M> {
         let (reader, events) = mpsc::unbounded_channel();
-        // Without the task the subscription ends at once.
+        // If the task is gone, the subscription ends immediately.
         let _ = self.commands.send(SubscriptionCommand::Add(channel.clone(), reader));
         Subscription { channel, events, commands: self.commands.clone() }
     }
@@ -174,7 +176,7 @@ enum DisconnectReason {
     SessionEnded,
 }
 
-/// The requests that commands require on an open connection.
+/// The subscription changes to send on an open connection for a batch of commands.
 #[derive(Default)]
 struct ChannelChanges {
     unsubscribe: Vec<String>,

@@ -1,21 +1,22 @@
-//! A limit on the watches that a session opens at the same time for its holders.
+//! Limits how many watches a session opens concurrently for its holders.
 //!
-//! A session has a watch per held lock. After a reconnection, each watch costs a request to open it
-//! and a read. If all were sent at once, a waiter's requests would queue behind them.
+//! A session has one watch per held lock. After a reconnection, each of them takes one request to
+//! reopen and another to read the state. If these were all sent at once, a waiter's requests would
+//! be stuck behind them.
 //!
 //! # Implementation
 //!
 //! 1. A watch is *urgent* if a caller needs it to proceed. It opens immediately.
-//! 2. Any other watch waits for a [`WatchTurn`], and keeps the turn until its read has ended. So
-//!    at most [`MAX_TURNS`] such requests are ahead of a waiter, however many locks are held.
-//! 3. A holder tolerates the delay. Its read shows all earlier changes, and its deadline and the
-//!    session's reconciliation need no watch.
-//! 4. Turns are given in order of arrival. A dropped wait gives up its place.
-//! 5. The periodic loads of polling replicas keep a minimum distance, so their total rate does not
-//!    grow with the number of paths. Only a waiter that expects its turn soon is exempt. Urgent
-//!    loads never queue behind the loads for holders.
-//! 6. Only a few periodic loads are in flight. Otherwise they would fill a link that is slower than
-//!    their rate, until every request times out.
+//! 2. Any other watch waits for a [`WatchTurn`] and keeps it until its read has finished. However
+//!    many locks are held, at most [`MAX_TURNS`] such requests are ahead of a waiter.
+//! 3. Holders can tolerate the delay, because their read shows all earlier changes and neither the
+//!    deadline nor reconciliation depends on a watch.
+//! 4. Turns are handed out in FIFO order. A cancelled caller loses its place.
+//! 5. Periodic loads by polling replicas are spaced a minimum interval apart, so their total rate
+//!    does not grow with the number of paths. Only a waiter that expects its turn soon is exempt.
+//!    Urgent loads never queue behind loads for holders.
+//! 6. Only a few periodic loads are in flight at a time. Otherwise they would pile up on a link
+//!    that can't keep up with them, until every request timed out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
-/// The number of watches that open at the same time, apart from urgent watches.
+/// The maximum number of non-urgent watches being opened at a time.
 const MAX_TURNS: usize = 64;
 
 /// The minimum time between a session's periodic loads for holders.
@@ -38,7 +39,7 @@ const MAX_HOLDER_POLLS: usize = 4;
 /// The number of urgent periodic loads in flight.
 const MAX_URGENT_POLLS: usize = 32;
 
-/// A session's limit on watches that are being opened. Clones share the limit.
+/// Limits how many watches a session opens concurrently. Clones share the same limit.
 #[derive(Debug, Clone)]
 pub struct WatchPacer {
     turns: Arc<Semaphore>,
@@ -51,11 +52,11 @@ struct PollLimits {
     urgent: PollLimit,
 }
 
-/// The limit on the periodic loads of one urgency.
+/// The limit on periodic loads at one level of urgency.
 #[derive(Debug)]
 struct PollLimit {
     distance: Duration,
-    /// Held by the next load while it keeps the distance.
+    /// Held by the next load while it waits for the minimum interval to pass.
     first: Mutex<()>,
     in_flight: Semaphore,
 }
@@ -66,7 +67,7 @@ impl PollLimit {
     }
 }
 
-/// The permission to open a watch and to read its state. Drop it after the read.
+/// A permit to open a watch and read its initial state. Drop it once the read has finished.
 #[derive(Debug)]
 #[must_use]
 pub struct WatchTurn<'a> {
@@ -84,10 +85,10 @@ impl Default for WatchPacer {
 }
 
 impl WatchPacer {
-    /// Waits until few other watches are being opened, or until `urgent` completes.
+    /// Waits until there is capacity to open another watch, or until `urgent` completes.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the place in the order.
+    /// If you drop the future, you lose your place in line.
     pub async fn turn(&self, urgent: impl Future<Output = ()>) -> WatchTurn<'_> {
         tokio::select! {
             biased;

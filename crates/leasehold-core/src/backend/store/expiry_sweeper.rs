@@ -2,12 +2,12 @@
 //!
 //! # Implementation
 //!
-//! 1. A task per session calls the backend's `sweep` when the next session may have expired, and at
-//!    least three times per TTL.
-//! 2. Between sweeps, `due` only moves earlier. A backend that loads a queue reports when a session
-//!    in the queue may expire.
+//! 1. Each session has a task that calls the backend's `sweep` at the next time a session could
+//!    expire, and at least three times per TTL.
+//! 2. Between sweeps, `due` only moves earlier. Whenever the backend loads a queue, it reports when
+//!    a session in that queue could expire.
 //! 3. A failed sweep is retried soon.
-//! 4. The task is dropped only with its session or runtime, and needs no cleanup.
+//! 4. The task is only dropped with its session or runtime and doesn't need any cleanup.
 
 use std::time::Duration;
 

@@ -1,18 +1,21 @@
-//! A backend for a store with transactions, such as SQLite, Redis or PostgreSQL.
+//! Support for building a backend on a transactional store, such as SQLite, Redis or PostgreSQL.
 //!
-//! Such a store has no sessions or queues, so the backend keeps them as data. The backend
-//! implements [`Store`], which has a method per request, and calls [`open_session`]. This module
-//! adds the rest of [`Session`](crate::backend::Session) and [`Queue`](crate::backend::Queue):
-//! renewals, sweeps, replicas, and the checks of arguments.
+//! These stores have no built-in sessions or queues, so the backend keeps them as ordinary data.
+//! You implement [`Store`], which has one method per request, and call [`open_session`]. This
+//! module provides the rest of [`Session`](crate::backend::Session) and
+//! [`Queue`](crate::backend::Queue): it renews the session, removes expired sessions, maintains
+//! replicas and validates arguments.
 //!
 //! # Stored data
 //!
-//! - A *session* has an id and an expiry time. An ended session never returns.
-//! - An *entry* belongs to a session and to a queue. A *tombstone* records the withdrawal of an
-//!   attempt with an enqueue that may still arrive, and lasts as long as the withdrawing session.
+//! - A *session* has an id and an expiry time. Once it has ended, it never comes back.
+//! - An *entry* belongs to a session and a queue. A *tombstone* records that an attempt was
+//!   withdrawn, in case its enqueue request arrives late. The tombstone lasts as long as the
+//!   session that withdrew the attempt.
 //! - A *register* has a value and a version.
-//! - Each change draws its *revision* from a single increasing sequence. Orders and versions are
-//!   revisions. The changes of a path become visible in the order of their revisions.
+//! - Each change is numbered with a *revision*, taken from a single increasing sequence. These
+//!   revisions also serve as entry orders and as versions. Changes to a path become visible in
+//!   revision order.
 
 mod expiry_sweeper;
 mod queue;
@@ -37,16 +40,17 @@ use crate::contract::session::{
     DeleteOutcome, OwnEntry, RegisterWrite, RegisterWriteOutcome, VersionedValue,
 };
 
-/// The future of a request to a [`Store`].
+/// The future returned by a [`Store`] request.
 pub trait Request<T>: Future<Output = Result<T, BackendError>> + Send {}
 
 impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 
-/// The requests of one session to a store. Implement each request as an `async fn`.
+/// The requests that a single session sends to a store.
 ///
-/// A method has the contract of the method with the same name in
-/// [`Session`](crate::backend::Session) or [`Queue`](crate::backend::Queue). Each change is atomic,
-/// and each request except `open` and `renew` ends after a request timeout without a reply.
+/// Implement each request as an `async fn` that follows the same contract as its counterpart in
+/// [`Session`](crate::backend::Session) or [`Queue`](crate::backend::Queue). Every change must be
+/// atomic, and every request except `open` and `renew` must give up if it gets no reply within the
+/// request timeout.
 ///
 /// Reads must be [fresh](crate::backend::Capabilities::fresh_reads), so never serve them from an
 /// asynchronous replica.
@@ -54,39 +58,44 @@ impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 /// # Wrapping a store
 ///
 /// `warnings` and `needs_polling` have default implementations. A wrapper that forgets to forward
-/// them still compiles, but hides the store's warnings, and leaves the waiters of a polling store
-/// waiting for notifications that never come. To catch this, put
+/// them still compiles, but hides the store's warnings. If the store needs polling, callers are
+/// also left waiting for notifications that never come. To catch this, put
 /// `#[warn(clippy::missing_trait_methods)]` on the wrapper's `impl` block.
 ///
 /// # Errors
-/// The general kinds. A change fails with [`BackendError::session_ended`] if the session has ended
-/// in the store. This error ends the session in this process too. A read may fail in the same way,
-/// but `sweep` and the loads for replicas must not depend on the session.
+/// Methods fail with the general errors listed under `Session`. If the session has ended in the
+/// store, any request that changes data fails with [`BackendError::session_ended`]. Returning that
+/// error also marks the session as lost in this process. Reads may fail in the same way, but
+/// `sweep` and the methods that load replicas must work whether or not the session still exists.
 ///
 /// # Cancel safety
-/// Any future may be dropped. This must leave at most a request with an unknown outcome.
+/// Any of these futures may be dropped. A dropped future must leave nothing behind except a request
+/// whose outcome is unknown.
 pub trait Store: Send + Sync + 'static {
-    /// The product's name for error messages, such as `Redis`.
+    /// The product name to use in error messages, such as `Redis`.
     const NAME: &'static str;
 
-    /// Creates the session, which expires a TTL after the request arrives.
+    /// Creates the session, which expires one TTL after the request arrives.
     fn open(&self) -> impl Request<()>;
 
-    /// Makes the session expire a TTL after the request arrives. Waits for the reply as
-    /// [`keep_renewed`](crate::backend::keep_renewed) describes.
+    /// Renews the session so that it expires one TTL after the request arrives. See
+    /// [`keep_renewed`](crate::backend::keep_renewed) for how long to wait for the reply.
     fn renew(&self) -> impl Request<()>;
 
-    /// Ends the session and removes its data. The request is repeated after a transient error.
+    /// Closes the session and removes its data. The request is retried after a transient error.
     fn close(&self) -> impl Request<()>;
 
-    /// Removes expired sessions, and returns the time until the next session may expire.
-    /// `is_awaited` is `false` if this session watches no queue, so the sweep is optional.
+    /// Removes expired sessions and returns the time until another session could expire.
+    ///
+    /// If `is_awaited` is `false`, this session isn't watching any queues and you may skip the
+    /// sweep.
     fn sweep(&self, is_awaited: bool) -> impl Request<Option<Duration>>;
 
-    /// Waits for a reconnection since the previous wait ended. Only a single task calls this.
+    /// Waits for the store to reconnect. Any reconnection since the previous call returned counts.
+    /// Only one task calls this method.
     fn wait_reconnected(&self) -> impl Future<Output = ()> + Send;
 
-    /// Returns the risks in the setup that the store has found while connecting.
+    /// Returns any risks in the setup that the store detected while connecting.
     fn warnings(&self) -> Vec<Finding> {
         Vec::new()
     }
@@ -96,11 +105,11 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
-    /// Creates an entry. Entries of expired sessions must not make the queue busy.
+    /// Creates an entry. Entries that belong to expired sessions must not cause a `Busy` reply.
     fn enqueue(&self, queue: &KeyPath, entry: &NewEntry) -> impl Request<EnqueueReply>;
 
-    /// Removes an entry, and leaves a tombstone if the status is unknown. Returns `None` if there
-    /// is no entry.
+    /// Removes an entry, leaving a tombstone if the enqueue status is unknown. Returns `None` if
+    /// there is no entry.
     fn withdraw(
         &self,
         queue: &KeyPath,
@@ -120,26 +129,26 @@ pub trait Store: Send + Sync + 'static {
     /// Loads a snapshot for a [replica](super::replica::ReplicaSource::load).
     fn load_queue(&self, queue: &KeyPath, scope: ReplicaScope) -> impl Request<LoadedQueue>;
 
-    /// Replaces the store's own cache, if `load_queue` reads a cache instead of the service.
+    /// Refreshes the store's own cache, if `load_queue` reads from one instead of the service.
     fn reload(&self) -> impl Future<Output = ()> + Send;
 
-    /// Returns the time until sessions that look dead stop blocking `mode`. A store with a
-    /// trusted clock returns `None`.
+    /// Returns how much longer sessions that appear to be dead will block a request for `mode`. A
+    /// store that can rely on a clock to tell when sessions have expired returns `None`.
     fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration>;
 
-    /// Opens the watch of a [replica](super::replica::ReplicaSource::watch). The watch also reports
-    /// this session's own changes.
+    /// Opens the watch for a queue [replica](super::replica::ReplicaSource::watch). It must also
+    /// report this session's own changes.
     fn watch_queue(
         &self,
         queue: &KeyPath,
         scope: ReplicaScope,
     ) -> impl Stream<Item = WatchEvent<Vec<EntryChange>>> + Send;
 
-    /// Returns the request that confirms a grant, if grants need a confirmation.
+    /// Returns the request that confirms a grant, if grants need to be confirmed.
     fn confirm_grant<'a>(&'a self, queue: &'a KeyPath, attempt: AttemptId) -> Option<GrantConfirmation<'a>>;
 
-    /// Lists the [last segments](KeyPath::last_segment) of the non-empty queues that start with
-    /// `prefix`, in any order.
+    /// Lists the [last segments](KeyPath::last_segment) of non-empty queues in any order, keeping
+    /// only those that start with `prefix`.
     fn queues(&self, kind: KeyKind, prefix: &str) -> impl Request<Vec<String>>;
 
     /// Lists the session's entries.
@@ -151,7 +160,7 @@ pub trait Store: Send + Sync + 'static {
     /// Writes a register, if the conditions are met.
     fn write(&self, register: &KeyPath, write: RegisterWrite) -> impl Request<RegisterWriteOutcome>;
 
-    /// Deletes a register, if it has `version`.
+    /// Deletes a register if its version is `version`.
     fn delete(&self, register: &KeyPath, version: u64) -> impl Request<DeleteOutcome>;
 
     /// Reads a page for [`scan_registers`](crate::backend::scan_registers).
@@ -160,7 +169,7 @@ pub trait Store: Send + Sync + 'static {
     /// Loads the version of a register for a replica.
     fn load_register(&self, register: &KeyPath) -> impl Request<RegisterState>;
 
-    /// Opens the watch of a register's replica.
+    /// Opens the watch for a register replica.
     fn watch_register(&self, register: &KeyPath)
     -> impl Stream<Item = WatchEvent<Vec<RegisterState>>> + Send;
 }

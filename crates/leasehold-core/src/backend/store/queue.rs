@@ -2,13 +2,15 @@
 //!
 //! # Implementation
 //!
-//! 1. Changes and reads with values go to the store. Views and waits use a replica.
-//! 2. Each reply raises the revision that later reads of the replicas wait for. The replica of own
-//!    entries is raised only for changes of own entries, because it receives no others.
-//! 3. An entry that the store lacks is removed only from the replica of the whole queue. The
-//!    replica of own entries must learn the new predecessor in the same step.
-//! 4. A forged notification can falsify a replica for good, and the engine checks no short hold. So
-//!    where notifications are not trusted, a new entry beside others needs a recent snapshot.
+//! 1. Changes, and reads that include values, go to the store. `view` and `wait` use a replica.
+//! 2. Each reply raises the revision that later replica reads wait for. For the replica of the
+//!    session's own entries, only changes to those entries raise it, because that replica doesn't
+//!    receive any others.
+//! 3. An entry that is missing from the store is only removed from the whole-queue replica. The
+//!    other replica has to learn the new predecessor in the same step as the removal.
+//! 4. A forged notification can corrupt a replica permanently, and the engine doesn't verify locks
+//!    that are only held briefly. Where notifications are untrusted, an entry that joins a
+//!    non-empty queue therefore requires a recent snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;

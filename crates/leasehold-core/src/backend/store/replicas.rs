@@ -1,4 +1,4 @@
-//! The replicas of a session, and their sources in a store.
+//! A session's replicas and the store sources that feed them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,9 +18,10 @@ use crate::contract::key_path::KeyPath;
 pub(super) type QueueTask<S> = Arc<ReplicaTask<QueueSource<S>>>;
 pub(super) type RegisterTask<S> = Arc<ReplicaTask<RegisterSource<S>>>;
 
-/// A session's replicas, each created on its first read. An uncontended lock needs no replica.
+/// A session's replicas, each created on first read. An uncontended lock doesn't need one.
 ///
-/// A replica loads after its creation, so it includes every change that the session knew before.
+/// A replica is loaded after it is created, so it includes every change that the session already
+/// knew about.
 pub(super) struct ReplicaTasks<S: Store> {
     store: Arc<S>,
     sweeper: Arc<ExpirySweeper>,
@@ -47,7 +48,7 @@ impl<S: Store> ReplicaTasks<S> {
         &self.sweeper
     }
 
-    /// Returns the replica of a queue, and creates it if needed.
+    /// Returns a queue's replica, creating it if needed.
     pub(super) fn queue(&self, path: &KeyPath, scope: ReplicaScope) -> QueueTask<S> {
         self.queues[scope as usize].get_or_insert_with(path, || {
             let store = self.store.clone();
@@ -62,12 +63,13 @@ impl<S: Store> ReplicaTasks<S> {
         self.queues[scope as usize].find(path)
     }
 
-    /// Returns `true` if the replica of a queue is being updated, so a caller may await an expiry.
+    /// Returns `true` if any queue replica is being updated, in which case a caller may be waiting
+    /// for a session to expire.
     pub(super) fn is_any_queue_watched(&self) -> bool {
         self.queues.iter().flat_map(PathCache::all).any(|task| task.is_running())
     }
 
-    /// Returns the replica of a register, and creates it if needed.
+    /// Returns a register's replica, creating it if needed.
     pub(super) fn register(&self, path: &KeyPath) -> RegisterTask<S> {
         self.registers.get_or_insert_with(path, || {
             let source = RegisterSource { store: self.store.clone(), path: path.clone() };

@@ -1,17 +1,17 @@
-//! The arguments and replies of a store's requests.
+//! Argument and reply types for store requests.
 
 use std::time::Duration;
 
 use crate::backend::replica::QueueSnapshot;
 use crate::contract::contenders::Contenders;
 
-/// The part of a queue in a replica.
+/// The part of a queue that a replica covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaScope {
     /// The whole queue.
     Whole,
-    /// This session's entries, in any mode, and their predecessors, as for
-    /// [`QueueScope::Own`](crate::backend::QueueScope::Own). A store may serve the whole queue
+    /// This session's entries, whatever their mode, and the entry ahead of each one, as described
+    /// in [`QueueScope::Own`](crate::backend::QueueScope::Own). A store may return the whole queue
     /// instead.
     Own,
 }
@@ -23,22 +23,25 @@ pub enum EnqueueReply {
     Placed {
         /// The order of the entry.
         order: u64,
-        /// The version of the entry. Only a repeated request can find a version above the order.
+        /// The entry's version. It equals `order` unless the request was a retry, in which case it
+        /// may be higher.
         version: u64,
-        /// The length of the queue with a new entry. Required if the session may be receiving the
-        /// changes of the whole queue, because the length reveals a missed change. Optional for an
-        /// entry that is alone in `contenders`, because no replica decides its grant.
+        /// The length of the queue, including the newly created entry.
+        ///
+        /// The length is used to detect missed changes, and is required if the session might be
+        /// watching the whole queue. You can omit it if `contenders` contains only the new entry,
+        /// because that entry is then granted without consulting a replica.
         len: Option<usize>,
         /// All contenders, if they are cheap to send.
         contenders: Option<Contenders>,
     },
     /// The queue was not free, and nothing was written.
     Busy,
-    /// The attempt has a tombstone.
+    /// The attempt was already withdrawn, as recorded by its tombstone.
     Withdrawn,
 }
 
-/// A change or removal of an entry that the store has applied.
+/// An entry update or removal that the store has applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryRevision {
     /// The revision of the change.
@@ -52,7 +55,7 @@ pub struct EntryRevision {
 pub enum UpdateReply {
     /// The entry was changed. The revision is its new version.
     Done(EntryRevision),
-    /// Nothing was changed, because the version differs.
+    /// Nothing was changed, because the entry's version doesn't match `if_version`.
     VersionDiffers,
     /// There is no entry.
     NoEntry,
@@ -63,9 +66,9 @@ pub enum UpdateReply {
 pub struct LoadedQueue {
     /// The entries in the scope.
     pub snapshot: QueueSnapshot,
-    /// The time until a session in the queue may expire.
+    /// The time until one of the sessions with an entry in the queue could expire.
     pub next_expiry: Option<Duration>,
-    /// The number of entries ahead of this session's first entry, or 0 if unknown. Only
-    /// [polling](super::Store::needs_polling) uses the number.
+    /// The number of entries ahead of this session's first entry, or 0 if unknown. This is only
+    /// used for [polling](super::Store::needs_polling).
     pub entries_ahead: usize,
 }

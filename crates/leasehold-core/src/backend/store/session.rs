@@ -1,16 +1,17 @@
-//! A session in a store: an expiring record, and the entries tied to the record.
+//! A session in a store, which consists of an expiring record and the entries tied to it.
 //!
 //! # Implementation
 //!
-//! 1. The store keeps a session's entries until the session expires, which is a TTL after the last
-//!    acknowledged renewal *arrived*. The local deadline counts from before the renewal was sent,
-//!    so the deadline comes first, unless the store's clock jumps.
-//! 2. [`StoreSession`] owns four [tasks](SessionTasks): renewals, sweeps, the report of
-//!    reconnections, and the backend's task. They end when the session is closed, dropped or lost,
-//!    and each waiter then gets an error. Queues keep only a [`SharedState`], so their handles do
-//!    not keep the session or its tasks alive.
-//! 3. `close` ends the liveness first, so no guard considers a lock held when the store releases
-//!    the lock. If `close` is cancelled, the session expires and a sweep removes its data.
+//! 1. The store keeps a session's entries until it expires, one TTL after the last acknowledged
+//!    renewal *arrived*. The local deadline is measured from before that renewal was sent, so it
+//!    comes first unless the store's clock jumps.
+//! 2. [`StoreSession`] owns four [tasks](SessionTasks): one each for renewing, sweeping and
+//!    reporting reconnections, plus the backend's own. They stop when the session is closed,
+//!    dropped or lost, at which point every waiter gets an error. Queue handles only hold a
+//!    [`SharedState`], so they don't keep the session or its tasks alive.
+//! 3. `close` marks the session as lost first, so that no guard still considers its lock held when
+//!    the store releases it. If `close` is cancelled, the session expires and a sweep removes its
+//!    data.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,25 +52,25 @@ pub struct NewSession {
     pub id: String,
     /// The TTL, in whole milliseconds.
     pub ttl: Duration,
-    /// The signal to renew immediately, for example after a connection breaks.
+    /// Notify this to renew the session immediately, for example after a connection breaks.
     pub renew_now: Arc<Notify>,
 }
 
-/// Implements [`LockBackend::open_session`] for a [`Store`] with data of the version `format`.
+/// Implements [`LockBackend::open_session`] for a [`Store`] whose format version is `format`.
 ///
-/// `connect` connects to the store and checks its settings. It returns the [`Store`], and a task
-/// that runs as long as the session. The task starts after [`Store::open`] has returned. The end of
-/// the task also ends the renewals.
+/// `connect` should connect to the store and check its settings. It returns the [`Store`] together
+/// with a task that runs for the lifetime of the session, starting once [`Store::open`] has
+/// returned. If that task exits, the session stops renewing.
 ///
 /// # Errors
-/// - `Unsupported` if the backend clears
-///   [`fresh_reads`](crate::backend::Capabilities::fresh_reads).
-/// - `InvalidConfig` for a TTL below the backend's minimum or above a year.
-/// - `Unavailable` after the connect timeout.
-/// - The errors of `connect`, [`Store::open`] and [`check_format`].
+/// - `Unsupported` if the backend sets [`fresh_reads`](crate::backend::Capabilities::fresh_reads)
+///   to `false`.
+/// - `InvalidConfig` if the TTL is below the backend's minimum or longer than a year.
+/// - `Unavailable` if the connect timeout elapses.
+/// - Any error from `connect`, [`Store::open`] or [`check_format`].
 ///
 /// # Cancel safety
-/// Dropping the future leaves at most an empty session, which expires.
+/// At worst, dropping the future leaves behind an empty session, which will expire.
 pub async fn open_session<S, T, F>(
     backend: &dyn LockBackend,
     options: &SessionOptions,
@@ -111,8 +112,8 @@ where
         Ok((Arc::new(store), task, sent_at))
     };
 
-    // This timer starts after the first poll of `opening`. If that poll starts a timeout of the
-    // same length in the store, that timeout ends first, and its error can name a remedy.
+    // This timer starts after `opening` is first polled. If that poll starts an equally long
+    // timeout in the store, the store's fires first, and its error can suggest a fix.
     let timer = async { sleep(limit).await };
     let (store, task, sent_at) = tokio::select! {
         biased;
@@ -152,20 +153,20 @@ pub(super) struct SharedState<S: Store> {
     /// The store's name and address, for error messages.
     pub(super) server: String,
     pub(super) request_timeout: Duration,
-    /// The age of a snapshot above which a new entry needs a new snapshot.
+    /// A new entry requires a fresh snapshot if the last one is older than this.
     pub(super) max_replica_age: Option<Duration>,
     max_value_bytes: usize,
     liveness: Arc<LivenessCell>,
 }
 
 impl<S: Store> SharedState<S> {
-    /// Checks that the session may send a change with `value`.
+    /// Checks that the session can send a request that writes `value`.
     pub(super) fn check_change(&self, what: &str, value: &[u8]) -> Result<(), BackendError> {
         self.liveness.check_alive(what)?;
         BackendError::check_size(what, value, self.max_value_bytes)
     }
 
-    /// Returns `reply`, and ends the liveness if the store no longer knows the session.
+    /// Passes `reply` through, marking the session as lost if the store no longer has it.
     pub(super) fn note_end<T>(&self, reply: Result<T, BackendError>) -> Result<T, BackendError> {
         if reply.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::SessionLost) {
             self.liveness.end(LossReason::SessionEnded);
@@ -174,7 +175,7 @@ impl<S: Store> SharedState<S> {
     }
 
     async fn renew(self: Arc<Self>, ttl: Duration, renew_now: Arc<Notify>) {
-        // The loop decides whether a reported end is stale, so this does not use `note_end`.
+        // Don't use `note_end` here: the loop decides whether a "session ended" reply is stale.
         let renew = || async {
             match self.store.renew().await {
                 Ok(()) => Ok(Renewal::Granted(ttl)),

@@ -1,12 +1,14 @@
-//! The entries that a watcher has read, each with a wait for its next change.
+//! The entries that a watcher has read and is now watching for changes.
 //!
 //! # Implementation
 //!
-//! 1. An entry is *known* from its read until its wait ends. Forgetting an entry aborts its wait.
-//! 2. No change is missed. Each wait names the version that was read. An update lists before it
-//!    reads, so a change in between ends the wait for the listing's revision immediately.
-//! 3. A dropped [`KnownEntries::wait_changed`] loses no change, because the waits are stored here.
-//!    The remaining methods are dropped only together with this state.
+//! 1. An entry is *known* from the time it is read until its watch fires. Forgetting an entry
+//!    aborts the watch.
+//! 2. No change is missed, because each watch specifies the version that was read. An update lists
+//!    the queue before it reads the entries, so if anything changes in between, the watch on the
+//!    listing's revision fires immediately.
+//! 3. Dropping [`KnownEntries::wait_changed`] doesn't lose changes, because the watches are stored
+//!    here. The other methods' futures are only ever dropped together with this state.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -21,10 +23,11 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Contender, Contenders};
 use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
 
-/// A single listing replaces the reads of more entries than this, unless they are a small share.
+/// If more entries than this need to be read, we list the whole queue instead, unless they make up
+/// only a small part of it.
 const MAX_SINGLE_READS: usize = 4;
 
-/// The time to wait for the notification of a known removal, before the queue is listed again.
+/// How long to wait to be notified of a known removal before listing the queue again.
 const NOTIFICATION_TIME: Duration = Duration::from_millis(250);
 
 /// The part of a queue to watch.
@@ -41,14 +44,14 @@ pub(crate) enum WatchScope {
 pub(super) enum Trigger {
     /// All entries must be read again.
     Refresh,
-    /// The rotation has reached an entry.
+    /// An entry is due for its periodic check.
     Rotation,
-    /// The backend has reported a change. Only then, values that came with notifications replace
-    /// reads.
+    /// The backend reported a change. This is the only case in which we use the values from
+    /// notifications instead of reading them.
     Notification,
 }
 
-/// The entries that need no further read, each with its wait.
+/// The entries that don't need to be read again, each with its watch.
 pub(super) struct KnownEntries<'a> {
     queue: &'a dyn Queue,
     scope: WatchScope,
@@ -93,12 +96,13 @@ impl<'a> KnownEntries<'a> {
         self.reload().await;
     }
 
-    /// After a timeout, the reload continues, and ends the waits that it affects.
+    /// If this times out, the reload carries on and wakes the affected watches.
     async fn reload(&mut self) {
         let _ = timeout(self.reload_timeout, self.queue.reload()).await;
     }
 
-    /// Returns `false` if there is no entry. Goes backwards, like the rotation over held entries.
+    /// Forgets the next entry in the rotation, or returns `false` if there are none. Like the
+    /// rotation over held entries, this one runs backwards.
     pub(super) fn forget_next_in_rotation(&mut self) -> bool {
         let earlier = match self.last_in_rotation {
             Some(last) => self.entries.range(..last).next_back(),
@@ -138,8 +142,9 @@ impl<'a> KnownEntries<'a> {
             self.wait_for_removal(removed).await?;
             listing = self.list_and_read(trigger).await?;
 
-            // A busy queue must not delay a list for ever, but an election without its first entry
-            // would seem to have no leader.
+            // Retry only once for a full list, or a busy queue could delay it forever. An election
+            // has to keep retrying, because without its first entry it would appear to have no
+            // leader.
             if self.scope == WatchScope::All {
                 break;
             }
@@ -150,12 +155,12 @@ impl<'a> KnownEntries<'a> {
         Ok(Listing { revision: listing.revision, entries })
     }
 
-    /// Returns the first listed entry that its read has not found.
+    /// Returns the first entry that was listed but not found when it was read.
     fn first_unknown(&self, listing: &Listing<Contender>) -> Option<Contender> {
         listing.entries.iter().copied().find(|listed| !self.entries.contains_key(&listed.attempt))
     }
 
-    /// Waits until the listing shows a removal. Usually, the notification is under way.
+    /// Waits until the listing reflects a removal. The notification is usually already on its way.
     async fn wait_for_removal(&mut self, removed: Contender) -> Result<(), BackendError> {
         let queue = self.queue;
         let target = WatchTarget::Entry { attempt: removed.attempt, mode: removed.mode, version: None };
@@ -175,7 +180,8 @@ impl<'a> KnownEntries<'a> {
         }
     }
 
-    /// Makes the known entries equal to a new listing, except for entries removed since.
+    /// Lists the queue and updates the known entries to match, skipping any that have since been
+    /// removed.
     async fn list_and_read(&mut self, trigger: Trigger) -> Result<Listing<Contender>, BackendError> {
         let listing = list(self.queue, self.scope).await?;
         let mut unknown = self.retain_listed(&listing.entries);
@@ -240,7 +246,7 @@ async fn list(queue: &dyn Queue, scope: WatchScope) -> Result<Listing<Contender>
     Ok(listing)
 }
 
-/// Reads those of `attempts` that still exist, in a queue of `queue_len` entries.
+/// Reads the entries for `attempts` that still exist. `queue_len` is the length of the whole queue.
 async fn read_entries(
     queue: &dyn Queue,
     mut attempts: Vec<AttemptId>,

@@ -5,11 +5,11 @@
 //! 1. Each view has a [task] on the driver. The task keeps the entries, reads only those that are
 //!    new or changed, and publishes each state in a `watch` channel. The channel may skip states,
 //!    but always reaches the newest state.
-//! 2. Each watcher takes a *ticket*, which makes the task read everything again. The watcher
-//!    ignores the states from before its ticket.
+//! 2. Each watcher takes a *ticket*, which makes the task read everything again, and ignores any
+//!    state that predates that ticket.
 //! 3. [`QueueStates`] returns the newest unseen state, even if the channel is already closed.
-//! 4. The task ends with the last watcher or when the coordinator shuts down. It is dropped only
-//!    with its runtime. In all cases the channel closes.
+//! 4. The task exits when the last watcher is dropped or the coordinator shuts down, and is only
+//!    cancelled if its runtime is dropped. The channel closes in every case.
 
 mod known_entries;
 mod task;
@@ -62,7 +62,8 @@ impl QueueViews {
             QueueView { last_ticket, states, _stop: stop.drop_guard() }
         });
 
-        // A new task starts after the ticket, so that its first read serves this watcher.
+        // Take the ticket before starting a new task, so that the task's first read serves this
+        // watcher.
         let ticket = view.take_ticket();
         if let Some(task) = new_task {
             engine.driver.spawn(task);
@@ -81,7 +82,7 @@ pub(crate) struct QueueStates {
     _view: Arc<QueueView>,
 }
 
-/// The end of a wait for a state, which returns the receiver for the next wait.
+/// The result of waiting for a state, which hands back the receiver for reuse.
 enum Next {
     Changed(watch::Receiver<State>),
     Closed(watch::Receiver<State>),

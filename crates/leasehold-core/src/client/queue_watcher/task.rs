@@ -1,14 +1,14 @@
-//! The task that follows a queue, and publishes its states.
+//! The task that follows a queue and publishes its states.
 //!
 //! # Implementation
 //!
-//! 1. The task alternates between an update of the [known entries](super::known_entries) and a wait
+//! 1. The task alternates between updating the [known entries](super::known_entries) and waiting
 //!    for the next [`Trigger`].
 //! 2. The task reads everything again in a new session, after an error or a reconnection, and for a
 //!    new ticket. It takes the ticket before it reads.
-//! 3. Notifications can be lost without a reconnection. The session's
-//!    [reconciliation](crate::engine::reconciliation) then repairs the listing. The task also reads
-//!    one entry in rotation, three times per TTL, which finds a new value or a removed leader.
+//! 3. Notifications can be lost even without a reconnection, in which case the session's
+//!    [reconciliation](crate::engine::reconciliation) repairs the listing. Three times per TTL, the
+//!    task also reads one entry in rotation, to detect a new value or a removed leader.
 //! 4. The task only reads, so it can be dropped at any await.
 
 use std::convert::Infallible;
@@ -32,13 +32,13 @@ use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::Error;
 use crate::util::environment::Backoff;
 
-/// The time without an error after which the waits count as working again.
+/// How long the watches must go without an error to be considered working again.
 const PROBATION_TIME: Duration = Duration::from_millis(500);
 
 /// A published state of the queue.
 #[derive(Clone, Default)]
 pub(super) struct State {
-    /// The last ticket from before the latest complete read.
+    /// The last ticket issued before the most recent full read.
     pub(super) ticket: u64,
     pub(super) entries: Arc<[Entry]>,
 }
@@ -53,7 +53,7 @@ pub(super) struct QueueWatcher {
     backoff: Backoff,
 }
 
-/// The task's state in one session, until a request fails.
+/// The task's per-session state, which is discarded when a request fails.
 struct Following<'a> {
     queue: &'a dyn Queue,
     known: KnownEntries<'a>,
@@ -63,12 +63,13 @@ struct Following<'a> {
     probation: Probation,
 }
 
-/// The evidence that a series of failures has ended. A read can succeed while every wait fails.
+/// Tracks whether we have recovered from a series of failures. A successful read isn't enough,
+/// because the watches may still be failing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Probation {
     /// No read has succeeded yet.
     NotBegun,
-    /// The waits must work until this time.
+    /// The watches must keep working until this time.
     Until(Instant),
     Passed,
 }
@@ -80,7 +81,7 @@ impl Probation {
         }
     }
 
-    /// Waits until a running probation has passed. Never completes in the remaining states.
+    /// Waits until a running probation is over. Never completes in any other state.
     async fn wait_passed(&mut self) {
         let Self::Until(end) = *self else { return pending().await };
         sleep_until(end).await;
@@ -154,7 +155,7 @@ impl QueueWatcher {
             }
             let Listing { revision, entries } = following.known.update(trigger).await?;
 
-            // Behind a first entry, a change of the listing is irrelevant for `First`.
+            // `First` doesn't care about changes behind the first entry.
             let needs_listing = self.scope == WatchScope::All || entries.is_empty();
             let watched_revision = if needs_listing { Some(revision) } else { None };
             self.publish(ticket, entries);

@@ -2,8 +2,9 @@
 //!
 //! # Implementation
 //!
-//! Version 0 returns with each deletion. So a write on condition of version 0 could be applied
-//! twice, or after a refusal. Therefore a value is created in two steps.
+//! A register goes back to version 0 whenever it is deleted, so a write that is conditional on
+//! version 0 could be applied twice, or after it was rejected. To prevent this, we create a value
+//! in two steps.
 //!
 //! 1. The first step writes a [placeholder](crate::client::register::record) if the register is
 //!    absent. Applications see no change, so this request may be repeated or arrive late.
@@ -11,12 +12,13 @@
 //! 2. The second step replaces the placeholder by compare-and-set. Its base is above 0, so
 //!    [`crate::client::register::write`] applies the write at most once, and never after a
 //!    deletion.
-//! 3. A refused second step does not prove that a value existed, because the placeholder may have
-//!    been deleted. So the writer starts again, until a success or the read of a value.
+//! 3. If the second step is rejected, that doesn't prove that a value existed, because the
+//!    placeholder may have been deleted. The writer starts over until it either succeeds or reads a
+//!    value.
 //! 4. Both steps of a guarded write require the hold. If the second step fails permanently, the
 //!    writer deletes the placeholder.
-//! 5. A placeholder remains after an outage, a late first step, or a drop between the steps. The
-//!    next write or deletion removes the placeholder.
+//! 5. A placeholder is left behind if there is an outage, the first step arrives late, or the
+//!    future is dropped between the steps. The next write or deletion removes it.
 
 use bytes::Bytes;
 
@@ -59,7 +61,7 @@ pub(crate) async fn reserve_register(
                 return Ok(Reservation::Placeholder(stored.version));
             }
             Some(_) => return Ok(Reservation::Occupied),
-            // The register was deleted after the refusal.
+            // The register was deleted after our write was rejected.
             None => {}
         }
     }
@@ -69,7 +71,7 @@ impl KeyHandle {
     /// Writes `value` if the register has no value.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_record`].
+    /// The same errors as [`KeyHandle::write_record`].
     pub(super) async fn create_record(
         &self,
         operation: &'static str,
@@ -88,7 +90,7 @@ impl KeyHandle {
     /// Returns the version of a placeholder, or `None` if the register has a value.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_record`], but a lost reply counts as a timeout.
+    /// The same errors as [`KeyHandle::write_record`], but a lost reply counts as a timeout.
     pub(super) async fn reserve(
         &self,
         operation: &'static str,
@@ -121,7 +123,7 @@ impl KeyHandle {
     /// Writes `value` if the register is still the placeholder with `version`.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_record`].
+    /// The same errors as [`KeyHandle::write_record`].
     pub(super) async fn replace_placeholder(
         &self,
         operation: &'static str,

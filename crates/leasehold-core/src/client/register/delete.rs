@@ -1,21 +1,21 @@
-//! Deletions of registers, with recovery from lost replies.
+//! Register deletion, with recovery from lost replies.
 //!
 //! # Implementation
 //!
-//! 1. A deletion reads the register, checks the recipe's condition, and deletes the same
-//!    version. So the condition holds for the deleted content. After a conflict, the deletion
-//!    starts again.
-//! 2. A version never repeats. So a late or repeated request cannot delete a newer value.
-//! 3. After a lost reply, the request is repeated for a request timeout. If the service refuses the
-//!    repetition, a read on the same session decides:
-//!    - The header shows a write on the version ([`crate::client::register::record`], step 4). Then
-//!      no request of this deletion is ever applied, so a new start is safe.
-//!    - The register has no value. Then this caller or a rival has deleted the version.
-//!    - Any different content may have been created after this deletion. To start again could
-//!      delete twice, so the result is [`ErrorKind::Indeterminate`].
-//! 4. A deletion also removes a placeholder, but does not start again if a writer was faster.
-//! 5. Only a read that cannot be stale proves the lack of a value (`Session` contract, clause 5).
-//! 6. Dropping the future starts no further deletion. A started deletion may still be applied.
+//! 1. We read the register, check the recipe's condition and delete that same version, which
+//!    ensures that the condition holds for the deleted content. After a conflict, we start over.
+//! 2. Versions never repeat, so a late or duplicate request can't delete a newer value.
+//! 3. If the reply is lost, we retry for up to one request timeout. If the service rejects the
+//!    retry, a read on the same session determines the outcome:
+//!    - If the header shows a write on top of the version ([`crate::client::register::record`],
+//!      step 4), none of our requests can ever be applied, and it is safe to start over.
+//!    - If the register has no value, either this caller or another one deleted the version.
+//!    - Any other content may have been created after our deletion. Starting over could delete
+//!      twice, so the result is [`ErrorKind::Indeterminate`].
+//! 4. A deletion also removes a placeholder, but doesn't start over if a writer got there first.
+//! 5. Only a read that can't be stale proves that there is no value (`Session` contract, clause 5).
+//! 6. Once the future is dropped, no new deletion starts, but one that has already started may
+//!    still be applied.
 
 use crate::client::key_handle::KeyHandle;
 use crate::client::register::record::{RegisterRecord, without_placeholder};
@@ -29,14 +29,14 @@ enum Deletion {
     Applied,
     /// Nothing was deleted, and nothing will be.
     Refused,
-    /// The version was deleted, but perhaps by a rival. Contains the error of the lost reply.
+    /// The version was deleted, possibly by another caller. Contains the error for the lost reply.
     Gone(Error),
 }
 
 /// The outcome of repeating a deletion after a lost reply.
 enum Repetition {
     Deleted,
-    /// Contains the register, as read on the same session after the refusal.
+    /// The retry was rejected. Contains the register as read afterwards on the same session.
     Refused(Option<VersionedValue>),
 }
 
@@ -44,7 +44,7 @@ impl KeyHandle {
     /// Deletes the register if `check` accepts its content. Returns `false` if there is no value.
     ///
     /// # Errors
-    /// As [`KeyHandle::delete_register`], and errors from `check`.
+    /// The same errors as [`KeyHandle::delete_register`], and errors from `check`.
     pub(crate) async fn delete_record<F: Future<Output = Result<(), Error>>>(
         &self,
         operation: &'static str,
@@ -82,10 +82,10 @@ impl KeyHandle {
         self.read_register_confirmed(operation, register).await
     }
 
-    /// Deletes the register at `version`. Returns `true` if this call made the deletion.
+    /// Deletes the register at `version`. Returns `true` if it was this call that deleted it.
     ///
     /// # Errors
-    /// As [`KeyHandle::delete_register`].
+    /// The same errors as [`KeyHandle::delete_register`].
     pub(crate) async fn delete_version(&self, operation: &'static str, version: u64) -> Result<bool, Error> {
         match self.delete_and_resolve(operation, version).await? {
             Deletion::Applied => Ok(true),

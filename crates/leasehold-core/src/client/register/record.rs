@@ -1,26 +1,27 @@
 //! The content of a register: a value, and the ids of its recent writes.
 //!
-//! After a lost reply, the version shows that the register changed, but not which write changed it.
-//! So a header lists the recent writes, newest first, each with its base version and a random
-//! nonce.
+//! When a reply is lost, the version shows that the register changed, but not which write changed
+//! it. That is why a header lists the recent writes, newest first, each with its base version and a
+//! random nonce.
 //!
 //! The header is a line of ASCII, readable with the service's own tools:
 //! `leasehold/1 <base>:<nonce> <base>:<nonce> …`. The base of an unconditional write is `-`. The
 //! value follows the line.
 //!
-//! A *placeholder* is a register with the line `leasehold/1 reserved` and no value. Applications
-//! see an absent register. See [`crate::client::register::create`].
+//! A *placeholder* is a register that contains the line `leasehold/1 reserved` and no value. To
+//! applications, it looks as if the register doesn't exist. See
+//! [`crate::client::register::create`].
 //!
 //! # Implementation
 //!
 //! 1. A write with base `b` is applied only while the register has version `b`.
 //! 2. A version above 0 never repeats, even after a deletion (`Session` contract, clause 5).
-//!    Version 0 returns with each deletion, so no write of a value has base 0.
-//! 3. So at most one write or deletion with base `b` is ever applied, including requests still in
-//!    flight.
-//! 4. So an id with base `b` in the header is decisive. If the nonce matches, the write was
-//!    applied. Otherwise it never will be, and neither will a deletion of version `b`. This also
-//!    holds for a stale read, because history does not change.
+//!    Version 0 does recur with every deletion, so values are never written with base 0.
+//! 3. It follows that at most one write or deletion with base `b` is ever applied, including
+//!    requests that are still in flight.
+//! 4. An id with base `b` in the header therefore settles the outcome. If the nonce matches, the
+//!    write was applied. Otherwise it never will be, and neither will a deletion of version `b`.
+//!    This also holds for a stale read, because history does not change.
 //! 5. While the version is still `b`, the write is pending. By step 3, resending it with the same
 //!    id is safe.
 //! 6. The status is unknown if the id with base `b` is no longer in the header. The header keeps
@@ -76,7 +77,7 @@ pub(crate) enum WriteStatus {
 /// A decoded register.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RegisterRecord {
-    /// The version at the service, also of a placeholder. 0 if the register is absent.
+    /// The version in the service, even for a placeholder, or 0 if the register is absent.
     pub(crate) version: u64,
     /// The value, or `None` if the register is absent or a placeholder.
     pub(crate) value: Option<Bytes>,

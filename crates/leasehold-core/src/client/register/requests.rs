@@ -1,5 +1,5 @@
-//! Single requests for registers, and listings. [`crate::client::requests`] retries them, and
-//! handles dropped futures.
+//! Individual register requests and listings. Retries and dropped futures are handled by
+//! [`crate::client::requests`].
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ impl KeyHandle {
     /// Reads a register.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`].
+    /// The same errors as [`KeyHandle::read_with_retry`].
     pub(crate) async fn read_register(
         &self,
         operation: &'static str,
@@ -26,10 +26,11 @@ impl KeyHandle {
         .await
     }
 
-    /// Reads a register, and never returns a stale result. Precedes the decision to skip a change.
+    /// Reads a register without ever returning a stale result. Use this before deciding to skip a
+    /// change.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`].
+    /// The same errors as [`KeyHandle::read_with_retry`].
     pub(crate) async fn read_register_confirmed(
         &self,
         operation: &'static str,
@@ -46,8 +47,9 @@ impl KeyHandle {
     /// Writes a register, if the write's conditions are met.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`], and `Indeterminate` after a lost reply. With
-    /// `DriverGone`, the outcome is also unknown. With any other error, the write was not applied.
+    /// The same errors as [`KeyHandle::read_with_retry`], and `Indeterminate` after a lost reply.
+    /// With `DriverGone`, the outcome is also unknown. With any other error, the write was not
+    /// applied.
     pub(crate) async fn write_register(
         &self,
         operation: &'static str,
@@ -65,7 +67,7 @@ impl KeyHandle {
     /// read is at least as new as the write's reply.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_register`].
+    /// The same errors as [`KeyHandle::write_register`].
     pub(crate) async fn repeat_write(
         &self,
         operation: &'static str,
@@ -86,7 +88,7 @@ impl KeyHandle {
     /// Deletes a register, if it has `version`.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_register`].
+    /// The same errors as [`KeyHandle::write_register`].
     pub(crate) async fn delete_register(
         &self,
         operation: &'static str,
@@ -99,11 +101,11 @@ impl KeyHandle {
         .await
     }
 
-    /// Lists the next registers of a kind. See
+    /// Lists the next page of registers of the given kind. See
     /// [`Session::registers`](crate::backend::Session::registers).
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`].
+    /// The same errors as [`KeyHandle::read_with_retry`].
     pub(crate) async fn list_registers_after(
         &self,
         operation: &'static str,
@@ -122,10 +124,10 @@ impl KeyHandle {
         .await
     }
 
-    /// Lists the non-empty queues of a kind with the name prefix `prefix`.
+    /// Lists the non-empty queues of the given kind whose names start with `prefix`.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`].
+    /// The same errors as [`KeyHandle::read_with_retry`].
     pub(crate) async fn list_queues(
         &self,
         operation: &'static str,
@@ -142,11 +144,11 @@ impl KeyHandle {
         Ok(paths.into_iter().filter(|path| path.name().starts_with(prefix)).collect())
     }
 
-    /// Lists the registers of a kind with the name prefix `prefix`, in the order of their paths.
-    /// Each page has its own request timeout.
+    /// Lists the registers of the given kind whose names start with `prefix`, sorted by path. Each
+    /// page has its own request timeout.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_with_retry`].
+    /// The same errors as [`KeyHandle::read_with_retry`].
     pub(crate) async fn list_registers(
         &self,
         operation: &'static str,

@@ -1,12 +1,12 @@
-//! Waits for the content of a register.
+//! Waiting for a register's content to meet a condition.
 //!
 //! # Implementation
 //!
-//! 1. A wait reads the register, and then waits for a different version. So no lasting change is
-//!    missed. The waits of a session [share](crate::engine::register_view) these requests.
-//! 2. A deletion changes the version to 0. A new register of the same name has a higher version
-//!    (`Session` contract, clause 5). So both end the wait for a different version.
-//! 3. [`crate::client::requests`] continues the wait after outages, and handles dropped futures.
+//! 1. A waiter reads the register and then waits for a different version, so it can't miss a change
+//!    that persists. All waiters in a session [share](crate::engine::register_view) these requests.
+//! 2. Deleting a register changes its version to 0, and recreating it gives it a higher version
+//!    (`Session` contract, clause 5). Either way, the version differs and the waiter wakes up.
+//! 3. [`crate::client::requests`] resumes waiting after an outage and handles dropped futures.
 
 use std::sync::Arc;
 
@@ -26,13 +26,13 @@ use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// A wait's test for each read of its register. Closures implement this trait.
+/// The test that a waiter applies each time it reads the register. Closures implement this trait.
 #[async_trait]
 pub(crate) trait RegisterCheck: Send + 'static {
     /// The result of the wait.
     type Output: Send + 'static;
 
-    /// Returns `Some` to end the wait.
+    /// Returns `Some` to stop waiting.
     fn check(&mut self, stored: Option<&VersionedValue>) -> Option<Self::Output>;
 
     /// Creates the register if necessary, after `check` has returned `None` for `stored`.
@@ -63,7 +63,7 @@ impl KeyHandle {
     /// Waits until `check` returns `Some` for the register's value.
     ///
     /// # Errors
-    /// As [`KeyHandle::wait_for`].
+    /// The same errors as [`KeyHandle::wait_for`].
     pub(crate) async fn wait_for_register<T>(
         &self,
         operation: &'static str,
@@ -88,8 +88,8 @@ impl KeyHandle {
     /// [`AcquireTimeout::Immediate`] checks once.
     ///
     /// # Errors
-    /// As [`KeyHandle::wait_for_register`], and [`ErrorKind::Unavailable`] if no read succeeds
-    /// within the timeout.
+    /// The same errors as [`KeyHandle::wait_for_register`], and [`ErrorKind::Unavailable`] if no
+    /// read succeeds within the timeout.
     pub(crate) async fn wait_for_register_within<C: RegisterCheck>(
         &self,
         operation: &'static str,
@@ -129,7 +129,7 @@ impl KeyHandle {
     }
 }
 
-/// Checks a condition that never waits, with the timeout of a read.
+/// Checks a condition that never waits, using the same timeout as a read.
 async fn check_once<S: Condition>(engine: &Engine, condition: &mut S) -> Result<S::Output, RequestError> {
     let condition = &Mutex::new(condition);
     loop {
@@ -161,9 +161,9 @@ enum Checks {
 
 /// The result of a [`RegisterCondition`].
 enum Verdict<T> {
-    /// The check has accepted a value.
+    /// The check accepted a value.
     Accepted(T),
-    /// A [single check](Checks::Single) has not accepted the current value.
+    /// A [single check](Checks::Single) rejected the current value.
     Rejected,
 }
 

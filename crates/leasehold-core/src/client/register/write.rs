@@ -13,29 +13,30 @@
 //!                                 └─ Unknown or timeout → Indeterminate
 //! ```
 //!
-//! 1. The resend has the same id and base version, so at most one of the two requests is applied.
-//!    The base is never 0 ([`crate::client::register::create`]). An unconditional write is only
-//!    looked up, because a resend could overwrite newer data or undo a deletion.
-//! 2. A refused resend says nothing about the first request. The following read decides: it uses
-//!    the same session and is as new as the refusal. `NotHeld` is final for both requests, because
-//!    they name the same [`HeldEntry`].
-//! 3. Recovery lasts for a request timeout after the first lost reply. Then the result is
-//!    [`ErrorKind::Indeterminate`]. Recovery of a write with `if_held` ends earlier if the lock's
-//!    entry is gone, because the write can no longer be applied. If the next read does not show the
-//!    outcome, the result is `Indeterminate`.
+//! 1. The retry has the same id and base version, so at most one of the two requests is applied.
+//!    The base is never 0 ([`crate::client::register::create`]). For an unconditional write we only
+//!    look up the id, because resending it could overwrite newer data or undo a deletion.
+//! 2. A rejected retry says nothing about the first request. The outcome is determined by the read
+//!    that follows, which uses the same session and is at least as recent as the rejection.
+//!    `NotHeld` is final for both requests, because they specify the same [`HeldEntry`].
+//! 3. Recovery gives up with [`ErrorKind::Indeterminate`] one request timeout after the first lost
+//!    reply. For a write with `if_held`, it stops early if the lock's entry is gone, because the
+//!    write can no longer be applied. In that case, the result is `Indeterminate` unless the next
+//!    read shows the outcome.
 //! 4. An update ([`KeyHandle::update_within`]) reads, computes, and writes if the version is
 //!    unchanged. After a conflict it starts again, with exponential backoff and jitter to spread
 //!    the writers. Some caller always succeeds, because only an applied write or deletion causes a
 //!    conflict. The updates of a coordinator [take turns](crate::client::update_turns).
-//! 5. An update with nothing to write ends only after a read that cannot be stale (`Session`
-//!    contract, clause 5). Without `fresh_reads`, a confirmed read follows the first read. If it
-//!    shows another version, the update computes again, and needs no further confirmation.
+//! 5. An update with nothing to write only returns after a read that can't be stale (`Session`
+//!    contract, clause 5). Without `fresh_reads`, the first read is followed by a confirmed one. If
+//!    that shows a different version, the update is recomputed but doesn't need to be confirmed
+//!    again.
 //! 6. A guarded write is registered with its hold until the outcome is known
 //!    ([`HoldState::begin_write`](crate::engine::held::HoldState::begin_write)). The service checks
 //!    only the entry, which several holders may use in turn.
-//! 7. These operations run in the caller's future. Dropping it starts no further write. A write
-//!    already started may still be applied, and the caller does not learn the outcome. At most a
-//!    placeholder remains at the service.
+//! 7. These operations run in the caller's future, and no new write starts once it is dropped. A
+//!    write that has already started may still be applied without the caller finding out. At most a
+//!    placeholder is left behind in the service.
 
 use std::time::Duration;
 
@@ -77,8 +78,8 @@ pub(crate) enum WriteOutcome {
 pub(crate) enum Update<T> {
     /// Leave the register unchanged.
     Keep(T),
-    /// Leave the register unchanged, even if the read may be stale. For a caller that watches the
-    /// register, and then computes again.
+    /// Leave the register unchanged, even if the read may be stale. This is for callers that go on
+    /// to watch the register and recompute the update.
     KeepUnconfirmed(T),
     /// Write this value.
     Write(Bytes, T),
@@ -92,19 +93,19 @@ pub(crate) enum UpdateOutcome<T> {
     Kept(T),
     /// The write created this version.
     Written(u64, T),
-    /// Every try until the timeout lost to a concurrent writer.
+    /// Every attempt before the timeout lost to a concurrent writer.
     TimedOut,
 }
 
-/// The outcome of a single try of an update.
+/// The outcome of a single update attempt.
 enum TryOutcome<T> {
-    /// The update needs no further try.
+    /// The update doesn't need to be retried.
     Done(UpdateOutcome<T>),
     /// A concurrent writer was faster.
     Conflict,
 }
 
-/// Returns `true` if `held` has ended in a way that leaves no entry at the service.
+/// Returns `true` if `held` has ended in a way that leaves no entry in the service.
 fn is_entry_gone(held: &Held) -> bool {
     use LossReason::{EntryRemoved, ForceReleased, SessionEnded};
 
@@ -117,16 +118,17 @@ pub(super) fn is_indeterminate(error: &Error) -> bool {
 }
 
 impl KeyHandle {
-    /// Reads the register of this name.
+    /// Reads this handle's register.
     ///
     /// # Errors
-    /// As [`KeyHandle::read_register`], and [`ErrorKind::Corrupt`] for an invalid format.
+    /// The same errors as [`KeyHandle::read_register`], and [`ErrorKind::Corrupt`] for an invalid
+    /// format.
     pub(crate) async fn read_record(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register(operation, &self.path(operation)?).await?;
         RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
     }
 
-    /// Reads like [`KeyHandle::read_record`], but never returns a stale record.
+    /// Like [`KeyHandle::read_record`], but never returns a stale record.
     async fn read_record_confirmed(&self, operation: &'static str) -> Result<RegisterRecord, Error> {
         let register = self.read_register_confirmed(operation, &self.path(operation)?).await?;
         RegisterRecord::decode(register.as_ref()).ok_or_else(|| self.corrupt_register(operation))
@@ -145,7 +147,7 @@ impl KeyHandle {
     /// from a lost reply.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_register`] and [`KeyHandle::held_condition`]. With
+    /// The same errors as [`KeyHandle::write_register`] and [`KeyHandle::held_condition`]. With
     /// [`ErrorKind::Lost`], the hold has ended or was downgraded, and nothing was written.
     pub(crate) async fn write_record(
         &self,
@@ -165,7 +167,8 @@ impl KeyHandle {
         }
     }
 
-    /// Writes like [`KeyHandle::write_record`]. `precondition` must not require an absent register.
+    /// Like [`KeyHandle::write_record`], but `precondition` must not require the register to be
+    /// absent.
     pub(super) async fn write_value(
         &self,
         operation: &'static str,
@@ -292,11 +295,12 @@ impl KeyHandle {
         }
     }
 
-    /// Updates the register with the result of `compute`. After each conflict, calls `compute`
-    /// again, until the timeout.
+    /// Updates the register with the result of `compute`, calling it again after each conflict
+    /// until the timeout expires.
     ///
     /// # Errors
-    /// As [`KeyHandle::write_record`] and [`KeyHandle::read_record`], and errors from `compute`.
+    /// The same errors as [`KeyHandle::write_record`] and [`KeyHandle::read_record`], and errors
+    /// from `compute`.
     pub(crate) async fn update_within<T>(
         &self,
         operation: &'static str,
@@ -376,7 +380,7 @@ impl KeyHandle {
         }
     }
 
-    /// Returns the delays between the tries of a change after conflicts.
+    /// Returns the backoff for retrying after conflicts.
     pub(super) fn conflict_backoff(&self) -> Backoff {
         let random_source = self.coordinator().engine().random_source.clone();
         Backoff::with_random_source(Duration::from_millis(2), Duration::from_millis(200), random_source)

@@ -1,4 +1,4 @@
-//! Tests for requests on a scripted session, on paused time.
+//! Tests for requests, using a scripted session and paused time.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -306,7 +306,7 @@ async fn timed_out_request_returns_unavailable() {
     }
 }
 
-/// The backend limits each of its requests, and an operation may need several.
+/// The backend applies the timeout per request, and an operation may need several requests.
 #[tokio::test(start_paused = true)]
 async fn the_first_try_of_a_read_may_outlast_the_request_timeout() {
     let answer = Arc::new(Notify::new());

@@ -1,24 +1,28 @@
-//! The caller of an acquisition: its cancellation, its errors and its result.
+//! The caller's side of an acquisition: cancellation, errors and the result.
 //!
 //! # Implementation
 //!
 //! 1. **The caller *stops*** when its future is dropped, its [deadline](super::deadline) passes, or
-//!    the coordinator drains (begins to shut down). Each await of the task also watches for a stop,
-//!    so the caller gets its result immediately.
-//! 2. **The caller gets one result**, which uses up the reply channel. No attempt follows a result.
-//!    A grant for a dropped future is dropped with the channel, which releases the lock.
-//! 3. **The result of a timeout depends on the [`Phase`].** It is `None` only if contenders were
-//!    ahead. A lost reply becomes `Unavailable`: the caller certainly does not hold the lock.
-//! 4. **An error of the service has one of three effects.** After a transient error, the request is
-//!    repeated. After the loss of the session or the entry, a new attempt follows. Any other error
-//!    is a *refusal*, and becomes the result.
-//! 5. **A persistent acquisition [waits out refusals](crate::engine::stall).** It pauses before the
-//!    next attempt, and so after the withdrawal: a pausing task could not notice its grant.
-//! 6. **A caller without a [place](crate::engine::queue_places) is `Waiting`** once an entry ahead
-//!    waits for contenders. The phase lasts through its first enqueue. In a backlog with equal
-//!    timeouts, each caller gets its place just before its deadline, and this is no outage.
-//! 7. **That is also when a reader asks for an [extra place](crate::engine::entry_budget).** If it
-//!    gets one, it gives up its ticket and waits for a turn to enqueue instead.
+//!    the coordinator drains (begins to shut down). The task watches for this at every await, so
+//!    the caller gets its result immediately.
+//! 2. **The caller gets one result**, which consumes the reply channel, and no attempt is made
+//!    after that. If the future was dropped, the grant is dropped with the channel, which releases
+//!    the lock.
+//! 3. **The result of a timeout depends on the [`Phase`].** It is `None` only if there were
+//!    contenders ahead. A lost reply becomes `Unavailable`, since the caller definitely doesn't
+//!    hold the lock.
+//! 4. **A service error has one of three effects.** If it is transient, the request is retried. If
+//!    the session or the entry was lost, a new attempt starts. Any other error is a *refusal* and
+//!    is returned to the caller.
+//! 5. **A persistent acquisition [keeps retrying after refusals](crate::engine::stall).** It backs
+//!    off between the withdrawal and the next attempt, because a sleeping task wouldn't notice that
+//!    its entry had been granted.
+//! 6. **A caller without a [place](crate::engine::queue_places) enters the `Waiting` phase** once
+//!    an entry ahead of it is blocked by other contenders, and stays in that phase throughout its
+//!    first enqueue. In a backlog with equal timeouts, each caller gets its place just before its
+//!    deadline, and the resulting timeout must not be mistaken for an outage.
+//! 7. **On entering that phase, a reader asks for an [extra place](crate::engine::entry_budget).**
+//!    If it gets one, it gives up its ticket and waits for a turn to enqueue instead.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
@@ -48,20 +52,21 @@ use crate::util::environment::Backoff;
 /// A grant, or `None` if the lock stayed busy.
 pub(super) type AcquireResult = Result<Option<Grant>, Error>;
 
-/// The end of an attempt without a grant. A new attempt follows, unless the caller has its result.
+/// Indicates that an attempt ended without a grant. A new attempt follows unless the caller already
+/// has its result.
 pub(super) struct AttemptEnded;
 
 /// The task's view of the caller.
 pub(super) struct Caller<'a> {
     pub(super) acquisition: &'a Acquisition,
-    /// The start of the wait.
+    /// When the caller started waiting.
     pub(super) since: Instant,
     pub(super) deadline: CallerDeadline,
     /// `None` once the caller has its result.
     reply: Option<oneshot::Sender<AcquireResult>>,
     phase: Phase,
-    /// Dropped at the grant, or with the task. For a reader with an extra place, this is its turn
-    /// to enqueue, which it only keeps until its entry starts waiting.
+    /// Dropped when the lock is granted or the task exits. For a reader with an extra place, this
+    /// is its turn to enqueue, which it only keeps until its entry starts waiting.
     place: Option<QueuePlace>,
     /// Dropped with the task, after the last withdrawal.
     charge: Option<Charge<'a>>,
@@ -69,12 +74,12 @@ pub(super) struct Caller<'a> {
     attempt: Option<AttemptId>,
     /// The latest transient error of this attempt.
     last_error: Option<BackendError>,
-    /// Present in a persistent acquisition, until the result.
+    /// Only set for a persistent acquisition, until the caller gets its result.
     stall: Option<Box<Stall>>,
     /// The pause before the next attempt, after a refusal.
     pause: Option<Duration>,
     reporter: Reporter,
-    /// Counts the caller in the gauge of waiters.
+    /// Counts the caller in the waiters gauge.
     waiter: Option<Tracked>,
 }
 
@@ -85,11 +90,11 @@ enum Phase {
     Enqueuing,
     /// Contenders are ahead in the queue. A timeout returns `None`.
     Waiting,
-    /// The rule has granted the entry, and the backend confirms the grant. A timeout is an error.
+    /// The rule granted the entry, and the backend is confirming it. A timeout is an error.
     Confirming,
 }
 
-/// The reason why the caller stopped waiting.
+/// Why the caller stopped waiting.
 enum Stop {
     Cancelled,
     TimedOut,
@@ -203,12 +208,13 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Waits for the session of the next attempt. Returns `None` if no attempt follows.
+    /// Waits for a session to use for the next attempt. Returns `None` if there won't be another
+    /// attempt.
     pub(super) async fn wait_for_session(&mut self) -> Option<Arc<LiveSession>> {
         let acquisition = self.acquisition;
         while !self.has_result() {
             if let Some(pause) = self.pause.take() {
-                // A stop only shortens the pause. The next statement responds to the stop.
+                // If the caller stops, we just cut the pause short here and send its result below.
                 let _ = timeout(pause, self.wait_stopped()).await;
             }
 
@@ -219,7 +225,7 @@ impl<'a> Caller<'a> {
                     Ok(session) => return Some(session),
                     Err(NoSession::Refused(error)) => self.refuse(error),
                     Err(NoSession::Closed) => self.respond(Err(acquisition.closed_error())),
-                    // The closed reply channel tells the caller.
+                    // The caller finds out when the reply channel closes.
                     Err(NoSession::DriverGone) => return None,
                 },
             }
@@ -228,7 +234,7 @@ impl<'a> Caller<'a> {
     }
 
     pub(super) fn begin_attempt(&mut self, attempt: AttemptId) {
-        // The first attempt keeps the phase of the wait for a place.
+        // The first attempt keeps the phase it had while waiting for a place.
         if self.has_attempted() {
             self.phase = Phase::Enqueuing;
             self.set_waiting_flag(false);
@@ -306,7 +312,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Handles the error of a request. Returns `Ok` after a delay if the request is to be repeated.
+    /// Handles a failed request. Returns `Ok` after a delay if it should be retried.
     pub(super) async fn handle_error(
         &mut self,
         entry: &QueueEntry,
@@ -336,9 +342,9 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Responds with a refusal, unless the acquisition waits it out.
+    /// Responds with a refusal, unless the acquisition keeps retrying.
     fn refuse(&mut self, error: Arc<BackendError>) {
-        // A partition leaves such an item to its other members.
+        // If the session is full, a partition member leaves the item to the other members.
         let is_excess_item = error.kind() == BackendErrorKind::SessionFull
             && self.acquisition.request.path.native_kind().is_some_and(KeyKind::fills_session);
 
@@ -363,7 +369,7 @@ impl<'a> Caller<'a> {
         }
     }
 
-    /// Returns the error for a timeout that no contender has caused.
+    /// Returns the error for a timeout that wasn't caused by contention.
     fn timeout_error(&self, last_error: Option<BackendError>) -> Error {
         let acquisition = self.acquisition;
         let cause = match last_error {
@@ -381,11 +387,11 @@ impl<'a> Caller<'a> {
         acquisition.error(ErrorKind::Unavailable, detail)
     }
 
-    /// Gives the caller its result, unless the caller has one.
+    /// Sends the result to the caller, unless one was already sent.
     pub(super) fn respond(&mut self, result: AcquireResult) {
         let outcome = match &result {
             Ok(Some(_)) => AcquireOutcome::Acquired(self.since.elapsed()),
-            // A try on a busy lock never waited, so it does not count as a timeout.
+            // A non-blocking attempt never waited, so it doesn't count as a timeout.
             Ok(None) if self.phase == Phase::Waiting => AcquireOutcome::TimedOut,
             Ok(None) => AcquireOutcome::Contended,
             Err(_) => AcquireOutcome::Failed,
@@ -411,7 +417,7 @@ impl<'a> Caller<'a> {
     }
 }
 
-/// Returns the result of a caller if the driver's runtime has dropped the task.
+/// Returns the error that the caller gets if the driver's runtime drops the task.
 pub(super) fn driver_gone(engine: &Engine, operation: &'static str, name: Arc<str>) -> Error {
     Error::new(ErrorKind::DriverGone, operation, LossReason::DriverGone.to_string())
         .with_name(name)

@@ -1,14 +1,14 @@
-//! Grants that need a second look.
+//! Grants that need to be double-checked.
 //!
 //! # Implementation
 //!
-//! 1. **A failover can undo the state in which the rule granted.** A backend that can rule this out
-//!    [confirms grants](crate::backend::Queue::confirm_grant). The rule must then also grant the
-//!    entry in the confirmed state, before the caller gets the lock.
+//! 1. **A failover can undo the state that a grant was based on.** A backend that can rule this out
+//!    [confirms grants](crate::backend::Queue::confirm_grant). In that case, the caller only gets
+//!    the lock if the rule also grants the entry in the confirmed state.
 //! 2. **Notifications can be forged** on a backend without
-//!    [`trusted_notifications`](crate::backend::Capabilities::trusted_notifications). If a grant
-//!    rests on them, the [hold](crate::engine::hold_task) checks the grant against a listing of
-//!    the service. So the check delays no caller.
+//!    [`trusted_notifications`](crate::backend::Capabilities::trusted_notifications). A grant that
+//!    relies on them is checked against a listing from the service. We leave that check to the
+//!    [hold](crate::engine::hold_task), so that it doesn't delay the caller.
 //! 3. A dropped confirmation leaves nothing behind.
 
 use std::pin::pin;
@@ -20,17 +20,18 @@ use crate::contract::queue::GrantConfirmation;
 use crate::engine::queue_entry::QueueEntry;
 use crate::rules::Decision;
 
-/// The source of the state on which the rule has decided.
+/// Where the state behind the rule's decision came from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
     /// The service's reply to an enqueue or a confirmation.
     Reply,
-    /// A cache or a proof, which may rest on notifications.
+    /// Cached state or the backend's proof that the entry is first, either of which may be based on
+    /// notifications.
     Notifications,
 }
 
 impl Evidence {
-    /// Returns `true` if the hold must check a grant with this evidence.
+    /// Returns `true` if a grant based on this evidence must be verified while the lock is held.
     pub(super) fn needs_check(self, acquisition: &Acquisition, entry: &QueueEntry) -> bool {
         self == Self::Notifications
             // A rule that grants every entry cannot be misled.
@@ -40,7 +41,7 @@ impl Evidence {
     }
 }
 
-/// Asks the rule again, in the state that the backend confirms.
+/// Applies the rule again, this time to the state confirmed by the backend.
 pub(super) async fn confirm(
     entry: &QueueEntry,
     confirmation: GrantConfirmation<'_>,

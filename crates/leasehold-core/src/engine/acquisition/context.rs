@@ -46,7 +46,7 @@ impl Acquisition {
         QueueEntry::new(session, &self.request.path, self.options().mode, self.options().rule)
     }
 
-    /// Begins the hold of a granted entry. Returns the guard's side and the task's side.
+    /// Starts holding a granted entry. Returns the guard's half of the hold and the task's half.
     pub(super) fn begin_hold(&self, entry: QueueEntry, granted: Granted) -> (Grant, HoldTask) {
         let token = FencingToken::new(self.engine.epoch, entry.order, 0);
         let span = Span::hold(&self.reporter(), entry.attempt, token);

@@ -1,13 +1,14 @@
-//! The entries of dead processes, which an acquisition removes or waits out.
+//! Entries left by dead processes. An acquisition either removes them or waits for them to expire.
 //!
 //! # Implementation
 //!
-//! 1. **With a [recovery](crate::engine::recovery), an acquisition removes such entries**: during a
-//!    wait, before a try gives up, and at a grant that other entries may share. Each removal has a
-//!    task of its own, so it delays no grant and outlives a caller that stops.
-//! 2. **The timeout pauses for a [pending expiry](crate::backend::Queue::pending_expiry)** that
-//!    the caller would miss. The pause precedes the enqueue, and lasts at most the reported time
-//!    and a request timeout.
+//! 1. **With [recovery](crate::engine::recovery) enabled, an acquisition removes these entries**
+//!    while it waits, before a non-blocking attempt gives up, and when it gets a grant that other
+//!    entries may share. Each removal runs in its own task, so it doesn't delay the grant and
+//!    carries on if the caller stops.
+//! 2. **The timeout is paused for a [pending expiry](crate::backend::Queue::pending_expiry)** that
+//!    the caller would otherwise miss. This happens before the enqueue and lasts at most the
+//!    reported time plus one request timeout.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -21,24 +22,24 @@ use super::caller::{AttemptEnded, Caller};
 use super::context::Acquisition;
 use crate::engine::queue_entry::QueueEntry;
 
-/// The interval of the checks for a pending expiry, which send no request.
+/// How often to check for a pending expiry. The check doesn't send a request.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Starts to remove the dead entries from the queue of `entry`, if there may be any. The task
-/// returns `true` if it has removed an entry.
+/// Spawns a task to remove dead entries from `entry`'s queue, if there might be any. The task
+/// returns `true` if it removed an entry.
 pub(super) fn start_removal(acquisition: &Acquisition, entry: &QueueEntry) -> Option<JoinHandle<bool>> {
     let engine = &acquisition.engine;
     engine.recovery.as_ref()?.remove_dead(engine, entry, || acquisition.reporter())
 }
 
-/// Removes the entries of processes that die during a wait.
+/// Removes the entries of processes that die while we are waiting.
 pub(super) async fn keep_removing(acquisition: &Acquisition, entry: &QueueEntry) -> Infallible {
     let engine = &acquisition.engine;
     let Some(recovery) = &engine.recovery else { return pending().await };
     Box::pin(recovery.keep_removing(engine, entry, || acquisition.reporter())).await
 }
 
-/// Waits for the expiry of a session ahead, unless the caller will be in the queue then.
+/// Waits for a session ahead to expire, unless the caller will still be in the queue by then.
 pub(super) async fn wait_for_pending_expiry(
     entry: &QueueEntry,
     caller: &mut Caller<'_>,

@@ -2,14 +2,14 @@
 //!
 //! # Implementation
 //!
-//! 1. The deadline counts from the call, and covers all attempts. If it counted from the start of
-//!    the task, an overloaded driver would keep working for calls that are long overdue.
-//! 2. **[`AcquireTimeout::Immediate`] has no time of its own**, and gets the request timeout. This
-//!    deadline is *suspended* during the first requests, which the [window](crate::engine::window)
-//!    and the backend bound. The deadline runs again after an error, before a wait for contenders
-//!    or for their removal, and when the attempt ends.
-//! 3. **A [pending expiry](super::dead_entries)** suspends the deadline too, and then postpones it
-//!    by the time of the wait.
+//! 1. The deadline is measured from the call and covers all attempts. If it were measured from the
+//!    start of the task, an overloaded driver would keep working on calls that are long overdue.
+//! 2. **[`AcquireTimeout::Immediate`] has no duration of its own**, so it uses the request timeout.
+//!    That deadline is *suspended* during the first requests, which are bounded by the
+//!    [window](crate::engine::window) and the backend. It resumes after an error, before waiting
+//!    for contenders or their removal, and when the attempt ends.
+//! 3. **A [pending expiry](super::dead_entries)** also suspends the deadline, and then extends it
+//!    by the time spent waiting.
 
 use std::time::Duration;
 
@@ -23,14 +23,15 @@ use crate::util::environment::{deadline_after, sleep_until_deadline};
 pub(super) enum CallerDeadline {
     Never,
     Running(Instant),
-    /// The time may pass without stopping the caller.
+    /// The deadline is not currently enforced.
     Suspended(Instant),
 }
 
 impl CallerDeadline {
     pub(super) fn new(since: Instant, timeout: AcquireTimeout, request_timeout: Duration) -> Self {
         match timeout {
-            // A try waits for no contender, but must wait for the service's reply.
+            // A non-blocking attempt doesn't wait for contenders, but still needs the service's
+            // reply.
             AcquireTimeout::Immediate => Self::after(since, request_timeout),
             AcquireTimeout::After(timeout) => Self::after(since, timeout),
             AcquireTimeout::Never => Self::Never,
@@ -64,7 +65,7 @@ impl CallerDeadline {
         }
     }
 
-    /// Waits until a running deadline has passed. Never completes in the remaining states.
+    /// Waits until a running deadline has passed. Never completes in any other state.
     pub(super) fn wait_passed(self) -> impl Future<Output = ()> {
         let running = match self {
             Self::Running(time) => Some(time),

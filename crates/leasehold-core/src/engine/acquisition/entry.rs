@@ -1,4 +1,4 @@
-//! The two ends of an attempt: the enqueue of its entry, and the withdrawal without a grant.
+//! The start and end of an attempt: enqueuing its entry, and withdrawing it if it isn't granted.
 //!
 //! # Implementation
 //!
@@ -6,16 +6,16 @@
 //!    immediately. The task awaits the enqueue, which the request timeout bounds, and then
 //!    withdraws the entry. An enqueue is abandoned only if the session is lost before the caller
 //!    stops.
-//! 2. **An enqueue without a reply** may be applied later, even after the withdrawal. So the task
+//! 2. **An enqueue without a reply** may be applied later, even after the withdrawal, so the task
 //!    permanently marks the attempt as `EnqueueStatus::Unknown`. A withdrawal with this status
 //!    requires the backend to prevent the late request from creating an entry.
 //! 3. **A withdrawal is retried** with backoff until the service confirms it or the session is
 //!    lost. A shutdown waits for these tasks during its grace period.
-//! 4. **A caller with a deadline first waits for the coordinator's
-//!    [withdrawals](crate::util::withdrawals)** from the queue, and so does a try. So a dropped
-//!    guard never makes the lock look busy.
-//! 5. **An enqueue waits for the [window](crate::engine::window).** A caller that stops meanwhile
-//!    has sent nothing.
+//! 4. **A caller with a deadline first waits for the coordinator's pending
+//!    [withdrawals](crate::util::withdrawals)** from the queue, as does a non-blocking attempt.
+//!    This ensures that a dropped guard never makes the lock look busy.
+//! 5. **An enqueue waits for the [window](crate::engine::window).** If the caller stops during that
+//!    time, nothing has been sent.
 
 use std::pin::pin;
 
@@ -39,7 +39,7 @@ pub(super) struct Enqueued {
     pub(super) contenders: Option<Contenders>,
 }
 
-/// Begins an attempt, and creates its entry. Repeats the request after transient errors.
+/// Begins an attempt and creates its entry, retrying after transient errors.
 pub(super) async fn enqueue(
     entry: &mut QueueEntry,
     caller: &mut Caller<'_>,
@@ -103,7 +103,7 @@ fn new_value(acquisition: &Acquisition) -> EntryValue {
 
     let mut value = EntryValue::new(engine.holder.clone(), now, options.payload.clone());
     value.claims = options.claims.clone();
-    // A recovery would cut a minimum hold short.
+    // Crash recovery would cut the minimum hold time short.
     if options.limits.min.is_zero() {
         value.recovery_id = engine.recovery.as_ref().and_then(Recovery::own_id);
     }
@@ -126,14 +126,14 @@ async fn send(
     tokio::select! {
         biased;
         reply = &mut request => Ok(reply),
-        // An entry created by the abandoned request ends with the lost session.
+        // If the abandoned request creates an entry, it will expire with the lost session.
         _ = entry.live.liveness().wait_loss_noticed() => Err(AttemptEnded),
         () = caller.respond_when_stopped() => Ok(request.await),
     }
 }
 
-/// Ends a try on a busy lock. Leaves the caller to a new attempt if entries of dead processes have
-/// just been removed.
+/// Gives up a non-blocking attempt on a busy lock. If entries of dead processes have just been
+/// removed, the caller makes another attempt instead.
 pub(super) async fn give_up(entry: &QueueEntry, caller: &mut Caller<'_>) -> AttemptEnded {
     if let Some(removal) = dead_entries::start_removal(caller.acquisition, entry) {
         caller.deadline.resume();
@@ -156,7 +156,7 @@ pub(super) async fn withdraw(entry: &QueueEntry, caller: &mut Caller<'_>) {
         return;
     }
 
-    // The entry of a busy try must not make the next try busy.
+    // The entry from a failed `try_lock` must not make the lock look busy to the next one.
     let engine = &caller.acquisition.engine;
     let _withdrawal =
         if caller.is_try() { Some(engine.withdrawals.begin(entry.path.as_str())) } else { None };

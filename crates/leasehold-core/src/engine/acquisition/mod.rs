@@ -1,8 +1,9 @@
 //! The generic recipe, which acquires every lock on every service.
 //!
-//! A lock is a queue. An acquisition adds an entry to the queue, and waits until the lock's
-//! [`GrantRule`](crate::rules::GrantRule) grants the entry. For a mutex, the rule is "the first
-//! entry holds". An entry belongs to a *session*, a lease at the service, and ends with it.
+//! A lock is a queue. An acquisition adds an entry to the queue and waits until the lock's
+//! [`GrantRule`](crate::rules::GrantRule) grants it. For a mutex, the rule is that the first entry
+//! holds the lock. Each entry belongs to a *session*, which is a lease from the service, and
+//! expires with it.
 //!
 //! ```text
 //! 1. get a session → 2. enqueue → 3. ask the rule ─ granted → 5. hold → 6. withdraw
@@ -10,28 +11,28 @@
 //!                                      4. wait
 //! ```
 //!
-//! If the session or the entry is lost before the grant, the task withdraws the entry. Then a new
-//! *attempt* starts at step 1, with a new entry at the end of the queue. If the caller stops
-//! waiting, the task withdraws the entry and ends.
+//! If the session or the entry is lost before the lock is granted, the task withdraws the entry and
+//! starts a new *attempt* from step 1, with a new entry at the back of the queue. If the caller
+//! stops waiting, the task withdraws the entry and exits.
 //!
 //! # Implementation
 //!
-//! 1. **A single task owns the entry**, and takes all six steps. The task runs on the library's own
-//!    runtime, the *driver*, and is dropped only with this runtime. Then the hold ends, and the
-//!    entry expires with the session.
+//! 1. **A single task owns the entry** and performs all six steps. It runs on leasehold's own
+//!    runtime, the *driver*, and is only dropped if that runtime is. In that case, the hold ends
+//!    and the entry expires with the session.
 //! 2. **Cancelling closes a channel.** The caller's future and the guard each own one end of a
 //!    channel to the task. When the application drops either, the task withdraws the entry. The
 //!    task starts before it creates the entry, so it can clean up after a cancellation at any time.
 //!    Dropping needs no runtime and never blocks.
-//! 3. **A wake-up proves nothing.** After each wait, the task asks the rule again.
+//! 3. **A wake-up proves nothing.** Whenever the task wakes up, it asks the rule again.
 //! 4. **A grant has four conditions**, checked in this order:
 //!    - The rule grants the entry, in a state of the queue that contains the entry.
-//!    - No shutdown has begun. A shutdown wakes its tasks in turn, so a holder can release before
-//!      this task is woken.
-//!    - The session is alive: by the local clock, the service cannot have expired it yet.
+//!    - The coordinator isn't shutting down. We check this explicitly because a shutdown wakes
+//!      tasks one by one, so a holder can release the lock before this task is woken.
+//!    - The session is alive, meaning that according to the local clock it can't have expired yet.
 //!    - The caller is still waiting. Otherwise the grant is dropped, which withdraws the entry.
 //!
-//! The details stand beside the recipe, each with its own argument:
+//! The details are in separate modules, each with its own correctness argument:
 //!
 //! | Module | Subject |
 //! |---|---|
@@ -42,7 +43,7 @@
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
 //! | [`waiting_line`](crate::engine::waiting_line) | the waiters of a semaphore |
-//! | [`confirmation`] | grants that a failover or a forged notification could make false |
+//! | [`confirmation`] | grants that a failover or a forged notification could invalidate |
 //! | [`dead_entries`] | recovery from crashed contenders |
 //! | [`long_waits`](crate::engine::long_waits) | reports of long waits |
 //! | [`hold_task`](crate::engine::hold_task) | the hold, and the loss of a held lock |
@@ -75,7 +76,7 @@ use crate::rules::Decision;
 async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
     let mut caller = Caller::new(&acquisition, reply);
 
-    // A coordinator has a limited number of places in each queue. A backlog waits here.
+    // A coordinator has a limited number of places in each queue, so excess callers wait here.
     caller.wait_for_place().await;
 
     // 1. Get a session. The loop ends when the caller has its result, such as a timeout.
@@ -91,7 +92,7 @@ async fn run(acquisition: Acquisition, reply: oneshot::Sender<AcquireResult>) {
                 caller.free_place();
                 return hold.run().await;
             }
-            // 6. Withdraw the entry, so that it blocks no contender.
+            // 6. Withdraw the entry so that it doesn't block other contenders.
             Err(AttemptEnded) => withdraw(&entry, &mut caller).await,
         }
     }
@@ -102,7 +103,7 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
     // 2. Enqueue.
     let enqueued = enqueue(entry, caller).await?;
 
-    // The upkeep runs beside the waits: it reports a long wait, and removes dead contenders.
+    // While we wait, the upkeep future reports long waits and removes dead contenders.
     let upkeep = pin!(waiter::upkeep(caller.acquisition, entry, caller.since));
     let mut waiter = Waiter::new(caller.acquisition, entry, enqueued, upkeep);
     loop {
@@ -122,8 +123,8 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
     }
 }
 
-/// Starts the task of an acquisition, and waits for its result. Returns `None` if the lock stayed
-/// busy until the timeout.
+/// Spawns an acquisition task and waits for its result. Returns `None` if the lock stayed busy
+/// until the timeout.
 pub(crate) async fn acquire(engine: &Arc<Engine>, request: AcquireRequest) -> AcquireResult {
     let operation = request.options.operation;
     let name = request.name.clone();

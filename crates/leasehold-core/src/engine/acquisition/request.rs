@@ -30,22 +30,22 @@ pub(crate) struct AcquireOptions {
     pub(crate) mode: Mode,
     /// The application's value in the entry.
     pub(crate) payload: Bytes,
-    /// The first [claims](crate::engine::claims) of a partition's member.
+    /// A partition member's initial [claims](crate::engine::claims).
     pub(crate) claims: Option<Arc<str>>,
     pub(crate) timeout: AcquireTimeout,
-    /// `true` for a *try*, which gives up instead of waiting for contenders. `timeout` still limits
-    /// the wait for the service.
+    /// `true` for a non-blocking attempt, which gives up instead of waiting for contenders.
+    /// `timeout` still limits how long it waits for the service.
     pub(crate) only_if_free: bool,
     pub(crate) limits: HoldLimits,
     /// An optional flag, set when the acquisition starts to wait behind contenders.
     pub(crate) waiting_flag: Option<Arc<AtomicBool>>,
     /// `true` for a step of a larger acquisition. Metrics count the hold, but not the outcome.
     pub(crate) is_step: bool,
-    /// `true` to wait out refusals.
+    /// `true` to keep retrying after refusals.
     pub(crate) is_persistent: bool,
-    /// Present for the hold of a loop.
+    /// Set if the lock is acquired by a long-running loop, such as a leader's.
     pub(crate) stop_policy: Option<StopPolicy>,
-    /// The start of the wait, for reports, if the caller has waited without an entry before.
+    /// When the caller started waiting, if that was before it had an entry. Used in reports.
     pub(crate) waiting_since: Option<Instant>,
 }
 
@@ -74,7 +74,7 @@ impl AcquireOptions {
         }
     }
 
-    /// Creates the options of an endless loop, which has no timeout and waits out refusals.
+    /// Creates the options for an endless loop, which has no timeout and retries after refusals.
     pub(crate) fn persistent(
         operation: &'static str,
         rule: &'static dyn GrantRule,

@@ -1,4 +1,4 @@
-//! An entry between its enqueue and its grant: the reads of the queue, and the waits between them.
+//! A waiting entry, whose task alternates between reading the queue and waiting for it to change.
 //!
 //! # Implementation
 //!
@@ -8,16 +8,17 @@
 //!    - its own entry changes, for example because an administrator removed it.
 //! 2. **After a wake-up, the task reads the queue again**, unless the backend
 //!    [proves](WaitOutcome::First) that the entry is first.
-//! 3. **The task watches its own entry only after a second**, which saves a watch for short waits.
-//!    This relies on clause 3 of `Queue`: a state that shows a removal ahead also shows an earlier
-//!    removal of the task's own entry. A backend that gives proofs states their limits.
-//! 4. **A read or a wait is dropped** if the session is lost or the caller stops. Neither leaves
-//!    anything behind.
-//! 5. **[Reports](crate::engine::long_waits) and [recovery](super::dead_entries) run beside the
-//!    waits**, and are suspended during the reads. Their requests have tasks of their own, so they
-//!    delay no grant.
-//! 6. **A waiter that returns to its line first reloads the view.** The view has caused a wake-up
-//!    that the read has refuted, and would cause the next at once.
+//! 3. **The task only starts watching its own entry after a second**, which saves a watch when the
+//!    lock is granted quickly. This relies on clause 3 of `Queue`: a state that shows a removal
+//!    ahead also shows any earlier removal of the task's own entry. Backends that provide proofs
+//!    document their limits.
+//! 4. **The task stops reading or waiting** if the session is lost or the caller stops. Dropping
+//!    either future leaves nothing behind.
+//! 5. **[Reports](crate::engine::long_waits) and [recovery](super::dead_entries) run while the task
+//!    waits** and are suspended while it reads. They send their requests from separate tasks, so
+//!    they never delay a grant.
+//! 6. **A waiter reloads the view before it returns to its line.** The view caused a wake-up that
+//!    the read showed to be spurious, and would otherwise cause another one immediately.
 
 use std::convert::Infallible;
 use std::mem;
@@ -40,7 +41,7 @@ use crate::engine::{long_waits, waiting_line};
 use crate::rules::Decision;
 use crate::util::environment::Backoff;
 
-/// An entry that waits for its grant.
+/// An entry that is waiting to be granted.
 pub(super) struct Waiter<'a> {
     acquisition: &'a Acquisition,
     entry: &'a QueueEntry,
@@ -48,14 +49,14 @@ pub(super) struct Waiter<'a> {
     next_state: NextState,
     /// The evidence for the latest decision.
     evidence: Evidence,
-    /// `true` if other entries may be in the queue at the grant.
+    /// `true` if the queue may contain other entries when this one is granted.
     may_have_company: bool,
     has_been_in_line: bool,
     backoff: Backoff,
     upkeep: Upkeep<'a>,
 }
 
-/// The future of [`upkeep`]. It is pinned in the task, which saves an allocation per wait.
+/// The future returned by [`upkeep`]. Pinning it in the task saves an allocation each time we wait.
 type Upkeep<'a> = Pin<&'a mut (dyn Future<Output = Infallible> + Send + 'a)>;
 
 /// The state of the queue for the next decision.
@@ -150,7 +151,7 @@ impl<'a> Waiter<'a> {
         let rule = self.acquisition.options().rule;
         let is_view_refuted = mem::replace(&mut self.has_been_in_line, true);
 
-        // Boxed, because this future would enlarge the task of every mutex.
+        // Boxed, because this future would otherwise enlarge every mutex's task.
         let wake_up = Box::pin(async move {
             if is_view_refuted {
                 entry.queue.reload().await;
@@ -161,7 +162,7 @@ impl<'a> Waiter<'a> {
         self.wait(wake_up, caller).await
     }
 
-    /// Waits for `wake_up`, and runs the upkeep meanwhile.
+    /// Waits for `wake_up` while polling the upkeep future.
     async fn wait(
         &mut self,
         wake_up: impl Future<Output = Result<WaitOutcome, BackendError>> + Unpin,
@@ -188,7 +189,7 @@ impl<'a> Waiter<'a> {
         Ok(())
     }
 
-    /// Ends the wait after the rule has granted the entry.
+    /// Stops waiting once the rule has granted the entry.
     pub(super) fn accept_grant(self) -> Granted {
         // A dead reader or member does not block this entry, but blocks or misleads other clients.
         if self.may_have_company {
@@ -201,7 +202,8 @@ impl<'a> Waiter<'a> {
     }
 }
 
-/// Reports a long wait, and removes the entries of dead processes. The wait began at `since`.
+/// Does the background work for a caller that started waiting at `since`: reporting long waits and
+/// removing dead processes' entries.
 pub(super) async fn upkeep(acquisition: &Acquisition, entry: &QueueEntry, since: Instant) -> Infallible {
     let reporter = || acquisition.reporter();
     tokio::select! {

@@ -1,4 +1,4 @@
-//! A hold as the condition of the application's own transactions.
+//! Making the application's own transactions conditional on a hold.
 
 use super::Held;
 use crate::contract::contenders::Mode;
@@ -8,20 +8,25 @@ use crate::error::{Error, ErrorKind};
 const OPERATION: &str = "condition";
 
 impl Held {
-    /// Returns a condition for transactions on the application's own keys, in the lock's etcd
-    /// cluster. Sends no request.
+    /// Returns a condition that you can add to your own etcd transactions so that they only succeed
+    /// while you hold this lock.
     ///
-    /// The condition is false before the next holder gets the lock. So etcd refuses a former
-    /// holder's transaction, however late it arrives. The condition of a write lock is also false
-    /// after a downgrade; a later call returns the condition of the read lock.
+    /// Use it to protect keys that are stored in the same etcd cluster as the lock. The condition
+    /// becomes false before the next holder gets the lock, so etcd rejects a former holder's
+    /// transaction no matter how late it arrives. This method doesn't contact the service.
     ///
-    /// A restored backup brings back the entries of its time, also those of waiters. Their
-    /// conditions are true until their sessions remove them or expire.
+    /// Downgrading a write lock also makes its condition false. Call this method again afterwards
+    /// to get the condition for the read lock.
+    ///
+    /// Restoring etcd from a backup brings back the queue entries of everyone who was holding or
+    /// waiting for the lock when the backup was taken. The condition for each restored entry is
+    /// then true until the session that owns the entry either removes it or expires.
     ///
     /// # Errors
-    /// - [`ErrorKind::Lost`] if the hold has ended.
-    /// - [`ErrorKind::Unsupported`] on another service, and for a cohort's turn, a permit and a
-    ///   party of a double barrier.
+    /// - [`ErrorKind::Lost`] if the lock is no longer held.
+    /// - [`ErrorKind::Unsupported`] if the lock isn't stored in etcd, or if this handle
+    ///   belongs to a cohort turn, a semaphore permit or a party in a double barrier.
+    #[doc(alias = "IsOwner")]
     pub fn etcd_condition(&self) -> Result<EtcdCondition, Error> {
         match self.condition()? {
             Some(HoldCondition::Etcd(condition)) => Ok(condition),
@@ -29,11 +34,12 @@ impl Held {
         }
     }
 
-    /// Works like [`Held::etcd_condition`], for the application's own nodes in the lock's ZooKeeper
+    /// Like [`Held::etcd_condition`], but for protecting your own nodes in the lock's ZooKeeper
     /// ensemble.
     ///
     /// # Errors
-    /// As for [`Held::etcd_condition`].
+    /// Returns the same errors as [`Held::etcd_condition`], except that the lock must be stored in
+    /// ZooKeeper rather than etcd.
     pub fn zookeeper_condition(&self) -> Result<ZooKeeperCondition, Error> {
         match self.condition()? {
             Some(HoldCondition::ZooKeeper(condition)) => Ok(condition),
@@ -57,7 +63,7 @@ impl Held {
             None => None,
         };
 
-        // Checked last, because the backend forgets the entry of an ended hold.
+        // Check this last, because the backend forgets an entry once its hold has ended.
         if let Some(reason) = state.end_reason() {
             return Err(state.error(OPERATION, reason));
         }

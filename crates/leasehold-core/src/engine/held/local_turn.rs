@@ -2,18 +2,18 @@
 //!
 //! # Implementation
 //!
-//! A turn has its own [`HoldState`]. Waiting for its end also waits for the entry's hold, and its
-//! cancellation token is a child of the entry's token. So no task has to forward the end. The first
-//! observer copies the reason.
+//! A turn has its own [`HoldState`]. Waiting for a turn to end also waits on the entry's hold, and
+//! its cancellation token is a child of the entry's token, so we don't need a task to propagate the
+//! end of the hold. The first observer copies the reason.
 //!
 //! Guarded writes (`if_held`) need extra care:
 //!
-//! 1. The service checks only the *entry*, which outlives the turn. So a write still in flight
-//!    could be applied during the next turn.
+//! 1. The service only checks the *entry*, which outlives the turn, so a write that is still in
+//!    flight could be applied during the next turn.
 //! 2. Each write is counted from before it is sent until its outcome is known. A write with an
 //!    unknown outcome stays counted.
-//! 3. At the end of a turn, [`HoldState::end_writes`] reads and closes the counter atomically. So a
-//!    write is either counted, or finds the counter closed and is not sent.
+//! 3. At the end of a turn, [`HoldState::end_writes`] atomically reads and closes the counter.
+//!    Every write is therefore either counted, or finds the counter closed and is never sent.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -1,4 +1,4 @@
-//! A hold, as its holder sees it. [`state`] has the correctness argument.
+//! The holder's view of a hold. See [`state`] for the correctness argument.
 
 mod condition;
 mod local_turn;
@@ -21,11 +21,15 @@ use crate::error::Error;
 
 pub(crate) use state::{HoldLimits, HoldState};
 
-/// A handle for observing a hold. It is `'static` and cheap to clone, so it can be passed to tasks
-/// that work under the lock.
+/// A handle for observing a lock that you have acquired.
 ///
-/// Only the guard keeps the lock. When the guard is released or dropped, every clone of its `Held`
-/// reports the end. An ended hold never resumes.
+/// Use it to get the fencing token, to check that you still hold the lock, and to find out when
+/// your task should stop. It is `'static` and cheap to clone, so you can pass it to any task that
+/// runs under the lock.
+///
+/// Unlike the guard, a `Held` doesn't keep the lock held. Once the guard is released or dropped,
+/// every clone of its `Held` reports that the lock is no longer held. A handle never goes back to
+/// reporting the lock as held, even if you acquire it again.
 #[derive(Clone)]
 pub struct Held {
     state: Arc<HoldState>,
@@ -40,7 +44,8 @@ impl Held {
         &self.state
     }
 
-    /// Returns `true` if both are the same hold. Tokens cannot tell: they repeat after a restore.
+    /// Returns `true` if both are the same hold. We can't compare tokens, which repeat after a
+    /// restore.
     pub(crate) fn is_same_hold(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.state, &other.state)
     }
@@ -50,12 +55,13 @@ impl Held {
         self.state.reporter.name()
     }
 
-    /// Returns the token to pass to the resource with every read and write. See [`FencingToken`].
+    /// Returns the token that you should send to the protected resource with every read and write.
+    /// See [`FencingToken`].
     pub fn fencing_token(&self) -> FencingToken {
         self.state.token
     }
 
-    /// Returns the attempt of the hold's entry. For the simulation, in which tokens can repeat.
+    /// Returns the entry's attempt id. This is used by the simulation, where tokens can repeat.
     #[doc(hidden)]
     pub fn attempt(&self) -> AttemptId {
         self.state.attempt
@@ -67,7 +73,7 @@ impl Held {
         self.state.engine.upgrade()?.recovery.as_ref()?.own_file()
     }
 
-    /// Returns the state of the hold's session. For the watchdog of the `leasehold` command.
+    /// Returns the state of the hold's session, for use by the CLI's watchdog.
     #[doc(hidden)]
     pub fn liveness(&self) -> &LivenessCell {
         &self.state.liveness
@@ -75,25 +81,33 @@ impl Held {
 
     /// Returns `true` if the lock is still held, according to the local deadline.
     ///
-    /// The result becomes `false` before the service can reassign the lock, on two conditions. This
-    /// host's clock must run at the speed of the service's clock (within 1 %). The service must not
-    /// end sessions early ([`safe_deadline`](crate::backend::Capabilities::safe_deadline)).
+    /// The local deadline is the time at which this process considers its session expired unless a
+    /// renewal succeeds first.
     ///
-    /// This method reads the clock itself, so it is right even directly after a pause.
+    /// The result becomes `false` before the service can reassign the lock, provided that two
+    /// conditions are met. This host's clock must run at the same rate as the service's (within
+    /// 1%), and the service must not expire sessions early (see
+    /// [`safe_deadline`](crate::backend::Capabilities::safe_deadline)).
     ///
-    /// The process may be paused between this check and its next action, and lose the lock. Only a
-    /// fencing token checked by the resource closes this gap.
+    /// Because this method reads the clock itself, it is accurate even right after the process has
+    /// been paused.
+    ///
+    /// Your process can still be paused and lose the lock between this check and whatever it does
+    /// next. The only way to close that gap is to have the resource check a fencing token.
+    #[doc(alias = "isAcquiredInThisProcess")]
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.state.end_reason().is_none()
     }
 
-    /// Waits until the hold ends, and returns the loss with its cause. The reason is
-    /// [`LossReason::Released`](crate::LossReason::Released) if the guard was released or dropped.
+    /// Waits until the lock is no longer held, then returns the cause.
     ///
-    /// The library's timer thread detects a passed deadline, even if the driver is blocked. The
-    /// same applies to [`Held::expiring`], [`Held::cancellation_token`] and
-    /// [`Held::unless_stopped`].
+    /// If the guard was released or dropped, the reason is
+    /// [`LossReason::Released`](crate::LossReason::Released).
+    ///
+    /// If your session isn't renewed by its local deadline, a separate timer thread notifies you,
+    /// even if the thread or runtime that sends the renewals is blocked. [`Held::expiring`],
+    /// [`Held::cancellation_token`] and [`Held::unless_stopped`] rely on the same timer thread.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -102,9 +116,11 @@ impl Held {
         async move { state.explain(state.wait_ended().await) }
     }
 
-    /// Returns the loss that follows unless a renewal succeeds, for example to explain the [early
-    /// warning](Held::expiring). Returns `None` while the renewals work, and the actual loss after
-    /// the end of the hold.
+    /// Describes why the lock will be lost unless the session is renewed in time.
+    ///
+    /// You can use this to explain an [early warning](Held::expiring), for example. It returns
+    /// `None` as long as renewals are succeeding. Once the lock is no longer held, it describes
+    /// what actually happened.
     pub fn impending_loss(&self) -> Option<Loss> {
         match self.state.end_reason() {
             Some(reason) => Some(self.state.explain(reason)),
@@ -112,18 +128,22 @@ impl Held {
         }
     }
 
-    /// Waits until renewals have failed for so long that the hold will end within `margin`. Also
-    /// completes when the hold ends.
+    /// Waits until session renewals have been failing for so long that the lock is due to expire
+    /// within `margin`.
     ///
-    /// Pass the time that the work needs to stop. Work that stops only at the [loss](Held::lost)
-    /// overlaps the next holder for this time. The hold continues if a renewal still succeeds.
+    /// Use this as an early warning, and set `margin` to how long your task takes to stop. If the
+    /// task doesn't begin stopping until the lock is [lost](Held::lost), it can still be running
+    /// when the next holder starts. If a renewal succeeds after the warning but before the lock
+    /// expires, you keep the lock.
     ///
-    /// The margin is limited to a quarter of the TTL, so a healthy session never comes that near.
-    /// On ZooKeeper the limit can be lower if the TTL is below three ticks. A hold that ends for
-    /// another reason, such as a revoked session or a paused process, gets no warning in advance.
+    /// The margin is capped at a quarter of the TTL so that a healthy session never triggers the
+    /// warning. On ZooKeeper, the cap can be lower if the TTL is less than three times the server's
+    /// `tickTime`. If you stop holding the lock for a reason other than failing renewals, such as a
+    /// revoked session or a paused process, the future still completes, but you get no advance
+    /// warning.
     ///
-    /// The warning also precedes the end of a [maximum hold](crate::Mutex::max_hold), by at most
-    /// half of that time.
+    /// You are also warned before the [maximum hold time](crate::Mutex::max_hold) runs out. For
+    /// that warning, the margin is capped at half of the maximum hold time.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -145,50 +165,55 @@ impl Held {
         async move { state.wait_expiring(margin).await }
     }
 
-    /// Returns `true` if a release request has arrived. See [`Held::asked_to_release`].
+    /// Returns `true` if you have been asked to release the lock. See [`Held::asked_to_release`].
     pub fn is_asked_to_release(&self) -> bool {
         self.state.is_release_requested()
     }
 
-    /// Waits for a release request, and returns the name that the requester gave.
+    /// Waits until someone asks you to release the lock, and returns the name they identified
+    /// themselves with.
     ///
-    /// The request does not end the hold. It arrives within about a round trip, but no earlier than
-    /// about 50 ms after the grant. Without a request, the future never completes.
+    /// The request itself doesn't release the lock. It takes about one round trip to arrive, but is
+    /// never delivered during the first 50 ms or so after the lock is granted. If nobody asks, the
+    /// future never completes.
     ///
-    /// Under [`lead`](crate::Election::lead), in a [partition](crate::group::Partition::run) and in
-    /// a [schedule](crate::Schedule::run), the request also cancels the
-    /// [token](Held::cancellation_token). Any other holder may ignore the request.
+    /// Inside [`lead`](crate::Election::lead), a [partition](crate::group::Partition::run) or a
+    /// [schedule](crate::Schedule::run), the request also cancels the [cancellation
+    /// token](Held::cancellation_token). Anywhere else, you are free to ignore the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[doc(alias("makeRevocable", "RevocationListener"))]
     pub fn asked_to_release(&self) -> impl Future<Output = String> + Send + 'static + use<> {
         let state = self.state.clone();
         async move { state.wait_release_requested().await.to_owned() }
     }
 
-    /// Returns a token that is cancelled when the work should stop.
+    /// Returns a token that is cancelled when your task should stop.
     ///
-    /// This happens when the hold ends, and at a *stop request*. After a stop request,
-    /// [`Held::is_held`] stays `true` for a grace period, so the work can finish cleanly.
+    /// The token is cancelled when the lock is released or lost, or when there is a *stop request*.
+    /// After a stop request, [`Held::is_held`] remains `true` for a grace period so that your task
+    /// can finish cleanly.
     ///
-    /// | Hold | Stop requests |
+    /// | Holder | What causes a stop request |
     /// |---|---|
     /// | any | the coordinator's [shutdown](crate::Coordinator::shutdown) |
-    /// | of [`lead`](crate::Election::lead) | also its shutdown future, and a release request |
-    /// | of an [item](crate::group::Partition::run) | the same, and a move or removal of the item |
-    /// | of a [schedule](crate::Schedule::run) | as for `lead`, and the timeout |
+    /// | [`lead`](crate::Election::lead) | the above, its shutdown future, or a release request |
+    /// | [partition](crate::group::Partition::run) | as for `lead`, or a moved or removed item |
+    /// | [schedule](crate::Schedule::run) | as for `lead`, or the run's timeout |
     ///
-    /// Each call returns a new token. Cancelling this token affects only its clones and children.
+    /// Each call returns a new token. If you cancel one yourself, only that token, its clones and
+    /// its child tokens are affected.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.state.stop_token().child_token()
     }
 
-    /// Checks that the work should go on: the lock is held, and the
-    /// [token](Held::cancellation_token) is not cancelled. Sends no request.
+    /// Returns an error if your task should stop.
     ///
-    /// Call this method between the steps of the work, with `?`. Work that is cut short then
-    /// returns an error, and never counts as done. The error also converts into
-    /// [`std::io::Error`].
+    /// The check passes as long as the lock is held and the [cancellation
+    /// token](Held::cancellation_token) hasn't been cancelled. It doesn't contact the service. Call
+    /// it with `?` between steps, so that a task that is cut short returns an error and is never
+    /// mistaken for one that finished. The error also converts into [`std::io::Error`].
     ///
     /// ```
     /// # async fn import(_batch: u32) -> std::io::Result<()> { Ok(()) }
@@ -201,11 +226,12 @@ impl Held {
     /// }
     /// ```
     ///
-    /// A hold knows no other hold. So work under nested locks checks each of them.
+    /// Each handle only knows about its own lock. If you hold nested locks, check every one of
+    /// them.
     ///
     /// # Errors
-    /// [`ErrorKind::Stopped`](crate::ErrorKind::Stopped) otherwise. The error has the
-    /// [loss](Error::loss) if the hold has ended.
+    /// Returns [`ErrorKind::Stopped`](crate::ErrorKind::Stopped) if the task should stop. If the
+    /// lock is no longer held, the error includes the [cause](Error::loss).
     pub fn check_stop(&self) -> Result<(), Error> {
         // Read the token first, because the end of the hold cancels it too.
         let is_cancelled = self.state.stop_token().is_cancelled();
@@ -217,10 +243,11 @@ impl Held {
         Ok(())
     }
 
-    /// Waits for `future`, unless the work should stop first.
+    /// Waits for `future`, returning early if your task should stop.
     ///
-    /// Calls [`Held::check_stop`] before each poll, so a future that is always ready hides no stop.
-    /// Use this method for a wait that may be given up, such as a timer or the next message.
+    /// Use this to wait for anything that is safe to abandon, such as a timer or the next message.
+    /// It calls [`Held::check_stop`] before each poll, so you won't miss a stop request even if
+    /// `future` is always ready.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -230,7 +257,8 @@ impl Held {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Held::check_stop`]. `future` is then dropped at its current await point.
+    /// Returns the same error as [`Held::check_stop`]. On error, `future` is dropped at its
+    /// current await point.
     ///
     /// # Cancel safety
     /// Dropping the returned future drops `future`.
@@ -238,18 +266,19 @@ impl Held {
         work_unless_stopped(self, future)
     }
 
-    /// Runs `work` while the hold lasts, **even after a stop request**.
+    /// Runs `work` for as long as the lock is held, **even after a stop request**.
     ///
-    /// Use this method for a step that must finish in a shutdown, such as the wait for a child
-    /// process. Any other wait needs [`Held::unless_stopped`]. A leader that misses its stop delays
-    /// the handover by the grace period and a TTL.
+    /// This is meant for steps that must finish during a shutdown, such as waiting for a child
+    /// process to exit. Use [`Held::unless_stopped`] for everything else. If a leader keeps running
+    /// after it is asked to stop, the next leader has to wait for the grace period plus one TTL.
     ///
-    /// Checks the clock before each poll of `work`. If the process is paused past the deadline,
-    /// `work` runs at most until its next pending await and is then dropped.
+    /// The lock's deadline is checked before every poll of `work`. If the process is paused and
+    /// resumes after the deadline, `work` runs at most until it next yields, and is then dropped.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the hold ends first. `work` is dropped at its
-    /// current await. Requests already sent can still take effect, so use the fencing token.
+    /// Returns [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the lock is lost or released before
+    /// `work` finishes, in which case `work` is dropped at its current await point. Requests that
+    /// it has already sent can still take effect, so protect them with the fencing token.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.

@@ -3,17 +3,19 @@
 //! # Implementation
 //!
 //! 1. The guard, the clones of `Held` and the acquisition task share a `HoldState`.
-//! 2. A hold ends once. The first call of [`HoldState::end`] sets the reason for all observers.
-//! 3. `Held::is_held` checks the session's local deadline itself. So it returns `false` in time
-//!    even if no task has run. For tasks that wait, the timer
-//!    [ends the hold](crate::engine::session_end).
+//! 2. A hold ends only once. The first call to [`HoldState::end`] sets the reason for all
+//!    observers.
+//! 3. `Held::is_held` checks the session's local deadline itself, so it returns `false` in time
+//!    even if no task has run. Waiting tasks are woken when the timer [ends the
+//!    hold](crate::engine::session_end).
 //! 4. The cancellation token is created on demand, because few holders use it. `end` stores the
 //!    reason and then checks for a token. `stop_token` stores the token and then checks for a
 //!    reason. Both have a fence between their steps, so at least one cancels the token.
-//! 5. Several holds can [take turns](super::local_turn) on an entry. A turn ends at the latest
-//!    with the entry's hold.
-//! 6. A guarded write names the *confirmed* mode, which changes only after the service has applied
-//!    the change. So the condition is true from the start of the write, or never.
+//! 5. Several holds can [take turns](super::local_turn) on an entry. A turn never outlasts the
+//!    entry's hold.
+//! 6. A guarded write specifies the *confirmed* mode, which is only updated after the service has
+//!    applied a change. As a result, the condition is either true when the write starts or never
+//!    becomes true.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -52,15 +54,15 @@ pub(crate) struct HoldState {
     pub(super) session: Weak<LiveSession>,
     pub(super) token: FencingToken,
     pub(super) liveness: Arc<LivenessCell>,
-    /// The reason why the hold ended. The first writer wins.
+    /// Why the hold ended. The first writer wins.
     pub(super) reason: OnceLock<LossReason>,
     /// A copy of `reason` that tasks can wait for.
     pub(super) ended: SetOnce<LossReason>,
-    /// Cancelled before `ended` is set, or at a request to stop.
+    /// Cancelled on a stop request, or otherwise before `ended` is set.
     pub(super) stop: OnceLock<CancellationToken>,
-    /// `true` for the hold of a loop, where a release request is a request to stop.
+    /// `true` if the hold belongs to a loop, which treats a release request as a stop request.
     pub(super) stops_when_asked: bool,
-    /// The requester of the first release request.
+    /// Who first asked for the lock to be released.
     pub(super) release_requested_by: SetOnce<Arc<str>>,
     /// The loss, once a forced release has been seen.
     pub(super) forced: OnceLock<Loss>,
@@ -91,14 +93,14 @@ impl HoldLimits {
     }
 }
 
-/// The state of a hold's entry, for the coordinator's tries.
+/// The state of a hold's entry, as seen by the coordinator's non-blocking attempts.
 pub(super) enum Presence {
     Queued,
     Leaving { _withdrawal: Withdrawal },
     Gone,
 }
 
-/// The modes of a held entry. They differ only during a change.
+/// A held entry's requested and confirmed modes, which only differ while a change is in progress.
 #[derive(Clone, Copy)]
 pub(super) struct EntryModes {
     confirmed: Mode,
@@ -138,8 +140,8 @@ impl HoldState {
         }
     }
 
-    /// Lets `request` and a release request cancel the hold's token, instead of only the
-    /// coordinator's shutdown.
+    /// Makes the hold's token a child of `request`, and lets release requests cancel it too. By
+    /// default, only the coordinator's shutdown asks the holder to stop.
     pub(crate) fn stopped_by(self, request: &CancellationToken) -> Self {
         Self { stop: request.child_token().into(), stops_when_asked: true, ..self }
     }
@@ -154,8 +156,8 @@ impl HoldState {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// Makes the coordinator's tries wait for the withdrawal, unless the entry stays: for a
-    /// minimum hold, or after a grace period.
+    /// Makes the coordinator's non-blocking attempts wait for the withdrawal, unless the entry is
+    /// being kept for a minimum hold or after a grace period.
     pub(crate) fn mark_leaving(&self) {
         let is_in_min_hold = self.is_delivered() && self.since.elapsed() < self.limits.min;
         if is_in_min_hold || self.reason.get() == Some(&LossReason::GracePassed) {
@@ -170,26 +172,26 @@ impl HoldState {
         }
     }
 
-    /// Records the end of the withdrawal, and wakes the tries after unlocking.
+    /// Records that the withdrawal has finished, and wakes those waiting for it after unlocking.
     pub(crate) fn mark_gone(&self) {
         let _former = std::mem::replace(&mut *self.presence.lock(), Presence::Gone);
     }
 
     /// Records a release request. The first requester is kept.
     pub(crate) fn request_release(&self, requester: &str) {
-        // The token comes first, so work that returns for the request counts as stopped.
+        // Cancel the token first, so that work that returns in response counts as stopped.
         if self.stops_when_asked {
             self.stop_token().cancel();
         }
         let _ = self.release_requested_by.set(requester.into());
     }
 
-    /// Records the requester of a forced release, before the end of the hold.
+    /// Records who forced the release. Call this before ending the hold.
     pub(crate) fn record_forced_release(&self, requester: &str) {
         self.forced.get_or_init(|| Loss::forced(requester));
     }
 
-    /// Adds the observed facts to `reason`.
+    /// Combines `reason` with what this process observed.
     pub(crate) fn explain(&self, reason: LossReason) -> Loss {
         match self.entry_hold().forced.get() {
             Some(forced) if *forced == reason => forced.clone(),
@@ -228,7 +230,7 @@ impl HoldState {
         HeldEntry { queue: self.path.clone(), attempt: self.attempt, order: self.token.order(), mode }
     }
 
-    /// Records the mode of a change, before the request is sent.
+    /// Records the new mode before the request to change it is sent.
     pub(crate) fn request_mode(&self, mode: Mode) {
         self.modes.lock().requested = mode;
     }
@@ -238,8 +240,8 @@ impl HoldState {
         self.modes.lock().confirmed = mode;
     }
 
-    /// Returns the reason why the service refused a guarded write that named `mode`. The service
-    /// may know of a loss before the holder does.
+    /// Explains why the service rejected a guarded write that specified `mode`. The service may
+    /// know that the lock is lost before the holder does.
     pub(crate) fn refusal_reason(&self, mode: Mode) -> LossReason {
         let is_given_up = !self.modes.lock().requested.requests_same_as(mode);
         match self.end_reason() {
@@ -261,7 +263,7 @@ impl HoldState {
             reason
         });
 
-        // Report outside `get_or_init`, because a report in place may call back into this hold.
+        // Report outside `get_or_init`, because an inline report may call back into this hold.
         if let Some(held_for) = held_for {
             self.reporter.hold_ended(self.attempt, self.token, held_for, self.explain(reason));
         }
@@ -297,7 +299,7 @@ impl HoldState {
         } else if let Some(engine) = engine {
             engine.draining.child_token()
         } else {
-            // The hold has ended, at the latest with the engine.
+            // The engine is gone, so the hold must have ended.
             CancellationToken::new()
         }
     }
@@ -320,8 +322,8 @@ impl HoldState {
         Some(self.end(reason))
     }
 
-    /// Returns `true` if the hold and its deadline are still valid. Unlike
-    /// [`HoldState::end_reason`], wakes no task.
+    /// Returns `true` if the hold hasn't ended and its deadline hasn't passed. Unlike
+    /// [`HoldState::end_reason`], this doesn't wake any tasks.
     pub(crate) fn is_held_unchecked(&self) -> bool {
         self.reason.get().is_none() && self.liveness.is_alive_unchecked()
     }
@@ -360,7 +362,7 @@ impl HoldState {
         self.liveness.explain(reason).to_backend_error()
     }
 
-    /// Returns `true` if the hold has ended, or its deadline is nearer than `margin`.
+    /// Returns `true` if the hold has ended or its deadline is less than `margin` away.
     pub(crate) fn is_expiring(&self, margin: Duration) -> bool {
         self.remaining() <= self.liveness.limit_margin(margin) || self.is_near_max_hold(margin)
     }
@@ -369,13 +371,13 @@ impl HoldState {
         self.max_hold_warning(margin).is_some_and(|time| time <= Instant::now())
     }
 
-    /// Returns the time of the early warning before the end of the maximum hold.
+    /// Returns when to warn that the maximum hold time is about to run out.
     fn max_hold_warning(&self, margin: Duration) -> Option<Instant> {
         let max = self.limits.max?;
         deadline_after(self.entry_hold().since, max - margin.min(max / 2))
     }
 
-    /// Waits until the hold has ended, or its deadline is nearer than `margin`.
+    /// Waits until the hold has ended or its deadline is less than `margin` away.
     pub(crate) async fn wait_expiring(&self, margin: Duration) {
         let Some(timer) = self.start_warning_timer(margin) else { return };
         tokio::select! {
@@ -385,13 +387,14 @@ impl HoldState {
         }
     }
 
-    /// Starts a task that ends at the early warning. Returns `None` if the engine is gone.
+    /// Starts a task that completes when the early warning is due. Returns `None` if the engine is
+    /// gone.
     fn start_warning_timer(&self, margin: Duration) -> Option<AbortOnDropHandle<()>> {
         let engine = self.engine.upgrade()?;
         let liveness = self.liveness.clone();
         let warning = self.max_hold_warning(margin);
 
-        // The wait is a task of the timer, so the caller needs no tokio runtime.
+        // Wait on the timer thread, so that the caller doesn't need a tokio runtime.
         let task = engine.timer.spawn(async move {
             tokio::select! {
                 biased;
@@ -432,7 +435,7 @@ impl HoldState {
 impl OpenHold for HoldState {
     fn check_session(&self) {
         if let Some(reason) = self.end_reason() {
-            // An earlier caller may be blocked in its report, before it has woken any task.
+            // An earlier caller may have blocked while reporting, before it could wake any tasks.
             self.end(reason);
         }
     }

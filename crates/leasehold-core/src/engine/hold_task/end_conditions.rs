@@ -1,4 +1,4 @@
-//! The ends of a hold that come from neither the guard nor the entry.
+//! The ways a hold can end that involve neither the guard nor the entry.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ use crate::util::environment::sleep_until_deadline;
 pub(super) struct EndConditions {
     engine: Arc<Engine>,
     liveness: Arc<LivenessCell>,
-    /// The end of the maximum hold time. `None` without a limit or on overflow.
+    /// When the maximum hold time expires, or `None` if there is no limit or it overflows.
     max_hold_deadline: Option<Instant>,
-    /// Cancelled if the check of the grant fails. `None` without a check.
+    /// Cancelled if the grant fails verification. `None` if the grant isn't being verified.
     refuted: Option<CancellationToken>,
 }
 
@@ -30,7 +30,7 @@ impl EndConditions {
         Self { engine, liveness, max_hold_deadline, refuted: None }
     }
 
-    /// Returns a token with which a check of the grant can end the hold.
+    /// Returns a token to cancel if the grant fails verification, which ends the hold.
     pub(super) fn add_refutation(&mut self) -> CancellationToken {
         self.refuted.insert(CancellationToken::new()).clone()
     }

@@ -1,15 +1,16 @@
-//! The stop of a loop's work: the request, and the grace period after the request.
+//! Stopping a loop's work: the stop request and the grace period that follows it.
 //!
 //! # Implementation
 //!
-//! 1. **The hold's cancellation token is a child of the loop's token.** So a stop of the loop
-//!    cancels the token at once, without any task. A release request cancels the token too.
+//! 1. **The hold's cancellation token is a child of the loop's token**, so stopping the loop
+//!    cancels it immediately, without involving a task. A release request also cancels it.
 //! 2. **The grace period starts when the token is cancelled.** The hold's task runs the timer, so
 //!    the period ends even if the application never polls its work again.
-//! 3. A dropped wait keeps its state, so further events of the hold do not restart the period.
+//! 3. The state survives when the waiting future is dropped, so other events during the hold don't
+//!    restart the period.
 //! 4. A loop with a timer of its own can [end the period](StopPolicy::give_up) earlier.
-//! 5. A loop without running work needs no period, and can [end the hold](StopPolicy::not_polled)
-//!    without a request.
+//! 5. A loop that isn't running any work doesn't need a grace period, and can [end the
+//!    hold](StopPolicy::not_polled) without a stop request.
 
 use std::time::Duration;
 
@@ -20,16 +21,16 @@ use crate::contract::loss::LossReason;
 use crate::engine::held::HoldState;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// The way in which a loop stops its work.
+/// How a loop stops its work.
 #[derive(Clone)]
 pub(crate) struct StopPolicy {
     /// Asks the work to stop. Must be a descendant of the engine's `draining`.
     pub(crate) request: CancellationToken,
     /// The time from a stop request to the end of the hold. `Duration::MAX` is unlimited.
     pub(crate) grace: Duration,
-    /// Ends the grace period at once.
+    /// Ends the grace period immediately.
     pub(crate) give_up: CancellationToken,
-    /// Ends the hold, and frees the lock at once. No work may be running.
+    /// Ends the hold and frees the lock immediately. No work may be running.
     pub(crate) not_polled: CancellationToken,
 }
 

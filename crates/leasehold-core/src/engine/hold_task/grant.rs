@@ -5,11 +5,11 @@
 //! 1. **The guard sends commands** through the channel in its [`Grant`]. Commands run in order, so
 //!    a change never starts after a later release. A closed channel means that the guard was
 //!    dropped.
-//! 2. **A sent command runs** even if the future that waits for its reply is dropped. Only the end
-//!    of the hold discards a change.
-//! 3. **The channel is not tokio's.** Each command contains the sender for its reply. When the task
-//!    is dropped, the queued commands must be dropped too, because the closed reply channel tells
-//!    the guard to stop waiting. If a send races with the drop of the receiver, tokio's channel
+//! 2. **Once sent, a command runs** even if the future waiting for its reply is dropped. A change
+//!    is only discarded if the hold ends.
+//! 3. **We can't use tokio's channel.** Each command contains the sender for its reply. When the
+//!    task is dropped, the queued commands must be dropped too, because the closed reply channel
+//!    tells the guard to stop waiting. If a send races with dropping the receiver, tokio's channel
 //!    keeps the command while a sender exists. The guard is that sender, so it would wait forever.
 //! 4. **A release waits at most until the deadline**, even if the driver is blocked. Work that
 //!    returns at its early warning would otherwise never get back to its caller.

@@ -1,17 +1,18 @@
-//! The entry of a holder: its changes by the holder and by other clients.
+//! A holder's entry, which both the holder and other clients can change.
 //!
 //! # Implementation
 //!
-//! 1. **The task watches the entry's mode and version**, starting about 50 ms after the grant. So a
-//!    short hold costs only an enqueue and a withdrawal. Earlier changes are still detected,
+//! 1. **The task watches the entry's mode and version**, starting about 50 ms after the grant so
+//!    that a short hold costs only an enqueue and a withdrawal. Earlier changes are still detected,
 //!    because the initial version is known: it equals the order. After each notification, the task
 //!    reads the entry. A different order means that the granted entry is gone (see
 //!    [`crate::engine::queue_entry`]).
 //! 2. **An entry has several writers.** The holder owns the mode, payload and claims. Clients that
-//!    request or force a release own the fields `asked` and `broken`. All writers use
+//!    request or force a release own the `asked` and `broken` fields. All writers use
 //!    compare-and-set, and read again and merge after a conflict. After a lost reply, a read shows
 //!    whether the change was applied.
-//! 3. **A dropped wait has no effect.** An update is dropped only when the hold ends.
+//! 3. **Dropping the future that waits for a change has no effect.** An update is only dropped when
+//!    the hold ends.
 
 use std::sync::Arc;
 
@@ -31,12 +32,12 @@ use crate::util::environment::Backoff;
 pub(super) struct GrantedEntry {
     pub(super) own: QueueEntry,
     value: EntryValue,
-    /// The version of `value` and the mode.
+    /// The entry version that `value` and the mode correspond to.
     version: u64,
     state: Arc<HoldState>,
 }
 
-/// A change of the entry. `None` leaves a field unchanged.
+/// A change to the entry. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EntryPatch {
     pub(crate) mode: Option<Mode>,
@@ -44,7 +45,7 @@ pub(crate) struct EntryPatch {
     pub(crate) claims: Option<Arc<str>>,
 }
 
-/// The reason why a change was given up.
+/// Why a change was abandoned.
 pub(super) enum ChangeError {
     HoldEnded(LossReason),
     Refused(BackendError),
@@ -62,7 +63,8 @@ impl GrantedEntry {
         self.own.wait_modified(self.version)
     }
 
-    /// Adopts the service's state of the entry. Returns `Err` if this state ends the hold.
+    /// Updates our copy of the entry to match the service. Returns `Err` if the new state ends the
+    /// hold.
     pub(super) fn adopt(&mut self, stored: Option<Entry>) -> Result<(), LossReason> {
         let Some(stored) = stored else { return Err(LossReason::EntryRemoved) };
         if stored.order != self.own.order || !stored.mode.requests_same_as(self.own.mode) {
@@ -144,7 +146,7 @@ impl GrantedEntry {
         }
     }
 
-    /// Pauses before a failed request is repeated. Returns `Err` if it must not be repeated.
+    /// Backs off before a failed request is retried. Returns `Err` if it must not be retried.
     async fn pause_after(&self, error: BackendError, backoff: &mut Backoff) -> Result<(), ChangeError> {
         match error.kind() {
             BackendErrorKind::NoEntry => Err(ChangeError::HoldEnded(LossReason::EntryRemoved)),

@@ -18,29 +18,29 @@
 //!    - The session is lost.
 //!    - Another client removes the entry, changes the access it requests, or marks it for a forced
 //!      release.
-//!    - The maximum hold time passes, or the [grace period](grace) of a loop's work.
-//!    - A loop gives up, because the application does not poll it.
-//!    - The service refutes a grant that rests on a notification. No command restarts this check.
-//!      The check runs beside the hold until the task ends. A request that is neither polled nor
-//!      dropped could keep a lock of the connection, which the withdrawal needs.
+//!    - The maximum hold time or a loop's [grace period](grace) expires.
+//!    - A loop gives up because the application isn't polling it.
+//!    - The service refutes a grant that was based on a notification. Commands don't restart this
+//!      check. It keeps running alongside the hold until the task exits, because a request that is
+//!      neither polled nor dropped could hold a connection lock that the withdrawal needs.
 //!    - The coordinator abandons the hold at the end of a shutdown's grace period.
 //! 3. **The end of the hold interrupts a running change**, so a stalled change cannot delay a
 //!    release. The abandoned request may still arrive. It then finds no entry, or an entry about to
 //!    be withdrawn. During a change, the entry is not watched: the change checks the entry itself.
-//! 4. **If a release races with another end**, [`HoldState::end`] picks the winner. If the release
-//!    was first, the guard sends its command or closes the channel directly after its call of
-//!    `end`, before any await. So the task can wait for the command and report the outcome of the
-//!    withdrawal.
-//! 5. **The minimum hold time** counts from the grant, and applies only if the application received
-//!    the guard. After an early release, the entry stays for the remaining time, and
-//!    [`_keep_alive`] keeps the coordinator open. A loss from clause 2 ends this wait. A shutdown
-//!    waits up to its grace period, and then leaves the entry to end with the session.
-//! 6. **After a grace period, the entry stays for a TTL** in the same way, because the work's
-//!    threads and spawned tasks may still run.
-//! 7. **The task is dropped only with its runtime.** Then [`EndOnDrop`] notifies the holder, and
-//!    the entry expires with the session.
-//! 8. **The end does not depend on this task.** The hold is [open](super::open_holds) while the
-//!    task exists, so the timer can end the hold if the driver is blocked.
+//! 4. **If a release races with another of these events**, [`HoldState::end`] picks the winner. If
+//!    the release wins, the guard sends its command or closes the channel right after calling
+//!    `end`, before any await. The task can therefore wait for the command and report the outcome
+//!    of the withdrawal.
+//! 5. **The minimum hold time** is measured from the grant and only applies if the application
+//!    received the guard. After an early release, the entry stays for the remaining time while
+//!    [`_keep_alive`] keeps the coordinator open. A loss under clause 2 cuts this short. A shutdown
+//!    waits for up to its grace period and then leaves the entry to expire with the session.
+//! 6. **When a grace period expires, the entry stays for one TTL** in the same way, because threads
+//!    and tasks spawned by the work may still be running.
+//! 7. **The task is only dropped with its runtime**, in which case [`EndOnDrop`] notifies the
+//!    holder and the entry expires with the session.
+//! 8. **Ending the hold doesn't depend on this task.** The hold is [open](super::open_holds) for as
+//!    long as the task exists, so the timer can end it if the driver is blocked.
 //!
 //! [`_keep_alive`]: crate::engine::acquisition::AcquireRequest::_keep_alive
 
@@ -78,11 +78,11 @@ use crate::observability::Span;
 use crate::rules::GrantRule;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// The facts about a grant that the hold takes over from the acquisition.
+/// The details of a grant that the acquisition passes on to the hold.
 pub(crate) struct Granted {
     /// The value with which the entry was created.
     pub(crate) value: EntryValue,
-    /// The rule for a check of the grant, if the grant rests on notifications that may be forged.
+    /// The rule to check the grant with, if it was based on notifications that may be forged.
     pub(crate) check_with: Option<&'static dyn GrantRule>,
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct HoldTask {
     /// The time of the `HeldLong` alert, if pending.
     alert_at: Option<Instant>,
     end_conditions: EndConditions,
-    /// Present for the hold of a loop.
+    /// Set if the hold belongs to a long-running loop, such as a leader's.
     grace: Option<Grace>,
     _fail_closed: EndOnDrop,
     /// Stays open until the entry is withdrawn.
@@ -107,7 +107,7 @@ pub(crate) struct HoldTask {
 
 /// An event during a hold.
 enum HoldEvent {
-    /// The guard requests a change of the entry.
+    /// The guard asked to change the entry.
     Change(Box<EntryPatch>, ChangeReply),
     /// Another client has changed or removed the entry.
     EntryChanged(Option<Entry>),
@@ -117,13 +117,13 @@ enum HoldEvent {
 
 /// The event that ends a hold.
 enum HoldEnd {
-    /// The guard was released, or dropped if there is no reply.
+    /// The guard was released or, if there is no reply channel, dropped.
     Released(Option<ReleaseReply>),
     Lost(LossReason),
 }
 
 impl HoldTask {
-    /// Begins the hold of a granted entry. Returns the guard's side and the task's side.
+    /// Starts holding a granted entry. Returns the guard's half of the hold and the task's half.
     pub(crate) fn begin(
         engine: Arc<Engine>,
         entry: QueueEntry,
@@ -175,8 +175,8 @@ impl HoldTask {
         }
     }
 
-    /// Returns a check that ends the hold if `rule` does not grant the entry in the service's own
-    /// state.
+    /// Returns a future that applies `rule` to the queue as read from the service, and ends the
+    /// hold if the entry isn't granted there.
     fn check_grant(&mut self, rule: &'static dyn GrantRule) -> impl Future<Output = Infallible> + use<> {
         let refuted = self.end_conditions.add_refutation();
         let check = self.entry.own.wait_grant_refuted(rule);
@@ -194,7 +194,7 @@ impl HoldTask {
         }
     }
 
-    /// Serves the guard and watches the entry, until the hold ends.
+    /// Handles the guard's commands and watches the entry until the hold ends.
     async fn hold(&mut self) -> HoldEnd {
         loop {
             match self.next_event().await {
@@ -231,7 +231,8 @@ impl HoldTask {
         }
     }
 
-    /// Changes the entry for the guard, and replies. Returns `Err` if the lock is lost meanwhile.
+    /// Applies a change requested by the guard and sends the reply. Returns `Err` if the lock is
+    /// lost in the meantime.
     async fn serve_change(&mut self, patch: EntryPatch, reply: ChangeReply) -> Result<(), LossReason> {
         let outcome = self.change(patch).await;
 
@@ -289,8 +290,8 @@ impl HoldTask {
         }
     }
 
-    /// Keeps the entry after the end of the hold, unless the entry is lost first. `None` means
-    /// forever.
+    /// Keeps the entry in the queue after the hold has ended, until the given time (forever if
+    /// `None`) or until the entry is lost.
     async fn keep_entry_until(&mut self, until: Option<Instant>) -> Result<(), LossReason> {
         while until.is_none_or(|until| until > Instant::now()) {
             tokio::select! {
@@ -344,7 +345,7 @@ impl HoldTask {
     /// Withdraws the entry after a loss, unless a shutdown abandoned the hold.
     async fn withdraw_after(&self, reason: LossReason, reply: Option<ReleaseReply>) {
         match reason {
-            // The entry ends with the session.
+            // The entry will go away with the session.
             LossReason::ShutDown => send_reply(reply, ReleaseOutcome::Unknown(None)),
             // Withdraw even a removed entry, because a delayed enqueue could recreate it.
             // `withdraw` sends nothing on a lost session.
@@ -353,7 +354,8 @@ impl HoldTask {
     }
 }
 
-/// Returns the loss that interrupted a change. A release is not a loss: its command follows.
+/// Returns the reason if a change was interrupted by losing the lock. A release doesn't count,
+/// because it is handled when the guard's command arrives.
 fn loss_reason(outcome: &Result<(), ChangeError>) -> Option<LossReason> {
     match outcome {
         Err(ChangeError::HoldEnded(reason)) if *reason != LossReason::Released => Some(*reason),

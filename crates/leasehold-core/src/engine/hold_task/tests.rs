@@ -1,4 +1,4 @@
-//! Tests for changes of a held entry, with concurrent writes by other clients.
+//! Tests for changing a held entry while other clients write to it.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ fn stored_value(fake: &FakeBackend) -> EntryValue {
     EntryValue::decode(&fake.first_entry().unwrap().value).unwrap()
 }
 
-/// Waits until all tasks are idle. On paused time, a sleep ends only then.
+/// Waits until all tasks are idle. With time paused, a sleep doesn't complete before then.
 async fn run_until_idle() {
     tokio::time::sleep(Duration::from_secs(2)).await;
 }
@@ -187,7 +187,7 @@ async fn a_release_comes_after_the_changes_before_it() {
     assert_eq!(fake.first_entry(), None);
 }
 
-/// The release must get a reply even if the task first sees another end of the hold.
+/// The release must get a reply even if the task first sees the hold end for another reason.
 #[tokio::test(start_paused = true)]
 async fn release_succeeds_behind_a_stalled_change() {
     let fake = FakeBackend::new();

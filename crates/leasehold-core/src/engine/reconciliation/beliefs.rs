@@ -1,10 +1,11 @@
-//! The beliefs of a session: the attempts that own an entry, and the state that each wait saw.
+//! A session's beliefs: which attempts own an entry, and what state each waiter last saw.
 //!
 //! # Implementation
 //!
 //! 1. One lock protects the table. It is never held across an await or a wake-up.
-//! 2. An [`Ownership`] and a wait each remove their record when dropped.
-//! 3. A wait has a unique number. So a round that wakes a wait which has ended wakes no other wait.
+//! 2. Dropping an [`Ownership`] or a waiting future removes its record.
+//! 3. Each waiter has a unique number, so a round that tries to wake one that has already finished
+//!    can't wake another by mistake.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,18 +18,18 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{EnqueueStatus, Entry};
 use crate::util::sync::Mutex;
 
-/// The subject of a wait.
+/// What a waiter is waiting on.
 #[derive(Debug, Clone)]
 pub(crate) enum Awaited {
-    /// An entry. A round ends the wait if the entry differs.
+    /// An entry. A round wakes the waiter if the entry differs.
     Entry(SeenEntry),
-    /// The whole queue. Each round ends the wait.
+    /// The whole queue. Every round wakes the waiter.
     Queue,
-    /// A register. Each round ends the wait.
+    /// A register. Every round wakes the waiter.
     Register,
 }
 
-/// An entry as the caller of a wait last saw it. `None` matches anything.
+/// An entry as a waiter last saw it. `None` matches anything.
 #[derive(Debug, Clone)]
 pub(crate) struct SeenEntry {
     pub(super) attempt: AttemptId,
@@ -71,7 +72,8 @@ struct BeliefTable {
 
 /// A copy of the beliefs.
 pub(super) struct BeliefSnapshot {
-    /// `true` once the session has made an attempt. A failover can restore its entry at any time.
+    /// `true` once the session has made an attempt. From then on, a failover could bring that
+    /// attempt's entry back at any time.
     pub(super) has_enqueued: bool,
     pub(super) owned: BTreeMap<AttemptId, EnqueueStatus>,
     pub(super) waits: Vec<Wait>,
@@ -82,7 +84,7 @@ impl Beliefs {
         Self { attempts, table: Mutex::default(), reconnections: watch::Sender::default() }
     }
 
-    /// Subscribes to reconnections. After each, a version can name another value.
+    /// Subscribes to reconnections, after which the same version may refer to a different value.
     pub(crate) fn reconnections(&self) -> watch::Receiver<()> {
         self.reconnections.subscribe()
     }
@@ -108,7 +110,7 @@ impl Beliefs {
             WaitRegistration { beliefs: self, number }
         };
 
-        // Dropping the sender is the wake-up.
+        // We are woken when the sender is dropped.
         let _ = woken.await;
     }
 
@@ -122,8 +124,8 @@ impl Beliefs {
         drop(removed);
     }
 
-    /// Returns `true` if this session made the attempt, and the attempt has ended. Several sessions
-    /// can share a session of the service, so the service cannot tell their entries apart.
+    /// Returns `true` if the attempt was made by this session and has ended. We have to check who
+    /// made it, because the service can't distinguish sessions that share one server-side session.
     pub(super) fn is_orphan(&self, attempt: AttemptId) -> bool {
         self.attempts.is_source_of(attempt) && !self.table.lock().owned.contains_key(&attempt)
     }
@@ -150,7 +152,7 @@ impl Drop for WaitRegistration<'_> {
     }
 }
 
-/// An attempt's claim on its entry. After the drop, an entry of the attempt is an orphan.
+/// An attempt's claim on its entry. Once this is dropped, any entry from that attempt is an orphan.
 pub(crate) struct Ownership {
     beliefs: Arc<Beliefs>,
     attempt: AttemptId,

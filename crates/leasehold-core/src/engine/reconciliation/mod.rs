@@ -1,38 +1,39 @@
-//! The task that compares what a session believes with the state at the service.
+//! The task that compares what a session believes with the actual state of the service.
 //!
-//! A session can outlive a failover, a restore or a silent watch. The service then sends no event
-//! for what has changed. So notifications only make a wait fast, and this comparison makes it
-//! right. While the session lives and the service answers, within one TTL:
+//! A session can survive a failover, a restore or a watch that has gone silent, and in those cases
+//! the service doesn't send events for what changed. We therefore rely on notifications only for
+//! speed, and on this comparison for correctness. As long as the session is alive and the service
+//! responds, the following happen within one TTL:
 //!
-//! 1. A holder is told if its entry is gone.
-//! 2. An *orphan* is removed: an entry of this session that no attempt owns.
-//! 3. A wait ends if the entry, queue or register differs from the state that its caller saw.
+//! 1. A holder is notified if its entry is gone.
+//! 2. *Orphans*, which are entries in this session that no attempt owns, are removed.
+//! 3. A waiter is woken if its entry, queue or register differs from the state that it last saw.
 //!
 //! # Implementation
 //!
-//! 1. Each session has one task. A *round* starts three times per TTL, soon after a failed round,
-//!    and after each reconnection. So an orphan is removed, and the waiter behind it is granted,
-//!    within two thirds of the TTL.
-//! 2. A round first copies the [`Beliefs`], and then sends its requests. So each reply is newer
-//!    than the beliefs that it is compared with. Without beliefs, a round sends nothing.
-//! 3. **A round never ends a hold and never grants.** After a difference, the round reloads the
-//!    backend's cache and wakes the wait. The caller then reads for itself, as after any wake-up.
-//!    So a stale or late reply costs only a read.
-//! 4. **A round removes only orphans.** An attempt is owned from before its first request until its
-//!    task has finished with the entry, and an attempt id is never used again. So an attempt that
-//!    is not owned *after* the reply will never be owned. A shutdown leaves entries to end with the
-//!    session: it sets `abandon` first, and a round checks `abandon` last.
-//! 5. **The cost does not grow with the locks held.** One listing shows which own entries exist.
-//!    A single held entry is also read, in rotation, which finds release requests. See
-//!    [`Reconciler::plan`] for the remaining reads.
-//! 6. A wait for a whole queue or a register ends in every round. After a restore, a version can
-//!    name a different state, so only the caller can compare. Registers come first: a double
-//!    barrier waits for both, and reads its register again only if that wait has ended. The
-//!    observers of a path share a single wait.
-//! 7. A request can wait on a dead connection for longer than the TTL. So a second round may start
-//!    while the first is running. By steps 3 and 4, rounds do not disturb each other.
-//! 8. The task ends with the session or the shutdown. A dropped round leaves at most a withdrawal
-//!    of an orphan in flight.
+//! 1. Each session has one task, which starts a *round* three times per TTL, soon after a failed
+//!    round, and after each reconnection. It therefore takes at most two thirds of the TTL to
+//!    remove an orphan and grant the lock to the waiter behind it.
+//! 2. A round copies the [`Beliefs`] before sending its requests, so every reply is newer than the
+//!    beliefs it is compared with. If there are no beliefs, it sends nothing.
+//! 3. **A round never ends a hold or grants a lock.** When it finds a difference, it reloads the
+//!    backend's cache and wakes the waiter, which then reads the state for itself as it would after
+//!    any wake-up. A stale or late reply only costs an extra read.
+//! 4. **A round only removes orphans.** An attempt is owned from before its first request until its
+//!    task has finished with the entry, and attempt ids are never reused. An attempt that isn't
+//!    owned *after* the reply will therefore never be owned. A shutdown leaves entries to expire
+//!    with the session: it sets `abandon` first, and a round checks `abandon` last.
+//! 5. **The cost doesn't grow with the number of locks held.** One listing shows which of the
+//!    session's entries exist. Each round also reads one held entry, in rotation, to pick up
+//!    release requests. See [`Reconciler::plan`] for the other reads.
+//! 6. Every round wakes those waiting on a whole queue or a register. Only they can make the
+//!    comparison, because the same version may refer to a different state after a restore.
+//!    Registers come first, since a double barrier waits on both and only rereads its register if
+//!    that is what woke it. All observers of a path share a single waiter.
+//! 7. A request can hang on a dead connection for longer than the TTL, so a second round may start
+//!    while the first is still running. By steps 3 and 4, rounds don't interfere with each other.
+//! 8. The task exits when the session ends or the coordinator shuts down. At most, a dropped round
+//!    leaves an orphan's withdrawal in flight.
 
 mod beliefs;
 mod refused_logins;
@@ -59,7 +60,7 @@ use crate::contract::queue::{EnqueueStatus, Entry, Queue};
 use crate::contract::session::{OwnEntry, Session};
 use crate::util::sync::Mutex;
 
-/// The number of entries in a queue above which one listing replaces the single reads.
+/// If more entries than this need to be read from a queue, we list the whole queue instead.
 const MAX_SINGLE_READS: usize = 4;
 
 /// The number of paths that a round compares at the same time.
@@ -87,9 +88,9 @@ pub(crate) struct Reconciler {
 /// The work of a round for one queue.
 #[derive(Default)]
 struct QueuePlan<'a> {
-    /// The waits to end without a read.
+    /// The waiters to wake without a read.
     outdated: Vec<&'a Wait>,
-    /// The waits to end if their entry differs.
+    /// The waiters to wake if their entry differs.
     to_compare: Vec<(&'a Wait, &'a SeenEntry)>,
 }
 
@@ -119,7 +120,7 @@ impl Reconciler {
                         liveness.end(LossReason::SessionEnded);
                     }
                     Err(error) if error.is_transient() => schedule.record_failure(),
-                    // A wait gets a permanent error from its own requests.
+                    // Waiters find out about permanent errors from their own requests.
                     Ok(()) | Err(_) => {}
                 },
                 () = liveness.wait_reconnected() => schedule.record_reconnection(),
@@ -140,7 +141,7 @@ impl Reconciler {
         let listed = match listed {
             Ok(listed) => Some(listed),
             Err(error) if needs_reaction(&error) => return Err(error),
-            // The service refuses the listing, so the round reads each awaited entry.
+            // The service rejected the listing, so read each awaited entry individually.
             Err(_) => None,
         };
 
@@ -177,12 +178,12 @@ impl Reconciler {
         self.session.queue(&entry.queue).withdraw(entry.attempt, EnqueueStatus::Confirmed).await.map(drop)
     }
 
-    /// Decides what to do about each wait on a queue.
+    /// Decides what to do about each waiter on a queue.
     ///
-    /// An awaited entry is read, unless the listing shows it as this session's. Such an entry
-    /// changes only while it is held, and is then read:
+    /// We read each awaited entry, unless the listing shows that it belongs to this session. The
+    /// session's own entries only change while they are held, and a held entry is read:
     ///
-    /// - if a wait besides the holder's depends on it;
+    /// - if a waiter other than the holder depends on it;
     /// - if a late enqueue may have replaced it with a new entry of the same attempt;
     /// - if the rotation has reached it.
     fn plan<'a>(
@@ -214,7 +215,8 @@ impl Reconciler {
             }
         }
 
-        // If the queue is reloaded anyway, the callers read the entries of other sessions.
+        // If the queue is being reloaded anyway, let the waiters read other sessions' entries
+        // themselves.
         for plan in plans.values_mut() {
             if plan.outdated.iter().any(|wait| matches!(wait.awaited, Awaited::Queue)) {
                 let others =
@@ -238,7 +240,8 @@ impl Reconciler {
         plans
     }
 
-    /// Goes from newer to older attempts, so new holds cannot keep an old hold from its turn.
+    /// Rotates from newer attempts to older ones, so that a stream of new holds can't starve an old
+    /// one.
     fn next_in_rotation<T>(&self, held: &BTreeMap<AttemptId, T>) -> Option<AttemptId> {
         let mut last = self.last_read_hold.lock();
         let older = match *last {
@@ -275,7 +278,7 @@ impl Reconciler {
     }
 
     async fn reload_and_wake(&self, reload: impl Future<Output = ()>, waits: Vec<&Wait>) {
-        // After a timeout, the reload continues, and the backend wakes the waits that it affects.
+        // If this times out, the reload carries on and the backend wakes the affected waiters.
         let _ = timeout(self.request_timeout, reload).await;
 
         for wait in waits {
@@ -284,7 +287,7 @@ impl Reconciler {
     }
 }
 
-/// Returns at least those entries of `attempts` that exist.
+/// Returns the existing entries for `attempts`, possibly along with others.
 async fn read_entries(
     queue: &dyn Queue,
     attempts: BTreeSet<AttemptId>,
@@ -301,7 +304,7 @@ async fn read_entries(
     Ok(entries.into_iter().map(|entry| (entry.attempt, entry)).collect())
 }
 
-/// Runs all steps, even if some fail. Returns an error that needs a reaction, if there is any.
+/// Runs all steps, even if some fail. Only returns an error if we need to act on it.
 async fn run_all(steps: Vec<impl Future<Output = Result<(), BackendError>>>) -> Result<(), BackendError> {
     let mut steps = stream::iter(steps).buffer_unordered(MAX_CONCURRENT_PATHS);
     let mut outcome = Ok(());

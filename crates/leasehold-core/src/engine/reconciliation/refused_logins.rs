@@ -1,8 +1,9 @@
-//! The patience of a living session with refused logins.
+//! How a live session tolerates authentication failures.
 //!
-//! The session's credentials were valid when it opened. A later refusal usually means a rotation in
-//! which the service and the file change at different times. So the refusal counts as transient for
-//! a TTL, and callers retry. After that it reaches the callers, so no wait lasts for ever.
+//! The credentials were valid when the session opened, so a later failure usually means that they
+//! are being rotated and have been updated in only one place so far: the service or the credential
+//! file. We treat the failure as transient for one TTL, during which callers retry. After that they
+//! get the error, so that nobody waits forever.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::time::Instant;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::util::sync::Mutex;
 
-/// Longer than the pause between two tries of a caller, even with a short TTL.
+/// Longer than the delay between a caller's retries, even with a short TTL.
 const MIN_GAP: Duration = Duration::from_secs(5);
 
 pub(super) struct RefusedLogins {
@@ -19,7 +20,7 @@ pub(super) struct RefusedLogins {
     series: Mutex<Option<Series>>,
 }
 
-/// The times of the first and the last refusal of a series. A long gap ends a series.
+/// When the first and last failures in a series occurred. A long gap starts a new series.
 struct Series {
     first: Instant,
     last: Instant,
@@ -30,7 +31,7 @@ impl RefusedLogins {
         Self { ttl, series: Mutex::default() }
     }
 
-    /// Makes a refused login `Unavailable` during the first TTL of its series.
+    /// Turns an authentication failure into `Unavailable` during the first TTL of its series.
     pub(super) fn tolerate<T>(&self, result: Result<T, BackendError>) -> Result<T, BackendError> {
         let Err(error) = result else { return result };
         if !matches!(error.kind(), BackendErrorKind::Unauthenticated | BackendErrorKind::Untrusted) {

@@ -1,4 +1,4 @@
-//! The times of a session's rounds.
+//! Decides when a session's reconciliation rounds run.
 
 use std::mem;
 use std::time::Duration;

@@ -1,12 +1,14 @@
-//! The session that the engine and the recipes use: the backend's session, with reconciled waits.
+//! A wrapper that adds reconciliation to the backend's session, for use by the engine and the
+//! recipes.
 //!
 //! # Implementation
 //!
-//! 1. Each wait is recorded in the [`Beliefs`], and ends when the backend or a round reports a
-//!    change. No recipe can reach the backend's own session, so no wait is left out. Only the
-//!    values of an observer are left to the [observer](crate::client::queue_watcher).
-//! 2. A read of a cache can wait for a notification that never comes. So a slow read reloads the
-//!    cache, once.
+//! 1. Each waiter is recorded in the [`Beliefs`] and woken when the backend or a round reports a
+//!    change. Recipes can't reach the backend's own session, so no waiter is missed. The only
+//!    exception is observed values, which the [observer](crate::client::queue_watcher) checks
+//!    itself.
+//! 2. Reading from a cache can block on a notification that never comes, so a slow read reloads the
+//!    cache once.
 //! 3. Every error passes through [`RefusedLogins`].
 //! 4. Each request takes a slot of the [`Window`]. An acquisition takes the slot for its enqueue
 //!    itself, because it must not drop an enqueue that was sent.
@@ -46,7 +48,7 @@ pub(crate) struct ReconciledSession {
     beliefs: Arc<Beliefs>,
     logins: Arc<RefusedLogins>,
     window: Arc<Window>,
-    /// `true` if the callers take the slots for the session's own methods.
+    /// `true` if callers take a window slot themselves before calling the session's methods.
     is_admitted: bool,
     reload_delay: Duration,
 }
@@ -85,7 +87,7 @@ impl ReconciledSession {
     }
 }
 
-/// Waits for the backend's notification, or until a round ends the wait.
+/// Waits to be woken by the backend's notification or by a round.
 async fn notified_or_outdated<T: Default>(
     notified: impl Future<Output = Result<T, BackendError>>,
     beliefs: &Beliefs,
@@ -198,7 +200,7 @@ struct ReconciledQueue {
     window: Arc<Window>,
     path: Arc<KeyPath>,
     reload_delay: Duration,
-    /// The last result of `entry`. After a restore, its version can name another value.
+    /// The last result of `entry`. After a restore, its version may refer to another value.
     last_read: Mutex<Option<Box<Entry>>>,
 }
 

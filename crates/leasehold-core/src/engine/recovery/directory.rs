@@ -2,18 +2,19 @@
 //!
 //! # Implementation
 //!
-//! 1. A coordinator creates `<id>.lock`, locks the file, and then writes a single line: the id, the
-//!    boot, the device, the inode, the kind of proof, and the TTL. So a file with a valid line was
-//!    locked, and a copy or a file from another machine does not match its line.
-//! 2. The descriptor is closed only when the coordinator has no entries and will create none. Work
-//!    can outlive a coordinator, so a drop leaves the descriptor open until the process exits.
-//! 3. A matching file with a free lock thus proves that no entry with its id has an owner. A
-//!    supervisor's file also needs the [`JobRecord`].
-//! 4. Only this user can write the directory, which is checked on its descriptor. So no other user
-//!    can forge a file, or exchange the directory.
-//! 5. The first scan that finds a free lock renames the file to `<id>.dead`, and sets its time.
-//!    Further processes may need the file, so it is deleted only when its session must have
-//!    expired. A file that is deleted too early only costs a TTL.
+//! 1. A coordinator creates `<id>.lock`, locks it, and then writes a single line containing the id,
+//!    boot id, device, inode, kind of proof and TTL. Any file with a valid line must therefore have
+//!    been locked, and a copy or a file from another machine won't match its line.
+//! 2. The descriptor is only closed when the coordinator has no entries and won't create any. Work
+//!    can outlive a coordinator, so merely dropping it leaves the descriptor open until the process
+//!    exits.
+//! 3. A matching file that is unlocked thus proves that no entry with its id has an owner. For a
+//!    supervisor's file, the [`JobRecord`] is also required.
+//! 4. We use the directory's descriptor to check that only this user can write to it, so other
+//!    users can't forge a file or swap out the directory.
+//! 5. The first scan that finds a file unlocked renames it to `<id>.dead` and updates its
+//!    timestamp. Other processes may still need the file, so it is only deleted once its session
+//!    must have expired. Deleting it too early only means waiting for the TTL.
 
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File};
@@ -34,15 +35,16 @@ use crate::util::sync::Mutex;
 
 const FORMAT: &str = "leasehold-recovery-1";
 
-/// The kinds of proof: the exit of the process, or also the [`JobRecord`].
+/// The kinds of proof of death: either the process exiting is enough, or a [`JobRecord`] is needed
+/// too.
 const PROCESS: &str = "process";
 const JOB: &str = "job";
 
 /// The second line of a supervisor's file.
 const JOB_ENDED: &str = "ended\n";
 
-/// The time for which a file is kept beyond two TTLs. Also the time that a new file has for its
-/// line.
+/// Extra time to keep a file beyond two TTLs. This is also how long the creator of a new file has
+/// to write its line.
 const SLACK: Duration = Duration::from_secs(60);
 
 /// The number of hexadecimal digits in an id.
@@ -54,18 +56,18 @@ const MAX_FILE_BYTES: u64 = 512;
 /// The permission bits that let the group or any user write.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
-/// A watchdog's handle for recording that no process of a supervised job is left.
+/// A handle that the watchdog uses to record that all of a supervised job's processes have exited.
 ///
-/// For the `leasehold` command. Its job can outlive it, so its own death proves nothing.
+/// The CLI needs this because a job can keep running after the CLI itself has died.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct JobRecord(File);
 
 impl JobRecord {
-    /// Opens the [lock file](crate::Held::recovery_file) of the supervisor.
+    /// Opens the supervisor's [lock file](crate::Held::recovery_file).
     ///
     /// # Errors
-    /// The error of the system.
+    /// Returns the underlying I/O error.
     pub fn open(path: &Path) -> io::Result<Self> {
         file_lock::open_at(CWD, path, (OFlags::WRONLY | OFlags::APPEND).bits()).map(Self)
     }
@@ -73,7 +75,7 @@ impl JobRecord {
     /// Records the end of the job.
     ///
     /// # Errors
-    /// The error of the system.
+    /// Returns the underlying I/O error.
     pub fn record_end(mut self) -> io::Result<()> {
         self.0.write_all(JOB_ENDED.as_bytes())
     }
@@ -81,7 +83,7 @@ impl JobRecord {
 
 /// The content of a lock file with a valid line.
 struct LockFileContent {
-    /// `true` if a free lock proves the death of the file's coordinator.
+    /// `true` if finding the file unlocked proves that its coordinator is dead.
     is_proof: bool,
     ttl: Duration,
 }
@@ -189,7 +191,8 @@ impl Directory {
         Ok(removed?)
     }
 
-    /// Returns the ids with a proof of death, and deletes old files. An error proves nothing.
+    /// Returns the ids of processes that are proven dead, deleting old files along the way. An
+    /// error never counts as proof.
     pub(super) fn scan(&self) -> BTreeSet<Arc<str>> {
         let files = Dir::read_from(&self.descriptor).into_iter().flatten().map_while(Result::ok);
         let names: Vec<_> = files.map(|file| file.file_name().to_string_lossy().into_owned()).collect();
@@ -203,7 +206,7 @@ impl Directory {
         dead
     }
 
-    /// Returns the id of the file `name`, if the file proves a death.
+    /// Returns the id for the file called `name` if that file proves that its owner is dead.
     fn examine<'a>(&self, name: &'a str) -> Option<&'a str> {
         let (id, state @ ("lock" | "dead")) = name.split_once('.')? else { return None };
         if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -222,7 +225,7 @@ impl Directory {
         let identity = self.identity(id, &file).ok()?;
         let content = LockFileContent::parse(&text, &identity);
 
-        // A probe could make the creator of a new file fail to lock it.
+        // Probing a new file could prevent its creator from locking it.
         if content.is_none() && age < SLACK {
             return None;
         }
@@ -246,14 +249,14 @@ impl Directory {
         if content?.is_proof { Some(id) } else { None }
     }
 
-    /// Sets the time of the file `name`, and then renames the file.
+    /// Updates the file's timestamp and then renames it.
     fn mark_dead(&self, file: &File, name: &str, id: &str) -> io::Result<()> {
         file.set_modified(SystemTime::now())?;
         renameat(&self.descriptor, name, &self.descriptor, format!("{id}.dead"))?;
         Ok(())
     }
 
-    /// Returns the start of the line that belongs into `file`.
+    /// Returns the prefix that the line in `file` must start with.
     fn identity(&self, id: &str, file: &File) -> io::Result<String> {
         let metadata = file.metadata()?;
         Ok(format!("{FORMAT} {id} {} {} {}", self.boot, metadata.dev(), FileId::of(&metadata)))
@@ -264,7 +267,7 @@ impl Directory {
     }
 }
 
-/// Returns a word that differs for each boot of each machine.
+/// Returns a string that is unique to this boot of this machine.
 fn boot_id() -> Option<String> {
     let text = if cfg!(any(target_os = "linux", target_os = "android")) {
         std::fs::read("/proc/sys/kernel/random/boot_id").ok()?

@@ -18,7 +18,8 @@ fn try_open(path: &Path, needs_record: bool) -> Result<Directory, BackendError> 
     Directory::open(path, needs_record, &options)
 }
 
-/// Returns a temporary folder, a recovery directory inside, and a user of this directory.
+/// Returns a temporary directory, the path of a recovery directory inside it, and an open handle to
+/// the latter.
 fn observer() -> (tempfile::TempDir, PathBuf, Directory) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("new/recovery");
@@ -26,7 +27,7 @@ fn observer() -> (tempfile::TempDir, PathBuf, Directory) {
     (folder, path, directory)
 }
 
-/// Releases the file lock, as the kernel does at the exit of a process.
+/// Releases the file lock, as the kernel does when a process exits.
 fn kill(directory: Directory) -> (Arc<str>, PathBuf) {
     directory.own_lock.lock().as_ref().unwrap().unlock().unwrap();
     (directory.own_id().unwrap(), directory.own_file().unwrap())

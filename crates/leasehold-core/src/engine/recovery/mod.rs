@@ -1,20 +1,26 @@
-//! The removal of the entries of dead processes, before their sessions expire.
+//! Removes dead processes' entries before their sessions expire.
 //!
 //! # Implementation
 //!
-//! 1. A coordinator with a recovery directory has a lock file there, and writes the file's random
-//!    id into its entries. [`directory`] has the argument that an id in [`Deaths`] is dead.
-//! 2. Only the engine writes the id, and encodes all text of the application. An entry with a
-//!    minimum hold gets no id. A value in another client's layout is never decoded.
-//! 3. So an entry with a dead id has no owner, and never will. A removal names the entry's attempt,
-//!    so a late or repeated request affects no other entry. No hold is resumed.
-//! 4. The directory is scanned at the start. Later, a single task scans while an acquisition waits
-//!    or after it has met other contenders: often at first, because a killed predecessor may still
-//!    be exiting, and then every second. A scan sends no request.
-//! 5. An acquisition that meets other contenders [removes](Recovery::remove_dead) the dead entries
-//!    of its queue, once after each new death. Without a recent death, it sends nothing.
-//! 6. A removal is a task of its own, and ends with the session or at a shutdown. So the future of
-//!    an acquisition has no request, and may be suspended or dropped at any time.
+//! 1. A coordinator with a recovery directory keeps a lock file there and writes the file's random
+//!    id into its entries. [`directory`] explains why every id in [`Deaths`] belongs to a dead
+//!    process.
+//! 2. Only the engine writes the id, and it escapes all text that comes from the application.
+//!    Entries with a minimum hold don't get an id, and values in another client's layout are never
+//!    decoded.
+//! 3. It follows that an entry with a dead id has no owner and never will. A removal specifies the
+//!    entry's attempt, so a late or duplicate request can't affect any other entry. Holds are never
+//!    resumed.
+//! 4. The directory is scanned at startup. After that, a single task scans it while an acquisition
+//!    is waiting or after one has encountered other contenders. It does so frequently at first,
+//!    because a killed predecessor may still be exiting, and then once a second. Scanning doesn't
+//!    send any requests.
+//! 5. An acquisition that encounters other contenders [removes](Recovery::remove_dead) the dead
+//!    entries from its queue, once for each new death. If no process has died recently, it sends
+//!    nothing.
+//! 6. Each removal runs in its own task, which exits if the session ends or the coordinator shuts
+//!    down. The acquisition's future thus has no request in flight and can be suspended or dropped
+//!    at any time.
 
 #[cfg_attr(not(unix), path = "no_directory.rs")]
 mod directory;
@@ -53,7 +59,7 @@ const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecoveryOptions {
     pub(crate) directory: Option<PathBuf>,
-    /// `true` if the death of the process counts only together with a [`JobRecord`].
+    /// `true` if the process is only considered dead once there is also a [`JobRecord`].
     pub(crate) needs_job_record: bool,
 }
 
@@ -61,13 +67,13 @@ pub(crate) struct RecoveryOptions {
 #[derive(Default)]
 struct Deaths {
     ids: BTreeSet<Arc<str>>,
-    /// The queues with a running or finished removal.
+    /// The queues whose dead entries are being removed or already have been.
     handled: Mutex<HashSet<KeyPath>>,
 }
 
 impl Deaths {
-    /// Returns `true` if a scan that has found `ids` must replace these deaths. The expiry of a
-    /// single id is no reason for further removals.
+    /// Returns `true` if a scan that found `ids` must replace these deaths. A single id expiring
+    /// doesn't justify more removals.
     fn is_outdated_by(&self, ids: &BTreeSet<Arc<str>>) -> bool {
         !ids.is_subset(&self.ids) || ids.is_empty() != self.ids.is_empty()
     }
@@ -110,10 +116,11 @@ impl Recovery {
         Some(Finding::new(Severity::Warning, what, "free some space and restart"))
     }
 
-    /// Deletes the lock file. For a coordinator without entries, which will create none.
+    /// Deletes the lock file. Only call this if the coordinator has no entries and won't create
+    /// any.
     pub(crate) async fn close(&self) {
         let directory = self.directory.clone();
-        // A file that remains is removed by a later process.
+        // If the file is left behind, a later process will remove it.
         let _ = off_thread(move || directory.remove_own_file()).await;
     }
 
@@ -138,7 +145,7 @@ impl Recovery {
         }
     }
 
-    /// Removes the dead entries from the queue of `own` after each death, until dropped.
+    /// Removes dead entries from `own`'s queue whenever a process dies. Runs until dropped.
     pub(crate) async fn keep_removing(
         &self,
         engine: &Engine,
@@ -153,8 +160,8 @@ impl Recovery {
         }
     }
 
-    /// Starts the removal of the dead entries from the queue of `own`, if one is due. The task
-    /// returns `true` if it has found a dead entry, and the entry is gone.
+    /// Spawns a task to remove dead entries from `own`'s queue, if necessary. The task returns
+    /// `true` if it found a dead entry and that entry is now gone.
     pub(crate) fn remove_dead(
         &self,
         engine: &Engine,
@@ -195,7 +202,8 @@ impl Recovery {
     }
 }
 
-/// Calls [`remove_entries`] until it succeeds. Reports a permanent error, and returns `false`.
+/// Calls [`remove_entries`] until it succeeds. If it fails permanently, reports the error and
+/// returns `false`.
 async fn remove_with_retry(
     queue: &dyn Queue,
     ids: &BTreeSet<Arc<str>>,

@@ -1,4 +1,4 @@
-//! The refusal of a recovery directory outside of Unix.
+//! A stub that rejects recovery directories on platforms other than Unix.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::contract::backend::SessionOptions;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
 
-/// A type without values, because only Unix has recovery directories.
+/// An uninhabited type, because recovery directories are only supported on Unix.
 #[derive(Debug)]
 pub enum JobRecord {}
 

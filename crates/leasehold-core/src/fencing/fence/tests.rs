@@ -104,7 +104,7 @@ fn every_history_of_five_accesses_with_four_tokens_matches_the_model() {
     assert!(rejected > 10_000, "{rejected} of the {} accesses", 8_usize.pow(5) * 5);
 }
 
-/// The result of four holders accessing a number. The holders are granted in index order.
+/// The result of four holders accessing a number. They are granted the lock in index order.
 #[derive(Default)]
 struct Outcome {
     lost_updates: usize,

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use crate::engine::held::HoldLimits;
 
-/// Settings for sharing a lock among the tasks of a process. See
+/// Settings for sharing a lock among the tasks in a process, used by
 /// [`Mutex::cohort`](crate::Mutex::cohort).
 ///
-/// The defaults of [`CohortConfig::new`] are 100 turns within 100 ms, and no lingering.
+/// A *turn* is one task's use of the lock, from acquisition to release. By default
+/// ([`CohortConfig::new`]), a process stops starting new turns after 100 turns or 100 ms, whichever
+/// comes first, and then releases the lock. It also releases the lock as soon as no task holds or
+/// wants it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "pass the settings to `Mutex::cohort`"]
 pub struct CohortConfig {
@@ -22,20 +25,20 @@ impl CohortConfig {
         Self { max_turns: 100, max_time: Duration::from_millis(100), linger: Duration::ZERO }
     }
 
-    /// Sets the maximum number of consecutive turns. The process then releases the lock and rejoins
-    /// the end of the queue.
+    /// Sets how many turns the process may take in a row before it releases the lock and goes to
+    /// the back of the queue.
     ///
-    /// With 1, the lock is never passed between tasks. With zero, every acquisition fails with
-    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
+    /// If `turns` is 1, the lock is never passed directly between tasks. If it is zero, every
+    /// acquisition fails with [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     pub const fn max_turns(mut self, turns: u32) -> Self {
         self.max_turns = turns;
         self
     }
 
-    /// Sets the time after which no new turn begins.
+    /// Sets how long the process may keep starting new turns before it has to release the lock.
     ///
-    /// A running turn is not interrupted, so outside contenders wait for this time plus one turn.
-    /// With zero, every acquisition fails with
+    /// A turn in progress is not interrupted, so contenders outside the cohort may have to wait
+    /// this long plus the length of one turn. If `time` is zero, every acquisition fails with
     /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     pub const fn max_time(mut self, time: Duration) -> Self {
         self.max_time = time;
@@ -44,12 +47,14 @@ impl CohortConfig {
 
     /// Sets how long the process keeps the lock while no task holds or wants it.
     ///
-    /// The process watches the queue meanwhile. It releases the lock as soon as an outside
-    /// contender enqueues or [asks for a release](crate::admin::Admin::ask_to_release).
+    /// During this time, the process watches the queue and releases the lock as soon as someone
+    /// outside the cohort starts waiting or [asks for it to be
+    /// released](crate::admin::Admin::ask_to_release).
     ///
-    /// After lingering for half of the remaining [`max_time`](CohortConfig::max_time), the process
-    /// checks the service for contenders once, which costs a write. Without a reply before
-    /// `max_time` ends, the lock is released.
+    /// If the lock becomes idle and stays that way for half of the remaining
+    /// [`max_time`](CohortConfig::max_time), the process checks once with the service to see
+    /// whether anyone else is waiting. This check costs one write. If there is no reply before
+    /// `max_time` runs out, the process releases the lock.
     pub const fn linger(mut self, time: Duration) -> Self {
         self.linger = time;
         self

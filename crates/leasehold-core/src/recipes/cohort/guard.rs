@@ -1,4 +1,4 @@
-//! The guard of a turn on a cohort's entry.
+//! The guard for one turn on a cohort's entry.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::error::Error;
 
-/// A held [`CohortMutex`](crate::cohort::CohortMutex). The guard is owned and can move between
-/// tasks.
+/// An owned guard for a locked [`CohortMutex`](crate::cohort::CohortMutex).
 ///
-/// Dropping the guard passes the lock to the cohort's next task or back to the service. The drop
-/// does not wait, ignores errors and needs no runtime. [`CohortMutexGuard::release`] also waits for
-/// confirmation if the lock goes back to the service. The guard dereferences to [`Held`].
+/// The guard dereferences to [`Held`] and can be moved between tasks. Dropping it passes the lock
+/// to the next task in the cohort or returns it to the service. This does not block and works even
+/// outside a runtime, but it ignores any errors. To wait for confirmation when the lock goes back
+/// to the service, call [`CohortMutexGuard::release`].
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct CohortMutexGuard {
     pub(super) inner: Turn,
@@ -57,7 +57,8 @@ impl Turn {
         }
     }
 
-    /// Ends the hold, which must happen before the next turn. An unnoticed loss stays a loss.
+    /// Ends the hold, which must happen before the next turn. If the lock was lost without anyone
+    /// noticing, it still counts as lost.
     fn end(&self) -> LossReason {
         let state = self.held.state();
         match state.end_reason() {

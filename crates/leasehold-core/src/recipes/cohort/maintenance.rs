@@ -4,8 +4,9 @@
 //!
 //! See [`crate::recipes::cohort`].
 //!
-//! 1. The task runs on the driver, from the first waiter until no entry and no waiter is left.
-//! 2. The end of the entry's hold wakes the task, and so does `wake_maintenance`.
+//! 1. The task runs on the driver from when the first waiter arrives until there is neither an
+//!    entry nor a waiter left.
+//! 2. It wakes up when the entry's hold ends or `wake_maintenance` is notified.
 //! 3. A wake-up carries no information: the task always reads the state again.
 
 use std::pin::pin;
@@ -35,7 +36,7 @@ struct CohortMaintenance {
 
 impl CohortMaintenance {
     async fn run(mut self) {
-        // `true` once the waiters were notified of the shutdown.
+        // `true` once the waiters have been notified of the shutdown.
         let mut shutdown_handled = false;
         while let Some(shared) = self.shared.upgrade() {
             let action = shared.state.lock().next_maintenance_action();
@@ -47,14 +48,14 @@ impl CohortMaintenance {
                         let _ = turn.is_held();
                     }
 
-                    // Wait, so the next try does not find this entry. An unconfirmed release
-                    // continues in the background.
+                    // Wait, so that the next `try_lock` does not run into this entry. An
+                    // unconfirmed release continues in the background.
                     let _ = entry.release().await;
                 }
                 MaintenanceAction::Hold { entry, idle } => {
                     let engine = shared.mutex.key().coordinator().engine().clone();
                     let wake_maintenance = shared.wake_maintenance.clone();
-                    // Dropping the last handle and guard must release the entry during the wait.
+                    // Dropping the last handle and guard must release the entry even while we wait.
                     drop(shared);
 
                     tokio::select! {

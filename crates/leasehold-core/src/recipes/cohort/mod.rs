@@ -1,49 +1,52 @@
-//! A mutex shared by the tasks of a process.
+//! A mutex shared by the tasks in a process.
 //!
 //! # Implementation
 //!
-//! A *cohort* is all tasks that lock through clones of the same handle, as in lock cohorting (Dice,
-//! Marathe and Shavit, 2012). A single entry represents the cohort at the service. A *tenure* lasts
-//! from the entry's grant to its end. Within a tenure, the tasks take *turns*.
+//! A *cohort* consists of all tasks that lock through clones of the same handle, as in lock
+//! cohorting (Dice, Marathe and Shavit, 2012). The service sees a single entry for the whole
+//! cohort. A *tenure* lasts from when that entry is granted until its hold ends, and within a
+//! tenure the tasks take *turns*.
 //!
 //! 1. **Ownership.** Handles, guards and (weakly) the maintenance task share
-//!    [`shared::CohortShared`]. Its [`state`] owns the entry's guard and the waiters' channels. The
-//!    entry is released when taken out of the state and dropped, at the latest with the last handle
-//!    and guard. A cohort guard owns its turn. Each cohort has a [`maintenance`] task on the driver
-//!    while an entry or a waiter exists. This task acquires and watches the entries.
-//! 2. **Wake-ups.** An ending turn passes the entry to the first waiter and wakes it. A caller
-//!    takes an idle entry directly. The maintenance task wakes only when the entry is lost,
-//!    released or idle: through the end of the entry's hold, or through `wake_maintenance`. While
-//!    watching the queue, the task notices new turns only at its next deadline.
+//!    [`shared::CohortShared`], whose [`state`] owns the entry's guard and the waiters' channels.
+//!    The entry is released when it is taken out of the state and dropped, at the latest when the
+//!    last handle and guard are gone. A cohort guard owns its turn. As long as a cohort has an
+//!    entry or a waiter, it has a [`maintenance`] task on the driver, which acquires and watches
+//!    the entries.
+//! 2. **Wake-ups.** When a turn ends, it passes the entry to the first waiter and wakes it. If the
+//!    entry is idle, a caller takes it directly. The maintenance task is woken only when the entry
+//!    is lost, released or idle, either by the entry's hold ending or by `wake_maintenance`. While
+//!    it is watching the queue, it does not notice new turns until its next deadline.
 //! 3. **Exclusion.** The entry excludes outside contenders, as in any mutex. Within the cohort, a
 //!    turn begins only under the state's lock, after the previous turn and its [`Held`] have ended.
-//! 4. **Tokens.** A turn's token is the entry's token with the turn number as sub-order. Tokens
-//!    rise by turn number within a tenure, and by the service's order between tenures. A tenure
-//!    ends before the turn number could wrap.
-//! 5. **Loss.** A turn ends automatically with the entry's hold ([`crate::engine::held`]): on
-//!    session loss, entry removal, maximum hold or shutdown. The hold and its local deadline are
-//!    checked before each turn. A waiter that receives a lost turn drops the turn and keeps its
-//!    position. The maintenance task clears a lost tenure without waiting for its last guard, and
-//!    acquires a new entry for the waiters.
-//! 6. **Guarded writes.** The service checks the entry, not the turn. So if a write's outcome is
-//!    unknown, the entry is released instead of passed on. This is safe immediately, because a late
-//!    write finds no entry. Waiting for the write would need a timeout, since the application may
-//!    never poll it again.
-//! 7. **Fairness.** Outside contenders wait for at most `max_turns` turns, all begun within
-//!    `max_time`. Both limits count from the grant or from a confirmed absence of contenders
-//!    ([`tenure`]). At a limit, the entry is released even if no contender is visible, because the
-//!    local view of the queue always lags. A release request ends the tenure after the current
-//!    turn.
-//! 8. **Lingering.** While the entry is idle, the queue is watched ([`queue_watch`]), and any
-//!    contender causes a release. During a long idle period, the task checks the service for
-//!    contenders. If there are none, both limits restart.
-//! 9. **Cancellation.** A waiter owns its position and a channel receiver. Dropping the waiter
-//!    removes only its own position. A turn in transit returns to the sender or is dropped with the
-//!    channel; both pass the entry on. The last waiter to leave wakes the maintenance task, which
-//!    drops the acquisition. The acquisition then withdraws its entry. A release takes effect at
-//!    its first poll, and only awaits the confirmation.
-//! 10. **Runtime shutdown.** The maintenance task is dropped only with its runtime. The drop
-//!     notifies the waiters, and the entry notifies the holder.
+//! 4. **Tokens.** A turn's token is the entry's token with the turn number as its sub-order. Tokens
+//!    increase with the turn number within a tenure, and with the service's order from one tenure
+//!    to the next. A tenure ends before the turn number can wrap around.
+//! 5. **Loss.** A turn ends automatically when the entry's hold does ([`crate::engine::held`]),
+//!    whether because of a lost session, a removed entry, the maximum hold time or a shutdown. The
+//!    hold and its local deadline are checked before each turn. A waiter that receives a turn that
+//!    is already lost drops it and keeps its position. The maintenance task clears a lost tenure
+//!    without waiting for its last guard, then acquires a new entry for the waiters.
+//! 6. **Guarded writes.** The service checks the entry rather than the turn, so if a write's
+//!    outcome is unknown, we release the entry instead of passing it on. It is safe to release it
+//!    immediately, because a late write will find that the entry is gone. Waiting for the write
+//!    would require a timeout, since the application might never poll it again.
+//! 7. **Fairness.** Outside contenders wait for at most `max_turns` turns, all of which start
+//!    within `max_time`. Both limits are measured from the grant, or from when the service
+//!    confirmed that there were no contenders ([`tenure`]). When a limit is reached, the entry is
+//!    released even if no contender is visible, because the local view of the queue always lags
+//!    behind. A release request ends the tenure after the current turn.
+//! 8. **Lingering.** While the entry is idle, the maintenance task watches the queue
+//!    ([`queue_watch`]) and releases the entry if a contender appears. During a long idle period,
+//!    it also asks the service whether there are any contenders, and resets both limits if there
+//!    are none.
+//! 9. **Cancellation.** A waiter owns its position and a channel receiver, and dropping it removes
+//!    only that position. A turn in transit is either returned to the sender or dropped with the
+//!    channel, and the entry is passed on in both cases. The last waiter to leave wakes the
+//!    maintenance task, which drops the acquisition and thereby withdraws its entry. A release
+//!    takes effect when it is first polled, after which it only waits for confirmation.
+//! 10. **Runtime shutdown.** The maintenance task is dropped only if its runtime shuts down. Its
+//!     destructor then notifies the waiters, and the entry notifies the holder.
 
 mod config;
 mod guard;
@@ -68,13 +71,16 @@ use crate::util::acquire_timeout::AcquireTimeout;
 pub use self::config::CohortConfig;
 pub use self::guard::CohortMutexGuard;
 
-/// A [`Mutex`] that the tasks of a process pass among themselves without requests to the service.
+/// A [`Mutex`] that the tasks in a process pass among themselves without contacting the service.
 ///
-/// All tasks locking through clones of the same handle form a *cohort*. They take turns, in FIFO
-/// order, on a single entry at the service. At a [turn or time limit](CohortConfig), the process
-/// releases the entry and rejoins the end of the queue. An unlocked entry can
-/// [linger](CohortConfig::linger), so the cohort's next task needs no request. Spans, events and
-/// metrics report the entries, not the turns.
+/// Use this type when many tasks in the same process each hold a lock for less than the round-trip
+/// time to the service. Handing the lock to the next task takes about a microsecond.
+///
+/// All tasks that lock through clones of the same handle form a *cohort*. They share a single entry
+/// in the lock's queue and take turns holding the lock, in FIFO order. When the process reaches its
+/// [turn limit or time limit](CohortConfig), it releases the entry and goes to the back of the
+/// queue. You can also have the process [keep the lock for a while](CohortConfig::linger) when no
+/// task wants it, so that the next task gets the lock without sending a request.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -102,34 +108,37 @@ pub use self::guard::CohortMutexGuard;
 ///
 /// # Guarantees and limits
 ///
-/// The guarantees of a [`Mutex`] apply inside and outside the cohort. There is a single holder at a
-/// time, each [`Held`] ends with its guard, and fencing tokens always rise. Tokens of the same
-/// entry differ only in their [sub-order](crate::FencingToken::sub_order), which
-/// [`as_i64`](crate::FencingToken::as_i64) cannot represent. The resource must store the whole
-/// token.
+/// The guarantees of a [`Mutex`] apply both inside and outside the cohort: there is one holder at a
+/// time, each [`Held`] stops being valid when its guard is released, and fencing tokens always
+/// increase. However, tasks that pass the lock directly to each other get tokens that differ only
+/// in one component, the [sub-order](crate::FencingToken::sub_order). Since
+/// [`as_i64`](crate::FencingToken::as_i64) cannot represent the sub-order, the resource must store
+/// the whole token.
 ///
-/// The order is FIFO within the cohort and among the service's entries, but not among the tasks of
-/// all processes. Outside contenders wait longer than behind a [`Mutex`], up to the limits in
-/// [`CohortConfig`]. An outside [`try_lock`](Mutex::try_lock) finds a lingering lock busy. It does
-/// not wait, and so does not end the lingering.
+/// Tasks within a cohort are served in FIFO order, and so are the entries in the service's queue,
+/// but a task can overtake one that has waited longer in another process. Contenders outside the
+/// cohort wait longer than they would with a plain [`Mutex`], up to the limits in [`CohortConfig`].
+/// If they call [`try_lock`](Mutex::try_lock) while the cohort is keeping an idle lock, they get
+/// `Busy`. Because that call does not wait in the queue, it does not prompt the cohort to release
+/// the lock.
 ///
-/// Use a cohort if many tasks of a process each hold the lock for less than a round trip. A turn
-/// costs about a microsecond.
+/// Spans, events and metrics record when the cohort as a whole acquires and releases the lock. They
+/// don't record each task's turn.
 ///
 /// # Losing the lock
 ///
-/// The holder is notified, as with a [`Mutex`]. Waiters keep their positions and wait for a new
-/// entry.
+/// If the lock is lost, the holder is notified just as it is with a [`Mutex`]. Waiting tasks keep
+/// their positions while the cohort queues for the lock again.
 #[derive(Clone)]
 pub struct CohortMutex {
     shared: Arc<CohortShared>,
 }
 
 impl Mutex {
-    /// Returns a [`CohortMutex`], which passes this lock among the tasks of a process without
-    /// requests to the service.
+    /// Returns a [`CohortMutex`], which passes this lock among the tasks in a process without
+    /// contacting the service.
     ///
-    /// Each call creates a separate cohort. Clone the result to share the cohort.
+    /// Each call creates a separate cohort. To share one between tasks, clone the returned handle.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -139,7 +148,7 @@ impl Mutex {
     /// let config = CohortConfig::new().linger(Duration::from_secs(1));
     /// let hot = coordinator.mutex("hot").cohort(config);
     /// hot.lock().await?.release().await?;
-    /// hot.lock().await?; // no request, unless another contender has enqueued
+    /// hot.lock().await?; // no request is needed unless someone else has joined the queue
     /// # Ok(()) }
     /// ```
     pub fn cohort(&self, cohort: CohortConfig) -> CohortMutex {
@@ -152,31 +161,33 @@ impl CohortMutex {
         Self { shared: Arc::new(CohortShared::new(mutex, cohort)) }
     }
 
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.shared.mutex.name()
     }
 
     /// Returns the underlying mutex.
     ///
-    /// A task that locks this
-    /// mutex directly is outside the cohort.
+    /// A task that locks this mutex directly is not part of the cohort.
     ///
-    /// Its [maximum hold](Mutex::max_hold) covers all turns of an entry together, and must exceed
-    /// [`max_time`](CohortConfig::max_time). A minimum hold is rejected.
+    /// The mutex's [maximum hold time](Mutex::max_hold) applies to the combined length of all the
+    /// turns that the cohort takes before releasing the lock. That maximum must be longer than
+    /// [`max_time`](CohortConfig::max_time). Setting a minimum hold time is an error.
     pub fn mutex(&self) -> &Mutex {
         &self.shared.mutex
     }
 
-    /// Acquires the lock, runs `work` while the lock is held, and releases. See [`Mutex::with`].
+    /// Acquires the lock, runs `work` while holding it, and then releases it.
+    ///
+    /// See [`Mutex::with`] for details.
     ///
     /// # Errors
-    /// Same as [`CohortMutex::lock`], and [`Lost`](crate::ErrorKind::Lost) if the lock was lost
-    /// during `work` or before the release.
+    /// Returns the same errors as [`CohortMutex::lock`], plus [`Lost`](crate::ErrorKind::Lost) if
+    /// the lock was lost while `work` was running or before it could be released.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and releases the lock or stops waiting as in
-    /// [`CohortMutex::lock`].
+    /// Dropping the future drops `work` and either releases the lock or stops waiting, as described
+    /// for [`CohortMutex::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -185,26 +196,28 @@ impl CohortMutex {
         self.lock().await?.with(work).await
     }
 
-    /// Acquires the lock, waiting without a timeout.
+    /// Acquires the lock, waiting as long as necessary.
     ///
     /// # Errors
-    /// Same as [`Mutex::lock`], and [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the
-    /// [`CohortConfig`] is invalid or conflicts with the mutex's hold limits.
+    /// Returns the same errors as [`Mutex::lock`], plus
+    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument) if the [`CohortConfig`] is invalid or
+    /// conflicts with the mutex's hold limits.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up only the caller's position. Dropping the last waiter also
-    /// withdraws the cohort's waiting entry, as in [`Mutex::lock`].
+    /// If you drop the future, you lose your place in line, but other tasks keep theirs. If you
+    /// were the last waiter, the cohort's waiting entry is withdrawn too, as described for
+    /// [`Mutex::lock`].
     pub async fn lock(&self) -> Result<CohortMutexGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if there is no holder or waiter, inside or outside the cohort.
+    /// Acquires the lock if nobody inside or outside the cohort is holding it or waiting for it.
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if there is a holder or waiter.
+    /// - [`Busy`](crate::ErrorKind::Busy) if someone is holding the lock or waiting for it.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a request was needed and got no reply
     ///   within the request timeout.
-    /// - The errors of [`CohortMutex::lock`].
+    /// - Any error from [`CohortMutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`CohortMutex::lock`].
@@ -212,14 +225,15 @@ impl CohortMutex {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the lock, waiting at most `timeout` in total. A zero timeout acts like
-    /// [`CohortMutex::try_lock`].
+    /// Acquires the lock, waiting at most `timeout` in total.
+    ///
+    /// If `timeout` is zero, this behaves like [`CohortMutex::try_lock`].
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy.
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a request was needed and got no reply
     ///   within `timeout`.
-    /// - The errors of [`CohortMutex::lock`].
+    /// - Any error from [`CohortMutex::lock`].
     ///
     /// # Cancel safety
     /// Same as [`CohortMutex::lock`].

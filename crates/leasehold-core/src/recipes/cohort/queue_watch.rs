@@ -1,13 +1,14 @@
-//! Detection of outside contenders while a cohort's entry is idle.
+//! Detects outside contenders while a cohort's entry is idle.
 //!
 //! # Implementation
 //!
-//! 1. *Watching* the queue costs the service an event per change. Events arrive with a delay.
-//! 2. *Confirming* rewrites the entry unchanged and then reads the queue. A read is at least as
-//!    fresh as the session's own writes (contract, `Queue` 3). So the read shows every contender
-//!    from before the write.
-//! 3. After a cancellation, the write may still arrive. It changes only the entry's version, which
-//!    makes the holder read the entry again.
+//! 1. *Watching* the queue costs the service one event per change, and these events arrive with a
+//!    delay.
+//! 2. *Confirming* rewrites the entry unchanged and then reads the queue. Because a read is at
+//!    least as fresh as the session's own writes (contract, `Queue` 3), it shows every contender
+//!    that arrived before the write.
+//! 3. The write may still arrive after being cancelled. It changes only the entry's version, which
+//!    causes the holder to reread the entry.
 
 use tokio::time::sleep;
 
@@ -20,8 +21,8 @@ use crate::engine::held::Held;
 use crate::engine::queue_entry::transient_backoff;
 use crate::util::environment::sleep_until_deadline;
 
-/// Waits until the contention is known. Returns `None` if the caller must check the state again.
-/// Never resolves without `idle`.
+/// Waits to find out whether the lock is contended. Returns `None` if the caller must check
+/// the state again. Never resolves if `idle` is `None`.
 pub(super) async fn watch_contention(
     engine: &Engine,
     entry: &Held,
@@ -85,7 +86,7 @@ async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, 
     }
 }
 
-/// The entries of a queue besides the cohort's.
+/// Whether the queue has any entries other than the cohort's.
 enum Company {
     Alone { revision: u64 },
     Contenders,

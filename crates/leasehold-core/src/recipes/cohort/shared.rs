@@ -112,7 +112,7 @@ impl CohortShared {
         let deadline = deadline_after(since, timeout)?;
 
         let driver = &self.mutex.key().coordinator().engine().driver;
-        // Even the creation of a `Sleep` needs a runtime.
+        // Even creating a `Sleep` requires a runtime.
         let timer = async move { sleep_until(deadline).await };
         Some(AbortOnDropHandle::new(driver.spawn(timer)))
     }
@@ -168,7 +168,7 @@ impl CohortShared {
         }
     }
 
-    /// Sends the waiters a result without a turn.
+    /// Replies to the waiters without giving them a turn.
     pub(super) fn notify_waiters(waiters: Vec<Waiter>, answer: impl Fn() -> TurnResult) {
         for waiter in waiters {
             // The waiter may have been dropped.
@@ -177,7 +177,7 @@ impl CohortShared {
     }
 }
 
-/// Waits until the timer expires. Never resolves without a timer.
+/// Waits until the timer expires, or forever if there is no timer.
 async fn wait_for_timer(timer: &mut Option<AbortOnDropHandle<()>>) {
     if let Some(running) = timer {
         let has_expired = running.await.is_ok();
@@ -210,6 +210,6 @@ impl Drop for WaiterGuard<'_> {
     }
 }
 
-/// The maintenance task's reference. Weak, so the task keeps neither the entry nor the coordinator
-/// alive after the last handle is dropped.
+/// The maintenance task's reference to the shared data. It is weak so that the task doesn't keep
+/// the entry or coordinator alive after the last handle is dropped.
 pub(super) type WeakShared = Weak<CohortShared>;

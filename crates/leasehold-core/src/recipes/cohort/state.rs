@@ -10,11 +10,13 @@
 //!      └──────────────────────────────────┴─────────┴─ linger over, contended, lost
 //! ```
 //!
-//! 1. All methods run under the lock in [`CohortShared`](super::shared::CohortShared), and never
-//!    wait or wake a task. They return a [`HandoffAction`] or [`MaintenanceAction`] to run after
-//!    unlocking. Likewise, they only detect an ended hold, and the caller sends the notifications.
-//! 2. If tasks are waiting although no turn is running, the tenure is about to end. A new caller
-//!    takes a turn directly unless the tenure allows no more turns, which is permanent.
+//! 1. All methods run under the lock in [`CohortShared`](super::shared::CohortShared), so they
+//!    never wait or wake a task. Instead, they return a [`HandoffAction`] or [`MaintenanceAction`]
+//!    for the caller to run after unlocking. Likewise, they only detect that a hold has ended and
+//!    leave it to the caller to send the notifications.
+//! 2. If tasks are waiting even though no turn is running, the tenure is about to end. This is
+//!    because a new caller takes a turn directly unless the tenure has stopped allowing turns, in
+//!    which case it never allows them again.
 //! 3. The guard of a lost turn can outlive its tenure. Turns and entries are compared by identity,
 //!    because a service that was restored from a backup issues the same tokens again.
 
@@ -35,7 +37,7 @@ pub(super) type TurnResult = Result<Option<Turn>, Error>;
 
 pub(super) struct Waiter {
     pub(super) reply: oneshot::Sender<TurnResult>,
-    /// `true` for `try_lock`, which waits for no contender.
+    /// `true` for `try_lock`, which does not wait for other contenders.
     pub(super) only_if_free: bool,
 }
 
@@ -84,7 +86,7 @@ pub(super) enum HandoffAction {
 pub(super) struct Idle {
     /// The time at which to check the state again.
     pub(super) until: Option<Instant>,
-    /// `true` if the service must confirm the absence of contenders.
+    /// `true` if the service must confirm that there are no contenders.
     pub(super) query_service: bool,
     /// The number of turns so far.
     pub(super) turns: u32,
@@ -93,7 +95,7 @@ pub(super) struct Idle {
 /// The result of checking for outside contenders.
 pub(super) enum Contention {
     Contended,
-    /// The service confirmed the absence of contenders after `turns` turns.
+    /// The service confirmed that there were no contenders after `turns` turns.
     Uncontended {
         turns: u32,
     },
@@ -103,11 +105,11 @@ pub(super) enum Contention {
 pub(super) enum MaintenanceAction {
     /// Acquire an entry for the waiters.
     Acquire { only_if_free: bool },
-    /// Wait for the end of this hold.
+    /// Wait for this hold to end.
     Hold { entry: Held, idle: Option<Idle> },
-    /// Release the entry, and notify the current turn, if any, of the loss.
+    /// Release the entry. If a turn is in progress, notify it that the lock was lost.
     Release(HeldGuard, Option<Held>),
-    /// No entry and no waiter is left.
+    /// There is neither an entry nor a waiter left.
     Exit,
 }
 
@@ -223,7 +225,7 @@ impl CohortState {
         }
     }
 
-    /// Records the result of checking the queue of `entry`.
+    /// Records the result of checking `entry`'s queue for contenders.
     pub(super) fn record_contention(&mut self, entry: &Held, contention: &Contention) {
         let Some(tenure) = &mut self.tenure else { return };
         if tenure.entry.held().is_same_hold(entry) {

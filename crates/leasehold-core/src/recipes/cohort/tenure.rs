@@ -2,14 +2,15 @@
 //!
 //! # Implementation
 //!
-//! Part of the [state](super::state), and used under its lock.
+//! A tenure is part of the [state](super::state) and is accessed under its lock.
 //!
-//! 1. An outside contender must wait for at most `max_turns` turns, all begun within `max_time`.
-//! 2. Both limits count from the grant, when all earlier contenders have had their turn. They
-//!    restart if a fresh read of the queue shows no contender, and no turn began since
-//!    ([`Tenure::uncontended`]).
-//! 3. Watch events are delayed, and any number of turns can happen during the delay. So a watch can
-//!    end a tenure but never extend it.
+//! 1. An outside contender must not have to wait for more than `max_turns` turns, all of which
+//!    start within `max_time`.
+//! 2. Both limits are measured from the grant, by which time all earlier contenders have had their
+//!    turn. They are reset if a fresh read of the queue shows no contenders and no turn has started
+//!    since ([`Tenure::uncontended`]).
+//! 3. A watch can end a tenure but never extend it, because watch events are delayed and any number
+//!    of turns can happen in the meantime.
 //! 4. Once [`Tenure::allows_next_turn`] is false for an idle tenure, it stays false. Turns and time
 //!    only grow, an ended hold stays ended, and a release request is never withdrawn.
 
@@ -24,17 +25,17 @@ pub(super) struct Tenure {
     pub(super) entry: HeldGuard,
     /// The hold of the current turn.
     pub(super) turn: Option<Held>,
-    /// The number of turns begun.
+    /// The number of turns started so far.
     pub(super) turns: u32,
-    /// The number of turns before the limits last restarted.
+    /// The number of turns taken before the limits were last reset.
     uncounted: u32,
-    /// The time from which no turn begins, or `None` for an unlimited time.
+    /// The deadline for starting new turns, or `None` if there is no limit.
     deadline: Option<Instant>,
-    /// The end of the latest turn.
+    /// When the latest turn ended.
     idle_since: Instant,
-    /// `true` if the service confirmed the absence of contenders since the latest turn.
+    /// `true` if, since the latest turn, the service has confirmed that there are no contenders.
     uncontended: bool,
-    /// `true` if the maintenance task watches the queue.
+    /// `true` if the maintenance task is watching the queue.
     pub(super) watched: bool,
     /// `true` if the maintenance task has seen an outside contender.
     pub(super) contended: bool,
@@ -63,7 +64,7 @@ impl Tenure {
         let is_within_limits = self.uncontended || (in_time && has_turns_left);
 
         is_within_limits
-            // The number of a turn is a part of its token.
+            // The turn number is part of the token.
             && self.turns < u32::MAX
             && !entry.state().is_release_requested()
             && !self.is_shut_down()
@@ -83,7 +84,8 @@ impl Tenure {
             self.uncontended = false;
             self.uncounted = self.turns;
             self.deadline = deadline_after(Instant::now(), cohort.max_time);
-            // The maintenance task's timer is now too long. Wake the task at the next idle period.
+            // The maintenance task's timer would now fire too late, so wake the task when the entry
+            // is next idle.
             self.watched = false;
         }
 
@@ -93,7 +95,7 @@ impl Tenure {
         turn
     }
 
-    /// Records the end of a turn with no waiter left.
+    /// Records that a turn ended with nobody waiting.
     pub(super) fn mark_idle(&mut self, now: Instant) {
         self.idle_since = now;
     }
@@ -103,7 +105,7 @@ impl Tenure {
         self.uncontended = false;
     }
 
-    /// Records the absence of contenders, as confirmed by the service after `turns` turns.
+    /// Records that the service found no contenders after `turns` turns.
     pub(super) fn mark_uncontended(&mut self, turns: u32) {
         self.uncontended = self.turn.is_none() && self.turns == turns;
     }
@@ -121,7 +123,8 @@ impl Tenure {
             return (end, None);
         }
 
-        // Halfway leaves time for a reply, and avoids a query for every short idle period.
+        // Querying at the halfway point leaves time for a reply and avoids a query for every short
+        // idle period.
         let remaining = until.saturating_duration_since(self.idle_since);
         (Some(until), Some(self.idle_since + remaining / 2))
     }

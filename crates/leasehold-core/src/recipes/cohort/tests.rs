@@ -1,4 +1,4 @@
-//! Turns, limits and lingering, on paused time.
+//! Tests for turns, limits and lingering, with time paused.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn lingering() -> CohortConfig {
     CohortConfig::new().max_time(MAX_TIME).linger(Duration::from_secs(10))
 }
 
-/// On paused time a sleep ends when everything else is idle.
+/// With time paused, `sleep` returns once everything else is idle.
 async fn run_until_idle() {
     sleep(Duration::from_millis(1)).await;
 }

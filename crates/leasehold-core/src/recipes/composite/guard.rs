@@ -1,4 +1,4 @@
-//! The guard of a multi-lock or a quorum lock, and the release of its members.
+//! The guard for a multi-lock or quorum lock, and the code that releases its members.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,21 +15,23 @@ use crate::contract::loss::LossReason;
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// The label and the guard of an acquired member.
+/// An acquired member's label and guard.
 pub(crate) type AcquiredMember = (Arc<str>, HeldGuard);
 
-/// The reply channel of a request to release all members.
+/// The reply channel for a request to release all members.
 pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 
-/// A held [`MultiLock`](crate::composite::MultiLock) or
-/// [`QuorumLock`](crate::composite::QuorumLock). Dereferences to [`CompositeHeld`].
+/// A guard for a locked [`MultiLock`](crate::composite::MultiLock) or
+/// [`QuorumLock`](crate::composite::QuorumLock).
 ///
-/// Dropping the guard releases all members in the background, ignores errors and needs no runtime.
-/// Each member's TTL is the fallback.
+/// The guard dereferences to [`CompositeHeld`]. Dropping it releases all members in the background,
+/// even if you drop it outside a runtime, and any errors are ignored. If a release does not get
+/// through, that member is freed when its session expires.
 ///
-/// [`CompositeGuard::release`] releases all members concurrently, even after a loss. The message of
-/// an error names each failed member. A quorum lock tolerates an unconfirmed minority, and waits
-/// for a minority at most for the [member timeout](crate::composite::QuorumLock::member_timeout).
+/// [`CompositeGuard::release`] releases all members concurrently, even if the lock has been lost.
+/// If it fails, the error message lists each member that failed. Releasing a quorum lock succeeds
+/// even if a minority of the members don't confirm. The call waits for those members only up to the
+/// [member timeout](crate::composite::QuorumLock::member_timeout).
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct CompositeGuard {
     inner: Acquired,
@@ -47,7 +49,7 @@ impl CompositeGuard {
 pub(crate) enum MemberOwner {
     /// The guard owns all members, in lock order.
     Guard(Vec<AcquiredMember>),
-    /// A task owns the members. A message requests the release.
+    /// A task owns the members and releases them when it receives a message.
     Task(oneshot::Sender<ReleaseReply>),
 }
 
@@ -92,23 +94,24 @@ impl Acquired {
 
 impl Drop for Acquired {
     fn drop(&mut self) {
-        // An unnoticed loss stays a loss. The members are released after this call.
+        // If the lock was lost without anyone noticing, it still counts as lost. The members are
+        // released after this call.
         self.held.state.end(LossReason::Released);
 
-        // A task may own the members, and drop them later.
+        // A task may own the members and drop them later.
         for member in &self.held.state.holds(|_| true) {
             member.state().mark_leaving();
         }
     }
 }
 
-/// The outcomes of the members' releases. Each error names its member.
+/// The outcomes of releasing the members. Each error identifies its member.
 #[derive(Debug, Default)]
 pub(crate) struct ReleaseReport {
     confirmed: usize,
     lost: Vec<Error>,
     unconfirmed: Vec<Error>,
-    /// The number of unconfirmed releases that still leave the lock free.
+    /// How many releases can go unconfirmed while still leaving the lock free.
     tolerated: usize,
 }
 
@@ -131,7 +134,7 @@ impl ReleaseReport {
     }
 }
 
-/// Appends the messages of further errors.
+/// Appends the messages of the other errors.
 fn with_more(error: Error, more: impl IntoIterator<Item = Error>) -> Error {
     let detail = more.into_iter().fold(error.detail().to_owned(), |detail, more| format!("{detail}; {more}"));
     error.with_detail(detail)

@@ -13,14 +13,15 @@ use crate::contract::loss::Loss;
 use crate::engine::hold::{Hold, work_ignoring_stop, work_unless_stopped};
 use crate::error::Error;
 
-/// A handle to the hold of a [`MultiLock`](crate::composite::MultiLock) or a
-/// [`QuorumLock`](crate::composite::QuorumLock). Owned, `'static` and cheap to clone.
+/// A handle for checking whether a [`MultiLock`](crate::composite::MultiLock) or
+/// [`QuorumLock`](crate::composite::QuorumLock) is still held.
 ///
-/// A multi-lock needs all members, and a quorum lock needs a majority. Once too few members are
-/// held, the hold ends permanently. Only the guard keeps the members locked.
+/// The handle is owned, `'static` and cheap to clone, but only the guard keeps the members locked.
+/// A multi-lock needs all of its members, while a quorum lock needs a majority. As soon as too few
+/// are held, the lock is lost for good.
 ///
-/// The hold has no fencing token. Each member of a multi-lock has its own
-/// [token](CompositeHeld::member_fencing_token).
+/// There is no fencing token for the lock as a whole. Instead, each member of a multi-lock has its
+/// own [token](CompositeHeld::member_fencing_token).
 ///
 /// ```compile_fail,E0599
 /// # fn example(held: leasehold_core::composite::CompositeHeld) {
@@ -47,8 +48,9 @@ impl CompositeHeld {
         self.state.members()
     }
 
-    /// Returns the member with this label and name. Returns `None` if there is no match, or several
-    /// in different namespaces.
+    /// Returns the member with the given label and name.
+    ///
+    /// Returns `None` if there is no such member, or if there are several in different namespaces.
     pub fn member(&self, label: impl AsRef<str>, name: impl AsRef<str>) -> Option<CompositeMember> {
         let label = label.as_ref();
         let name = name.as_ref();
@@ -60,8 +62,9 @@ impl CompositeHeld {
         if is_ambiguous { None } else { Some(member) }
     }
 
-    /// Returns the fencing token of a multi-lock's [member](CompositeHeld::member). Returns `None`
-    /// for a quorum lock; see [`CompositeMember::held`].
+    /// Returns the fencing token for one [member](CompositeHeld::member) of a multi-lock.
+    ///
+    /// For a quorum lock, this returns `None`. [`CompositeMember::held`] explains why.
     pub fn member_fencing_token(
         &self,
         label: impl AsRef<str>,
@@ -70,15 +73,19 @@ impl CompositeHeld {
         self.member(label, name)?.fencing_token()
     }
 
-    /// Returns `true` if enough members are held, each by its local deadline. See
-    /// [`Held::is_held`](crate::Held::is_held) for the limits of this check.
+    /// Returns `true` if enough members are still held for you to keep the lock, according to each
+    /// member's local deadline.
+    ///
+    /// See [`Held::is_held`](crate::Held::is_held) for the limits of this check.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.state.check_members().is_none()
     }
 
-    /// Returns how long enough members stay held without further renewals, by their local
-    /// deadlines. Renewals extend this time. Returns zero if the lock is not held.
+    /// Returns how much longer the lock would stay held if none of its members were renewed again.
+    ///
+    /// The result is based on the members' local deadlines, so renewals extend it. It is zero if
+    /// the lock is not held.
     pub fn remaining(&self) -> Duration {
         if !self.is_held() {
             return Duration::ZERO;
@@ -92,10 +99,11 @@ impl CompositeHeld {
         remaining.get(self.state.required - 1).copied().unwrap_or_default()
     }
 
-    /// Waits until the hold ends, and returns the loss of the first lost member in lock order.
+    /// Waits until the lock is no longer held and returns the reason.
     ///
-    /// After a release by the guard, the reason is [`Released`](crate::LossReason::Released). All
-    /// callers get the same result. [`CompositeHeld::members`] has the details.
+    /// The result describes the first lost member in lock order and is the same for all callers. If
+    /// the guard released the lock, the reason is [`Released`](crate::LossReason::Released). Use
+    /// [`CompositeHeld::members`] to find out what happened to each member.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -104,8 +112,9 @@ impl CompositeHeld {
         async move { state.wait_ended().await }
     }
 
-    /// Waits until too few members will be held after `margin`, or the hold has ended. See
-    /// [`Held::expiring`](crate::Held::expiring).
+    /// Waits until the lock is due to expire within `margin` or is no longer held.
+    ///
+    /// See [`Held::expiring`](crate::Held::expiring) for details.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -114,23 +123,30 @@ impl CompositeHeld {
         async move { state.wait_expiring(margin).await }
     }
 
-    /// Returns a token that is cancelled when the hold ends, or when coordinator shutdowns would
-    /// leave too few members. See [`Held::cancellation_token`](crate::Held::cancellation_token).
+    /// Returns a token that is cancelled when the lock is no longer held.
+    ///
+    /// The token is also cancelled if some members' coordinators start to shut down and there
+    /// aren't enough other members to keep the lock held.
+    ///
+    /// See [`Held::cancellation_token`](crate::Held::cancellation_token) for details.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.state.stop_token().child_token()
     }
 
-    /// Checks that the work should go on. See [`Held::check_stop`](crate::Held::check_stop).
+    /// Checks whether your task should keep running.
+    ///
+    /// See [`Held::check_stop`](crate::Held::check_stop) for details.
     ///
     /// # Errors
-    /// [`Stopped`](crate::ErrorKind::Stopped) if the hold has ended, or the token is
-    /// cancelled.
+    /// Returns [`Stopped`](crate::ErrorKind::Stopped) if the lock is no longer held or the
+    /// cancellation token has been cancelled.
     pub fn check_stop(&self) -> Result<(), Error> {
         Hold::check_stop(self)
     }
 
-    /// Waits for `future`, unless the work should stop first. See
-    /// [`Held::unless_stopped`](crate::Held::unless_stopped).
+    /// Waits for `future`, returning early if your task should stop.
+    ///
+    /// See [`Held::unless_stopped`](crate::Held::unless_stopped) for details.
     ///
     /// # Errors
     /// Same as [`Self::check_stop`].
@@ -145,8 +161,9 @@ impl CompositeHeld {
     /// [`Held::run_ignoring_stop`](crate::Held::run_ignoring_stop).
     ///
     /// # Errors
-    /// [`Lost`](crate::ErrorKind::Lost), naming the lost members, if the hold ends first. `work` is
-    /// dropped at its current await point. Requests already sent can still take effect.
+    /// If the hold ends before `work` finishes, `work` is dropped at its current await point and
+    /// you get a [`Lost`](crate::ErrorKind::Lost) error that lists the lost members. Requests that
+    /// were already sent can still take effect.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.

@@ -9,10 +9,11 @@ use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
 use crate::recipes::mutex::Mutex;
 
-/// A member of a [`CompositeHeld`](crate::composite::CompositeHeld), with its latest hold.
+/// One of the locks that make up a [`CompositeHeld`](crate::composite::CompositeHeld).
 ///
-/// The value follows this hold to its end. A quorum lock may then acquire the member again, which
-/// only a new call of [`members`](crate::composite::CompositeHeld::members) shows.
+/// This value tracks only one acquisition of the member, whichever was the most recent when the
+/// value was created. If a quorum lock loses the member and reacquires it, call
+/// [`members`](crate::composite::CompositeHeld::members) again to get an up-to-date value.
 #[derive(Clone)]
 pub struct CompositeMember {
     label: Arc<str>,
@@ -53,23 +54,25 @@ impl CompositeMember {
         self.hold.as_ref().is_some_and(Held::is_held)
     }
 
-    /// Returns the reason why the member's hold ended. Returns `None` if the member is held, or has
-    /// not been acquired yet.
+    /// Returns why the member is no longer held, or `None` if it is still held or has not been
+    /// acquired yet.
     pub fn loss_reason(&self) -> Option<LossReason> {
         self.hold.as_ref()?.state().end_reason()
     }
 
-    /// Returns the hold of a multi-lock's member, for example for a
-    /// [guarded write](crate::Register::write_held).
+    /// Returns the [`Held`] for a member of a multi-lock, which you can use for a [guarded
+    /// write](crate::Register::write_held), for example.
     ///
-    /// Returns `None` for a quorum lock. The next holder may not need this member, so the member's
-    /// hold protects nothing.
+    /// For a quorum lock, this returns `None`. Holding a single member does not protect anything,
+    /// because the next holder may reach a majority without it.
     pub fn held(&self) -> Option<Held> {
         if self.is_required { self.hold.clone() } else { None }
     }
 
-    /// Returns the fencing token of a multi-lock's member. Tokens of different members are not
-    /// comparable. Returns `None` for a quorum lock, like [`CompositeMember::held`].
+    /// Returns the fencing token for a member of a multi-lock.
+    ///
+    /// Tokens from different members cannot be compared. Like [`CompositeMember::held`], this
+    /// returns `None` for a quorum lock.
     pub fn fencing_token(&self) -> Option<FencingToken> {
         self.held().map(|held| held.fencing_token())
     }

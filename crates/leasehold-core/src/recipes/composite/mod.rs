@@ -1,5 +1,5 @@
-//! The hold and the guard of "m of n members". A multi-lock needs all members, and a quorum lock
-//! needs a majority.
+//! The hold and guard for locks that need m out of n members: all of them for a multi-lock, or a
+//! majority for a quorum lock.
 
 pub(super) mod guard;
 pub(super) mod held;

@@ -2,31 +2,34 @@
 //!
 //! # Implementation
 //!
-//! 1. The lock is held while m members are held, each by its own local deadline. Each deadline
-//!    already allows for clock drift.
+//! 1. The lock is held as long as m members are held, each according to its own local deadline.
+//!    These deadlines already allow for clock drift.
 //! 2. Sort the members' deadlines from latest to earliest. At least m members are held until the
-//!    m-th deadline, and fewer from then on. So **the lock's deadline is the m-th largest**, and
-//!    moves with the members' renewals. Redlock uses the smallest, counted from the acquisition.
-//!    This is safe, but an extra or slow member then shortens the hold.
-//! 3. The deadline is not stored. Counting the held members is equivalent and never outdated.
-//! 4. A loss is permanent. A restored member must not revive a lock after an unnoticed loss,
-//!    because another client may have held the lock in between.
-//! 5. The count rises only in [`CompositeState::restore_member`], which first checks the count
-//!    under the mutex. So no loss is missed.
-//! 6. The first check to notice the loss records the end for all. The end is stored under the mutex
-//!    before the tokens are cancelled, so every woken task sees the end.
-//! 7. A waiter watches at least m members that were held at its check. Fewer than m remain only
-//!    after a watched member has ended, so the waiter need not wake for a restored member. The same
-//!    applies to members with a distant deadline.
-//! 8. Only the guard ends the hold with `Released`, and does so before releasing the members. An
-//!    earlier release of a member served a shutdown, and is never the reason of a loss.
-//! 9. Asking a member for its reason can report its loss, and a tracing subscriber may then read
-//!    this hold. So the count under the mutex only reads the deadlines, and the loss is described
-//!    outside the mutex. Meanwhile every call finds too few members too, because a passed deadline
-//!    stays passed. So no member is restored, and no release is recorded.
-//! 10. A token cannot check the members itself. So the first request for the token starts a task on
-//!     the [timer](crate::engine::driver), which does not depend on a driver. The task ends with
-//!     the hold.
+//!    m-th deadline, and fewer from then on, so **the lock's deadline is the m-th largest** and
+//!    moves as the members are renewed. Redlock instead uses the smallest, measured from the
+//!    acquisition. That is safe too, but it lets an extra or slow member shorten the hold.
+//! 3. The deadline is not stored, because counting the held members is equivalent and never out of
+//!    date.
+//! 4. Losing the lock is permanent. Even if nobody noticed the loss, restoring a member must not
+//!    revive the lock, because another client may have held it in between.
+//! 5. A loss is never missed, because the count only increases in
+//!    [`CompositeState::restore_member`], which first checks it under the mutex.
+//! 6. The first check that notices the loss records it for everyone. The record is stored under the
+//!    mutex before the tokens are cancelled, so every task that wakes up sees it.
+//! 7. A waiter watches at least m members that were held when it checked. The count can only fall
+//!    below m after one of their holds has ended, so the waiter does not need to wake up when a
+//!    member is restored. The same reasoning applies to members whose deadline is still far off.
+//! 8. Only the guard ends the hold with `Released`, and it does so before releasing the members.
+//!    Any member released before then was released for a shutdown, so `Released` is never reported
+//!    as the reason for a loss.
+//! 9. Asking a member why its hold ended can cause its loss to be reported, at which point a
+//!    tracing subscriber may read this hold. We therefore only read the deadlines while counting
+//!    under the mutex, and describe the loss after unlocking. Any other call in the meantime also
+//!    finds too few members, because an expired deadline stays expired, so it can neither restore a
+//!    member nor record a release.
+//! 10. A cancellation token cannot check the members itself, so the first call that asks for one
+//!     starts a task on the [timer](crate::engine::driver), which does not depend on any driver.
+//!     The task exits when the hold ends.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -43,11 +46,11 @@ use crate::engine::held::{Held, any_lost};
 use crate::error::Error;
 use crate::util::sync::Mutex;
 
-/// The end of a hold.
+/// How a hold ended.
 #[derive(Clone)]
 pub(crate) struct End {
     pub(super) reason: LossReason,
-    /// The error that describes the members at the end.
+    /// An error that describes the state of the members when the hold ended.
     pub(super) error: Error,
 }
 
@@ -60,14 +63,15 @@ struct Members {
 pub(crate) struct CompositeState {
     /// The name of a quorum lock. A multi-lock has no name.
     name: Option<Arc<str>>,
-    /// The number m.
+    /// The number of members needed to hold the lock (m).
     pub(super) required: usize,
     members: Mutex<Members>,
     ended: CancellationToken,
-    /// Cancelled with `ended`, and when shutdowns would leave too few members.
+    /// Cancelled along with `ended`, or when so many coordinators are shutting down that too few
+    /// members would remain.
     stop: CancellationToken,
     timer: Driver,
-    /// `true` once `stop` has its task.
+    /// `true` once the task that cancels `stop` has been started.
     is_watched: AtomicBool,
 }
 
@@ -99,36 +103,37 @@ impl CompositeState {
         self.members().into_iter().filter_map(|member| member.hold).filter(filter).collect()
     }
 
-    /// Ends the hold if too few members are held. Returns the end, if any.
+    /// Ends the hold if too few members are held. Returns how it ended, if it has.
     pub(crate) fn check_members(&self) -> Option<End> {
         self.transition(None, |_| {})
     }
 
-    /// Ends the hold with `reason`, unless the hold has ended or is lost. Returns the recorded end.
+    /// Ends the hold with `reason`, unless it has already ended or been lost. Returns how it ended.
     pub(crate) fn end(&self, reason: LossReason) -> End {
         self.transition(Some(reason), |_| {}).expect("the hold has just been ended")
     }
 
     /// Adds a member's new hold. Returns `false` and adds nothing if the lock's hold has ended.
     pub(crate) fn restore_member(&self, index: usize, held: Held) -> bool {
-        // The swap drops the former hold outside the mutex.
+        // Swap, so that the previous hold is dropped outside the mutex.
         let mut hold = Some(held);
         let end = self.transition(None, |members| std::mem::swap(&mut members[index].hold, &mut hold));
         end.is_none()
     }
 
-    /// Asks the work to stop, which does not end the hold.
+    /// Asks the holder to stop, without ending the hold.
     pub(crate) fn request_stop(&self) {
         self.stop.cancel();
     }
 
-    /// Returns the token that asks the work to stop.
+    /// Returns the token that asks the holder to stop.
     pub(super) fn stop_token(self: &Arc<Self>) -> &CancellationToken {
         if self.is_watched.load(Ordering::Acquire) {
             return &self.stop;
         }
 
-        // An earlier stop or loss must show at once. If two callers race, each starts a task.
+        // An earlier stop request or loss must be visible immediately. If two callers race, each
+        // starts a task.
         let mut watching = Box::pin(self.clone().stop_with_members());
         let has_stopped = watching.as_mut().now_or_never().is_some();
         if !has_stopped {
@@ -161,10 +166,11 @@ impl CompositeState {
         }
     }
 
-    /// Waits until the hold has ended, and returns the loss.
+    /// Waits until the hold has ended and returns the loss.
     pub(super) async fn wait_ended(&self) -> Loss {
         loop {
-            // Read first: if fewer than m members are held here, the check finds the loss.
+            // Collect the holds first, so that if there are fewer than m, the check below detects
+            // the loss.
             let held = self.holds(Held::is_held);
             if let Some(end) = self.check_members() {
                 return end.error.loss().cloned().unwrap_or_else(|| end.reason.into());
@@ -195,7 +201,7 @@ impl CompositeState {
         }
     }
 
-    /// Counts the held members, and applies `end` or `update` only if the lock is still held.
+    /// Counts the held members and applies `end` or `update` only if the lock is still held.
     fn transition(
         &self,
         end: Option<LossReason>,
@@ -231,7 +237,7 @@ impl CompositeState {
         Some(end)
     }
 
-    /// Describes the loss of too many members. The first lost member gives the reason.
+    /// Describes a hold that lost too many members, taking the reason from the first lost member.
     fn loss(&self, members: &[CompositeMember]) -> End {
         let (first, held, reason) = (members.iter())
             .filter_map(|member| Some((member, member.hold.as_ref()?, member.loss_reason()?)))

@@ -1,4 +1,5 @@
-//! The steps of entering and leaving. See [`crate::recipes::double_barrier`] for the argument.
+//! The steps for entering and leaving. See [`crate::recipes::double_barrier`] for why they are
+//! correct.
 
 use std::collections::BTreeSet;
 
@@ -17,18 +18,18 @@ use crate::engine::LiveSession;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum BarrierFailure {
     PeerLost,
-    /// The first entry uses this different number of parties.
+    /// The first entry expects a different number of parties, given here.
     Mismatch(u32),
     /// The party's own entry no longer exists.
     Lost,
 }
 
-/// Returns the mode of a party before leaving.
+/// Returns the mode for a party that has not left yet.
 pub(super) fn entering_mode(parties: u32) -> Mode {
     Mode::Permits { count: 1, limit: parties, marked: false }
 }
 
-/// Returns the mode of a party after leaving. The `marked` flag means "left".
+/// Returns the mode for a party that has left, which is indicated by the `marked` flag.
 pub(super) fn leaving_mode(parties: u32) -> Mode {
     Mode::Permits { count: 1, limit: parties, marked: true }
 }
@@ -40,7 +41,7 @@ pub(super) struct PartyView {
     pub(super) entry: HeldEntry,
     pub(super) register: KeyPath,
     pub(super) parties: u32,
-    /// The register's version and value, cached until a change is known.
+    /// The register's version and value, cached until we learn of a change.
     cached_round: Option<(u64, Round)>,
 }
 
@@ -84,7 +85,7 @@ impl PartySnapshot {
     }
 }
 
-/// The outcome of a conditional write of the register.
+/// The outcome of a conditional write to the register.
 enum RoundWriteOutcome {
     Done,
     /// The register has changed.
@@ -145,7 +146,7 @@ impl PartyView {
         version: u64,
     ) -> Result<(), BackendError> {
         tokio::select! {
-            // If both waits have ended, the cached round must go.
+            // If both futures are ready, the cached round must be discarded.
             biased;
             changed = live.session.register_changed(&self.register, version) => {
                 self.cached_round = None;
@@ -156,7 +157,7 @@ impl PartyView {
     }
 }
 
-/// The wait to enter. Its output is the entered round.
+/// The condition that an entering party waits for. Its output is the round that it entered.
 pub(super) struct Enter {
     view: PartyView,
     seen_waiting: SeenWaiting,
@@ -176,7 +177,8 @@ struct SeenWaiting {
 }
 
 impl SeenWaiting {
-    /// Adds the parties that wait behind `round`, and forgets those of another round.
+    /// Adds the parties waiting behind `round` and forgets any that were recorded for another
+    /// round.
     fn record(&mut self, round: &Round, waiting: impl Iterator<Item = AttemptId>) {
         if !self.round.is_same_round(round) {
             *self = Self { round: round.clone(), parties: BTreeSet::new() };
@@ -252,7 +254,7 @@ impl Condition for Enter {
     }
 }
 
-/// The wait to leave, after the party has published its leaving mode.
+/// The condition that a leaving party waits for once it has published its leaving mode.
 pub(super) struct Leave {
     view: PartyView,
     round: Round,
@@ -262,7 +264,7 @@ pub(super) struct Leave {
 
 impl Leave {
     pub(super) fn new(mut view: PartyView, round: Round) -> Self {
-        // A current hint can save the backend a request.
+        // An up-to-date hint can save the backend a request.
         view.entry.mode = leaving_mode(view.parties);
         Self { view, round, left: BTreeSet::new() }
     }
@@ -311,7 +313,7 @@ impl Condition for Leave {
         let own = self.view.entry.attempt;
         let lacks_own_flag = snapshot.with_mode(entering_mode(self.view.parties)).any(|party| party == own);
         if lacks_own_flag {
-            // A read is at least as new as the session's own write, so the service forgot the flag.
+            // Reads reflect the session's own writes, so the service must have lost the flag.
             let exists = self.publish_again(&*queue).await?;
             return if exists { Ok(None) } else { Ok(Some(Err(BarrierFailure::Lost))) };
         }

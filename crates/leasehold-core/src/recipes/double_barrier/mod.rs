@@ -2,9 +2,10 @@
 //!
 //! # Implementation
 //!
-//! The queue has an entry per party. The entry's mode contains the number of parties (`p1of<n>`),
-//! and a flag once the party has left (`p1of<n>g`). A register stores the latest *round*: its
-//! number, phase and parties. A party has *disappeared* when its entry no longer exists.
+//! The queue has one entry per party. The entry's mode contains the number of parties (`p1of<n>`),
+//! plus a flag once the party has left (`p1of<n>g`). A register stores the number, phase and
+//! parties of the latest *round*. We say that a party has *disappeared* when its entry no longer
+//! exists.
 //!
 //! ```text
 //!                n have arrived                 all have left
@@ -17,58 +18,58 @@
 //!
 //! 1. Create the entry.
 //! 2. Read the round.
-//! 3. If the round includes this party: enter if `open`, otherwise fail with `PeerLost`.
+//! 3. If the round includes this party, enter if it is `open` and fail with `PeerLost` otherwise.
 //! 4. Read the queue. Fail with `Mismatch` if the first entry has a different number of parties.
 //!    Remember the waiters behind the round's entries.
-//! 5. Wait while any entry of the round exists.
-//! 6. If a waiter seen under this round has disappeared, write the next round as `broken`, for
-//!    all current waiters.
-//! 7. If n parties wait, write the next round as `open`, for the first n.
-//! 8. Wait for a change of the queue or register, and go to step 2.
+//! 5. Wait as long as any of the round's entries still exist.
+//! 6. If a waiter that was seen during this round has disappeared, write the next round as
+//!    `broken`, listing all current waiters.
+//! 7. If n parties are waiting, write the next round as `open`, listing the first n.
+//! 8. Wait for the queue or register to change, then go to step 2.
 //!
 //! ## Leaving
 //!
 //! 1. Publish the leaving flag in the entry.
-//! 2. Read the round. `done` and `broken` are results.
-//! 3. Read the queue and remember the parties with the flag. If a failover lost this party's flag,
-//!    publish the flag again and go to step 2.
-//! 4. If all have the flag, write `done`.
+//! 2. Read the round. If it is `done` or `broken`, that is the result.
+//! 3. Read the queue and remember which parties have the flag. If this party's flag was lost in a
+//!    failover, publish it again and go to step 2.
+//! 4. If every party has the flag, write `done`.
 //! 5. If a party is missing and was never seen with the flag, confirm with a fresh read and write
 //!    `broken`.
-//! 6. Wait for a change, and go to step 2.
-//! 7. After the result, withdraw the entry. The earlier flag distinguishes leaving from a crash.
+//! 6. Wait for a change, then go to step 2.
+//! 7. Once the result is known, withdraw the entry. The flag published earlier distinguishes this
+//!    from a crash.
 //!
 //! ## Invariants
 //!
-//! 1. Every decision is a compare-and-set of the register, based on a queue read made *after*
-//!    reading the register. The write also requires the party's own entry, so a lost party decides
-//!    nothing.
+//! 1. Every decision is a compare-and-swap on the register, based on a view of the queue that was
+//!    read *after* the register. The write also requires the party's own entry to exist, so a party
+//!    that has lost its entry cannot decide anything.
 //! 2. A round is replaced only after all its parties have disappeared. This includes an `open`
 //!    round in which all parties crashed.
-//! 3. A live party withdraws only after seeing its round's outcome. By 2, no party misses an
-//!    outcome, so old outcomes need not be stored. A slow party also cannot miss a fast party:
-//!    `open` lists both, whatever the queue contains by then.
-//! 4. An open round has exactly n parties: the first n of the queue. Further parties wait for the
+//! 3. A live party withdraws only after seeing its round's outcome. By invariant 2, no party misses
+//!    an outcome, so there is no need to store old ones. Nor can a slow party miss a fast one,
+//!    because `open` lists both regardless of what the queue contains by then.
+//! 4. An open round has exactly n parties, namely the first n in the queue. Any others wait for the
 //!    next round.
-//! 5. An entry is a single attempt. By 2, an attempt belongs to at most one round.
+//! 5. An entry is a single attempt. By invariant 2, an attempt belongs to at most one round.
 //!
 //! ## Stale reads are harmless
 //!
-//! 1. The queue replica of a party *p* may be older than the register, but never older than *p*'s
-//!    enqueue.
-//! 2. A round without *p* contains only entries ahead of *p*. The reason is that the round was
-//!    chosen from a single read of the queue. An `open` round took the first n waiters, so *p* was
-//!    behind them or not yet in the queue. A `broken` round took all waiters, so *p* was not yet in
-//!    the queue.
-//! 3. So *p*'s replica shows every remaining entry of such a round. If it shows none (entering,
-//!    step 5), all have disappeared permanently.
-//! 4. Entries of earlier rounds are even further ahead. So every entry behind the round waits for
-//!    the next round, and has no reason to withdraw while the round is the latest (entering, step
-//!    6).
-//! 5. Disappearing and leaving are permanent. If the round has changed meanwhile, the
-//!    compare-and-set fails.
-//! 6. The fresh read (leaving, step 5) is newer than the register. So it distinguishes a party not
-//!    *yet* in the replica from a party that has disappeared.
+//! 1. Party *p*'s queue replica may be older than the register, but it is never older than *p*'s
+//!    own entry.
+//! 2. A round without *p* contains only entries ahead of *p*, because it was chosen from a single
+//!    read of the queue. An `open` round took the first n waiters, so *p* was either behind them or
+//!    not yet in the queue. A `broken` round took all waiters, so *p* was not yet in the queue.
+//! 3. It follows that *p*'s replica shows every remaining entry of such a round. If it shows none
+//!    (entering, step 5), they have all disappeared for good.
+//! 4. Entries from earlier rounds are even further ahead. Every entry behind the round is therefore
+//!    waiting for the next one and has no reason to withdraw while this round is the latest
+//!    (entering, step 6).
+//! 5. Disappearing and leaving are permanent. If the round has changed in the meantime, the
+//!    compare-and-swap fails.
+//! 6. Because the fresh read (leaving, step 5) is newer than the register, it can tell a party that
+//!    is not *yet* in the replica from one that has disappeared.
 //!
 //! ## Crashes
 //!
@@ -76,39 +77,41 @@
 //! crashes:
 //!
 //! 1. Before its entry exists: no effect.
-//! 2. While waiting: the parties that saw *x* break the round (entering, step 6), and all waiters
-//!    fail. This may include a waiter that arrived after *x* disappeared. A party entering again is
-//!    unaffected: its new entry is outside the broken round, and the round's withdrawals do not
-//!    count as losses (step 5).
-//! 3. While opening the round: before the write, every peer tries the same write. After the
-//!    write, *x* has crashed inside.
+//! 2. While waiting: the parties that saw *x* break the round (entering, step 6) and all waiters
+//!    fail, possibly including one that arrived after *x* disappeared. A party that enters again is
+//!    unaffected, because its new entry is outside the broken round and withdrawals from that round
+//!    do not count as losses (step 5).
+//! 3. While opening the round: if *x* crashes before its write, every peer attempts the same write
+//!    anyway. A crash after the write counts as a crash inside the barrier.
 //! 4. Inside, or before its leaving flag is published: the peers find *x* missing (leaving, step
 //!    5).
-//! 5. After its flag is published: peers that saw the flag count *x* as left. Peers that did not
-//!    see the flag report a crash. This is also correct, because *x* crashed before all parties had
-//!    left. The first write decides for all parties without a result.
-//! 6. After writing an outcome: the peers read the outcome. The entry blocks the next round until
-//!    the session ends.
+//! 5. After its flag is published: peers that saw the flag consider *x* to have left, while the
+//!    others report a crash. The latter is also correct, because *x* crashed before all parties had
+//!    left. The first write decides the outcome for every party that does not have a result yet.
+//! 6. After writing an outcome: the peers read that outcome, and *x*'s entry blocks the next round
+//!    until its session ends.
 //!
 //! ## Deletion
 //!
-//! 1. A deletion reads the register, then finds the queue empty in a fresh read, and deletes the
-//!    version of the first read. So invariant 2 also holds for a deletion.
-//! 2. A party can arrive between the last two steps. The party finds no entry of the deleted round,
-//!    and continues with an absent register.
-//! 3. A version written while a party's entry exists is not deleted before this entry. The
-//!    party's writes require the entry. So version 0 never returns while such a write is possible.
-//! 4. The numbers restart after a deletion. So a round is identified by its number and its parties.
+//! 1. `delete` reads the register, confirms with a fresh read that the queue is empty, and then
+//!    deletes the version that it read first. This preserves invariant 2.
+//! 2. A party can arrive between the last two steps. It finds no entries from the deleted round and
+//!    carries on with the register absent.
+//! 3. A version that is written while a party's entry exists is not deleted until that entry is
+//!    gone. Since the party's writes require the entry, the register never goes back to version 0
+//!    while such a write is still possible.
+//! 4. Round numbers restart after a deletion, which is why a round is identified by both its number
+//!    and its parties.
 //!
 //! ## Wake-ups and cancellation
 //!
-//! 1. Every change of the queue or register wakes all parties. A round costs O(n²) wake-ups and up
-//!    to O(n²) reads. Each decision costs n compare-and-sets, of which one succeeds. This suits
-//!    tens or hundreds of parties, not thousands.
-//! 2. The steps run in a driver task, which ends with the caller's future. A write dropped in
-//!    flight is still correct as long as its condition holds.
-//! 3. Dropping the guard withdraws the entry. Leaving runs in a separate task, which no drop
-//!    cancels.
+//! 1. Every change to the queue or register wakes all parties, so a round costs O(n²) wake-ups and
+//!    up to O(n²) reads. Each decision costs n compare-and-swaps, one of which succeeds. This is
+//!    fine for tens or hundreds of parties, but not for thousands.
+//! 2. The steps run in a driver task that is cancelled along with the caller's future. A write that
+//!    is dropped in flight is still correct as long as its condition holds.
+//! 3. Dropping the guard withdraws the entry. Leaving runs in a separate task, which keeps going
+//!    even if the caller drops its future.
 
 mod enter_leave;
 mod round;
@@ -136,39 +139,42 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A reusable barrier that a fixed number of parties enter together and leave together.
 ///
-/// Entering waits until all parties have arrived. Leaving waits until all have finished.
-///
-/// A `DoubleBarrier` is a name, a number of parties and a [`Coordinator`]. Creating it performs no
-/// I/O.
-///
-/// # Guarantees and limits
-///
-/// Each round admits exactly the given number of parties, in arrival order. Further parties wait
-/// for the next round, which begins when the previous round is empty.
-///
-/// A party breaks the round if it crashes, stops waiting, or drops its [`DoubleBarrierGuard`]
-/// without leaving. Its peers then get [`PeerLost`](ErrorKind::PeerLost), at the latest when the
-/// lost party's session ends. They may enter again immediately.
-///
-/// The barrier cannot detect a failure of a party's *work*; the parties must report this
-/// themselves. It also cannot stop a party from working after a session loss; see [`Held::lost`].
-///
-/// The service keeps a small register per name, with the state of the latest round, until
-/// [`DoubleBarrier::delete`].
-///
-/// A round of *n* parties costs on the order of *n*² requests, since each party watches all
-/// parties.
+/// Use a double barrier to keep several processes in step. Each party waits for all the others to
+/// arrive before it enters, and for all of them to finish before it leaves.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
 /// # async fn example(coordinator: Coordinator) -> Result<(), Error> {
 /// let barrier = coordinator.double_barrier("step", 3);
 /// let inside = barrier.enter().await?;
-/// // All three are here.
+/// // All three parties have arrived.
 /// inside.leave().await?;
-/// // All three are done.
+/// // All three parties have finished.
 /// # Ok(()) }
 /// ```
+///
+/// A `DoubleBarrier` is just a name, a number of parties and a [`Coordinator`], so creating one
+/// involves no I/O.
+///
+/// # Guarantees and limits
+///
+/// Each round admits exactly the given number of parties, in the order in which they arrived. Any
+/// others wait for the next round, which begins once no party from the previous round remains.
+///
+/// A party breaks the round if it crashes, stops waiting, or drops its [`DoubleBarrierGuard`]
+/// without leaving. The other parties then get [`PeerLost`](ErrorKind::PeerLost), at the latest
+/// when that party's session ends. As soon as they have received the error, they can enter again.
+///
+/// The barrier cannot tell whether a party's *work* failed, so the parties have to communicate that
+/// themselves. Nor can the barrier stop a party from carrying on after losing its session. Use
+/// [`Held::lost`] to detect a lost session.
+///
+/// For each name, the service stores the state of the latest round in a small register until you
+/// call [`DoubleBarrier::delete`].
+///
+/// Because every party watches all the others, a round of *n* parties costs on the order of *n*²
+/// requests.
+#[doc(alias = "DistributedDoubleBarrier")]
 #[derive(Clone)]
 pub struct DoubleBarrier {
     key: KeyHandle,
@@ -177,8 +183,10 @@ pub struct DoubleBarrier {
 }
 
 impl Coordinator {
-    /// Returns a handle to the double barrier `name` for `parties` parties. Performs no I/O;
-    /// invalid arguments are reported by `enter`.
+    /// Returns a handle to the double barrier called `name`, for the given number of parties.
+    ///
+    /// This does not contact the service. If an argument is invalid, you get an error when you call
+    /// `enter`.
     pub fn double_barrier(&self, name: impl AsRef<str>, parties: u32) -> DoubleBarrier {
         let name = name.as_ref();
         let rounds = KeyHandle::new(self.clone(), KeyKind::DoubleBarrierRound, name);
@@ -187,7 +195,7 @@ impl Coordinator {
 }
 
 impl DoubleBarrier {
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
@@ -200,24 +208,25 @@ impl DoubleBarrier {
     /// Enters the barrier, waiting until all parties have arrived.
     ///
     /// # Errors
-    /// - [`PeerLost`](ErrorKind::PeerLost) if a party disappeared after arriving. No waiter was
-    ///   admitted.
+    /// - [`PeerLost`](ErrorKind::PeerLost) if a party disappeared after arriving, in which case
+    ///   none of the waiters were admitted.
     /// - [`Lost`](ErrorKind::Lost) if this party lost its session or entry while waiting. The peers
     ///   are notified.
-    /// - [`Mismatch`](ErrorKind::Mismatch) if the first entry in the queue has a different number
-    ///   of parties.
-    /// - [`InvalidArgument`](ErrorKind::InvalidArgument) for zero parties, or
-    ///   [`InvalidName`](ErrorKind::InvalidName).
+    /// - [`Mismatch`](ErrorKind::Mismatch) if the first party in the queue was configured with a
+    ///   different number of parties.
+    /// - [`InvalidArgument`](ErrorKind::InvalidArgument) if the number of parties is zero.
+    /// - [`InvalidName`](ErrorKind::InvalidName) if the name is invalid.
     /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down.
     /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes each) exceeds the
     ///   service's value limit.
-    /// - Any permanent refusal by the service.
+    /// - Any permanent error from the service.
     ///
-    /// While the service is unreachable, the call keeps waiting.
+    /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws the entry in the background within about a round trip, at the
-    /// latest when the session ends. This breaks the round for the peers.
+    /// Dropping the future withdraws the entry in the background within about one round trip, or at
+    /// the latest when the session ends. Withdrawing breaks the round, and the other parties get
+    /// `PeerLost`.
     pub async fn enter(&self) -> Result<DoubleBarrierGuard, Error> {
         const ENTER: &str = "enter";
         if self.parties == 0 {
@@ -244,14 +253,16 @@ impl DoubleBarrier {
         }
     }
 
-    /// Deletes the state of the latest round from the service, even a damaged state. Returns
-    /// `false` if nothing was stored. The number of parties of this handle does not matter.
+    /// Deletes the state of the latest round from the service, even if that state is corrupt.
     ///
-    /// The barrier stays usable, and its round numbers start again.
+    /// Returns `false` if there was nothing to delete. It does not matter how many parties this
+    /// handle was created with. You can still use the barrier afterwards, but its round numbers
+    /// start over.
     ///
     /// # Errors
-    /// Same as [`Register::delete`](crate::Register::delete), and [`InUse`](ErrorKind::InUse) if a
-    /// party is waiting, inside or leaving.
+    /// Returns the same errors as [`Register::delete`](crate::Register::delete), plus
+    /// [`InUse`](ErrorKind::InUse) if a party is waiting to enter, is inside the barrier or is
+    /// waiting to leave.
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`](crate::Register::delete).
@@ -308,10 +319,10 @@ impl fmt::Debug for DoubleBarrier {
     }
 }
 
-/// The guard of a party inside a [`DoubleBarrier`], after all parties have arrived.
+/// A guard held by a party that is inside a [`DoubleBarrier`] after all parties have arrived.
 ///
-/// Dropping the guard without [leaving](DoubleBarrierGuard::leave) breaks the round, like a crash.
-/// The guard dereferences to [`Held`].
+/// The guard dereferences to [`Held`]. Dropping it without [leaving](DoubleBarrierGuard::leave)
+/// breaks the round, just as a crash would.
 #[must_use = "dropping the guard without leaving breaks the round for all parties"]
 pub struct DoubleBarrierGuard {
     barrier: DoubleBarrier,
@@ -321,18 +332,21 @@ pub struct DoubleBarrierGuard {
 }
 
 impl DoubleBarrierGuard {
-    /// Returns the round number, which all parties of the round share. Numbers rise, but may have
-    /// gaps. They restart after [`DoubleBarrier::delete`].
+    /// Returns the round number, which is the same for all parties in the round.
+    ///
+    /// Round numbers increase but may have gaps, and they start over after
+    /// [`DoubleBarrier::delete`].
     pub fn round(&self) -> u64 {
         self.round.number
     }
 
-    /// Returns an owned, cloneable handle to the hold, for tasks working inside the barrier.
+    /// Returns an owned [`Held`] that you can clone and pass to tasks working inside the barrier.
     pub fn held(&self) -> Held {
         self.guard.held().clone()
     }
 
-    /// Runs `work` while this party is inside, and then [leaves](DoubleBarrierGuard::leave).
+    /// Runs `work` while this party is inside the barrier, and then
+    /// [leaves](DoubleBarrierGuard::leave).
     ///
     /// ```
     /// # use leasehold_core::barrier::DoubleBarrier;
@@ -343,11 +357,13 @@ impl DoubleBarrierGuard {
     /// ```
     ///
     /// # Errors
-    /// Same as [`DoubleBarrierGuard::leave`], and [`Lost`](ErrorKind::Lost) if this party lost its
-    /// session or entry during `work`. `work` is then dropped at its current await point.
+    /// Returns the same errors as [`DoubleBarrierGuard::leave`]. If this party loses its session or
+    /// entry while `work` is running, `work` is dropped at its current await point and you get
+    /// [`Lost`](ErrorKind::Lost).
     ///
     /// # Cancel safety
-    /// Dropping the future during `work` breaks the round. Afterwards, the party leaves anyway.
+    /// Dropping the future while `work` is running breaks the round. If you drop it after `work`
+    /// has finished, the party still leaves normally.
     pub async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -360,17 +376,18 @@ impl DoubleBarrierGuard {
     /// Leaves the barrier, waiting until all parties have left.
     ///
     /// # Errors
-    /// - [`PeerLost`](ErrorKind::PeerLost) if a party disappeared and was not seen to leave.
+    /// - [`PeerLost`](ErrorKind::PeerLost) if another party disappeared and there is no sign that
+    ///   it called `leave`.
     /// - [`Lost`](ErrorKind::Lost) if this party lost its session or entry before seeing all
     ///   parties leave.
-    /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down, even during the wait.
-    /// - Any permanent refusal by the service.
+    /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down before or during the call.
+    /// - Any permanent error from the service.
     ///
-    /// This party is outside the barrier after any error.
+    /// Even if the call fails, this party is no longer inside the barrier.
     ///
     /// # Cancel safety
-    /// Once polled, the party leaves and waits for its peers even if the future is dropped. A
-    /// coordinator shutdown ends the wait.
+    /// Once the future has been polled, the party leaves and waits for its peers even if you drop
+    /// the future. The party stops waiting if the coordinator shuts down.
     pub async fn leave(self) -> Result<(), Error> {
         let barrier = self.barrier.clone();
         let driver = barrier.key.coordinator().engine().driver.clone();

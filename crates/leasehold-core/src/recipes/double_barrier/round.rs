@@ -9,7 +9,7 @@ use crate::contract::session::VersionedValue;
 /// The newest round.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Round {
-    /// Counts from 1; 0 is the round before the first.
+    /// The round number, starting at 1. Before the first round, this is 0.
     pub(super) number: u64,
     pub(super) phase: RoundPhase,
     /// The parties included in the round.
@@ -18,7 +18,7 @@ pub(super) struct Round {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum RoundPhase {
-    /// All parties have arrived, and may be inside.
+    /// All parties have arrived and may be inside.
     Open,
     /// All parties have left.
     #[default]

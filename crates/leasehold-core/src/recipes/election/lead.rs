@@ -1,4 +1,5 @@
-//! The loop of campaigning and working. [`crate::client::work_loop`] has the argument.
+//! The loop that campaigns and then runs the leader's task. See [`crate::client::work_loop`] for
+//! why it is correct.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,8 +16,11 @@ use crate::error::{BoxError, Error};
 use crate::rules::FifoRule;
 
 impl Election {
-    /// Campaigns with the handle's [value](Election::value), and runs `work` while leading, until
-    /// `shutdown` resolves or the coordinator shuts down.
+    /// Runs `work` whenever this process is the leader, until `shutdown` resolves or the
+    /// coordinator shuts down.
+    ///
+    /// Each time this process campaigns for leadership, it publishes the handle's
+    /// [value](Election::value).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -38,56 +42,64 @@ impl Election {
     ///
     /// # Restarts
     ///
-    /// **Whenever the work ends, the call releases the leadership and campaigns again.** For a
-    /// single term, use [`Election::campaign`].
+    /// **Whenever `work` exits, this method gives up the leadership and campaigns again.** To lead
+    /// for a single term, use [`Election::campaign`] instead.
     ///
-    /// | The work | Report |
+    /// | If `work` | leasehold reports |
     /// |---|---|
-    /// | returns an error, or panics | a [failure](crate::observability::WorkFailure) |
-    /// | returns `Ok` | a warning, because the work was meant to run until a stop |
+    /// | returns an error or panics | a [failure](crate::observability::WorkFailure) |
+    /// | returns `Ok` | a warning, because it was meant to run until asked to stop |
     /// | returns anything after a stop request | no warning |
-    /// | loses the leadership, and is dropped at its current await point | a loss |
+    /// | is dropped at its current await point because leadership was lost | the loss |
     ///
-    /// A pause outside the queue precedes each campaign, so another candidate can lead. The pauses
-    /// double from 200 ms to 30 s, and jitter shortens each by up to a half. They start afresh
-    /// after a run of 30 s. A pause halves for each 2 s that its run has lasted beyond the first
-    /// second. The first restart after a loss has no pause.
+    /// Before campaigning again, this method waits outside the queue to give another candidate a
+    /// chance to lead. The delay doubles each time, from 200 ms up to 30 s, and jitter shortens it
+    /// by up to half. The longer `work` ran, the shorter the delay: after the first second, every
+    /// 2 s of running time halves it. Once `work` has run for 30 s, the delay is reset. The first
+    /// restart after losing the leadership is not delayed.
     ///
-    /// Each leadership calls a clone of `work`, so **changes to moved variables do not survive a
-    /// restart**. Keep lasting state in a `tokio::sync::Mutex` or an atomic, which the closure
-    /// borrows or captures in an `Arc`. Code after an await does not run after a loss. So do not
-    /// track the leadership in a flag; call [`Election::is_leader`].
+    /// Each term runs a fresh clone of `work`, so **changes to variables moved into the closure do
+    /// not survive a restart**. Keep long-lived state in a `tokio::sync::Mutex` or an atomic, and
+    /// share it with the closure by reference or through an `Arc`. Don't track the leadership with
+    /// your own flag, because losing the leadership drops `work` at an await point, and the code
+    /// that would clear the flag never runs. Call [`Election::is_leader`] instead.
     ///
-    /// The call survives session loss, an unreachable service and manual removal of the entry. Once
-    /// the coordinator has had a session, the call also waits out a refused login, missing rights,
-    /// a full service or session, and invalid replies, with pauses of up to 5 s. Meanwhile the
-    /// [status](crate::observability::Status::stalled_loops) is not healthy.
+    /// The loop keeps going if the session is lost, the service is unreachable or someone removes
+    /// this candidate's queue entry by hand. Once the coordinator has opened its first session, the
+    /// loop also retries if authentication fails, permissions are missing, the service or session
+    /// has no room for another entry, or a reply is invalid. It waits up to 5 s between these
+    /// attempts, and the coordinator's [status](crate::observability::Status::stalled_loops) is
+    /// unhealthy in the meantime.
     ///
     /// # Stopping
     ///
-    /// A shutdown and a [release request](Held::asked_to_release) cancel the work's
-    /// [token](Held::cancellation_token). The leadership lasts until the work returns, at most for
-    /// the [grace period](Election::grace). Then the work is dropped, and the leadership is
-    /// [lost](crate::LossReason::GracePassed). The next candidate leads a TTL later, because the
-    /// work's threads and spawned tasks may still run.
+    /// A shutdown or a [release request](Held::asked_to_release) asks `work` to stop by cancelling
+    /// its [token](Held::cancellation_token). This process remains the leader until `work` returns
+    /// or the [grace period](Election::grace) runs out. In the latter case, `work` is dropped and
+    /// the leadership is [lost](crate::LossReason::GracePassed). The next candidate then has to
+    /// wait one TTL before taking over, because threads and tasks spawned by `work` may still be
+    /// running.
     ///
-    /// After a shutdown, the call returns `Ok`, however the work has ended. After a release
+    /// After a shutdown, this method returns `Ok` regardless of how `work` exited. After a release
     /// request, it campaigns again.
     ///
     /// # Errors
-    /// Only faults of the configuration:
+    /// This method fails only if something is misconfigured:
     ///
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName), or
-    ///   [`TooLarge`](crate::ErrorKind::TooLarge) for the value.
-    /// - A refusal of the coordinator's first session, or
-    ///   [`ReadOnly`](crate::ErrorKind::ReadOnly).
-    /// - [`DriverGone`](crate::ErrorKind::DriverGone) if a custom runtime has shut down.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid, or
+    ///   [`TooLarge`](crate::ErrorKind::TooLarge) if the value is too large.
+    /// - [`ReadOnly`](crate::ErrorKind::ReadOnly) if the coordinator is read-only.
+    /// - The service's error if it refuses to open the coordinator's first session.
+    /// - [`DriverGone`](crate::ErrorKind::DriverGone) if you gave the coordinator your own runtime
+    ///   and that runtime has shut down.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and withdraws the candidacy or releases in the background.
+    /// Dropping the future drops `work`. The candidacy is withdrawn, or the leadership released, in
+    /// the background.
+    #[doc(alias("takeLeadership", "autoRequeue"))]
     pub async fn lead<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
-        // With `AsyncFnMut`, the compiler cannot prove `Send` for work that borrows.
+        // With `AsyncFnMut`, the compiler cannot prove `Send` for a closure that borrows.
         F: FnOnce(Held) -> W + Clone,
         W: Future<Output = Result<(), BoxError>>,
     {
@@ -95,19 +107,20 @@ impl Election {
         stop_on(shutdown, &stop, pin!(leading)).await
     }
 
-    /// Sets the time that the work of [`Election::lead`] gets to return after a stop request.
+    /// Sets how long the closure passed to [`Election::lead`] may keep running after it is asked to
+    /// stop.
     ///
-    /// The default is [`DEFAULT_GRACE`](crate::config::DEFAULT_GRACE), and [`Duration::MAX`] is
-    /// unlimited. A shorter grace period of [`Coordinator::shutdown`](crate::Coordinator::shutdown)
-    /// ends the work earlier.
+    /// The default is [`DEFAULT_GRACE`](crate::config::DEFAULT_GRACE), and [`Duration::MAX`] means
+    /// no limit. If you pass a shorter grace period to
+    /// [`Coordinator::shutdown`](crate::Coordinator::shutdown), the closure is cancelled sooner.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Returns the loop of [`Election::lead`], and the token that shuts the loop down. For the
-    /// blocking API, which polls its shutdown future on another thread.
+    /// Returns the loop behind [`Election::lead`] and a token that shuts it down. This exists for
+    /// the blocking API, which polls its shutdown future on another thread.
     #[doc(hidden)]
     pub fn lead_with_token<F, W>(
         &self,

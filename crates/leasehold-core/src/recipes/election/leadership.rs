@@ -7,12 +7,13 @@ use crate::engine::hold_task::EntryPatch;
 use crate::error::Error;
 use crate::recipes::into_value::IntoValue;
 
-/// The leadership of an [`Election`](crate::Election). The guard is owned and can move between
-/// tasks.
+/// An owned guard held by the leader of an [`Election`](crate::Election).
 ///
-/// Dropping the guard releases the leadership in the background and ignores errors.
-/// [`Leadership::release`] waits and reports errors. The TTL is the fallback for both. The guard
-/// dereferences to [`Held`](crate::Held).
+/// The guard dereferences to [`Held`](crate::Held) and can be moved between tasks. Dropping it
+/// gives up the leadership in the background and ignores any errors. To wait for the release and
+/// see whether it succeeded, call [`Leadership::release`]. In both cases, if the release never
+/// reaches the service, the next candidate takes over when the session expires.
+#[doc(alias = "Resign")]
 #[must_use = "dropping the guard releases the leadership immediately"]
 pub struct Leadership {
     inner: HeldGuard,
@@ -29,22 +30,24 @@ impl Leadership {
 
     /// Publishes a new value, keeping the leadership and its token.
     ///
-    /// Concurrent calls publish in the order of their first polls. While the service is
-    /// unreachable, the call waits as long as the leadership lasts.
+    /// Concurrent calls publish their values in the order in which they were first polled. If the
+    /// service is unreachable, the call waits for as long as you remain the leader.
     ///
     /// # Errors
-    /// - [`Lost`](crate::ErrorKind::Lost) if the leadership has ended. The value may have been
-    ///   published just before.
+    /// - [`Lost`](crate::ErrorKind::Lost) if you are no longer the leader. The value may have been
+    ///   published just before the leadership ended.
     /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit.
-    /// - [`Unsupported`](crate::ErrorKind::Unsupported) at a path in Curator's
+    /// - [`Unsupported`](crate::ErrorKind::Unsupported) if the election uses Curator's
     ///   [layout](crate::Coordinator::at).
-    /// - Any other refusal by the service.
+    /// - The service's error if it rejects the request for any other reason.
     ///
-    /// Except after `Lost`, the leadership continues with the old value.
+    /// After any error other than `Lost`, you are still the leader and the old value stays in
+    /// place.
     ///
     /// # Cancel safety
-    /// Once polled, the value is published even if the future is dropped, unless the leadership
-    /// ends first.
+    /// If you drop the future after it has been polled, the value is still published, unless the
+    /// leadership ends first.
+    #[doc(alias = "Proclaim")]
     pub async fn set_value(&self, value: impl IntoValue) -> Result<(), Error> {
         let change = EntryPatch { payload: Some(value.into_value()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await

@@ -1,19 +1,23 @@
-//! This coordinator's own leadership. The state is in [`crate::client::local_leaders`].
+//! Checks whether this coordinator is the leader. The state lives in
+//! [`crate::client::local_leaders`].
 
 use super::Election;
 use crate::engine::held::Held;
 use crate::error::Error;
 
 impl Election {
-    /// Returns `true` if this coordinator leads the election. Performs no I/O.
+    /// Returns `true` if this coordinator is the leader, without contacting the service.
     ///
-    /// A leadership counts from the return of its campaign until its release or loss. The campaign
-    /// can be [`lead`](Election::lead), [`campaign`](Election::campaign) or a try, on any handle
-    /// with the same name from this coordinator or its clones. Returns `false` for an invalid name.
+    /// The coordinator counts as the leader from the moment a campaign hands it the leadership
+    /// until that leadership is released or lost. The campaign may have been started by
+    /// [`lead`](Election::lead), [`campaign`](Election::campaign) or one of its `try_` variants. It
+    /// doesn't have to use this handle: any `Election` with the same name will do, as long as it
+    /// was created from this coordinator or a clone of it. If the name is invalid, the result is
+    /// `false`.
     ///
-    /// Each call checks the local deadline. So the result is `false` immediately after a long pause
-    /// of the process, even if no task has run since. See [`Held::is_held`] for the limits of this
-    /// check.
+    /// Every call compares the current time with the leadership's local deadline. If the process is
+    /// paused beyond that deadline, you get `false` as soon as it resumes, even if no other task
+    /// has run yet. See [`Held::is_held`] for the limits of this check.
     ///
     /// ```
     /// # use leasehold_core::Coordinator;
@@ -21,15 +25,17 @@ impl Election {
     ///     if coordinator.election("scheduler").is_leader() { "leader" } else { "follower" }
     /// }
     /// ```
+    #[doc(alias = "hasLeadership")]
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.held().is_some()
     }
 
-    /// Returns the hold of this coordinator's leadership, or `None` unless
-    /// [`is_leader`](Election::is_leader). Performs no I/O.
+    /// Returns the [`Held`] for the current term if this coordinator [is the
+    /// leader](Election::is_leader), or `None` otherwise.
     ///
-    /// The hold does not keep the leadership, and does not resume with a later leadership.
+    /// This does not contact the service. The returned handle does not keep the leadership alive,
+    /// nor does it become valid again if the coordinator is re-elected.
     ///
     /// ```
     /// # fn example(election: leasehold_core::Election) {
@@ -43,11 +49,14 @@ impl Election {
         self.key.coordinator().local_leaders().held(&path)
     }
 
-    /// Waits until this coordinator [leads](Election::is_leader), and returns the hold. Returns
-    /// immediately if the coordinator already leads.
+    /// Waits until this coordinator [is the leader](Election::is_leader) and returns the [`Held`]
+    /// for that term.
+    ///
+    /// If the coordinator is already the leader, this returns immediately.
     ///
     /// **This method does not campaign.** Another task must call [`Election::lead`] or
-    /// [`Election::campaign`]. A leadership that ends before the waiting task runs is skipped.
+    /// [`Election::campaign`]. If the leadership is won and then ends before your task is next
+    /// polled, this call misses that term and keeps waiting.
     ///
     /// ```
     /// # async fn example(election: leasehold_core::Election) {
@@ -59,9 +68,9 @@ impl Election {
     /// ```
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
-    /// - [`Closed`](crate::ErrorKind::Closed) once the coordinator's shutdown has begun, even if
-    ///   the coordinator still leads.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) once the coordinator has started to shut down, even
+    ///   if it is still the leader.
     /// - [`DriverGone`](crate::ErrorKind::DriverGone) if the driver's runtime has shut down.
     ///
     /// # Cancel safety

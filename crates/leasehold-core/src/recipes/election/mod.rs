@@ -1,15 +1,16 @@
-//! The election.
+//! Leader election.
 //!
 //! # Implementation
 //!
 //! 1. The election uses the mutex's rule: the first entry leads, and each candidate waits for its
 //!    predecessor.
-//! 2. In addition, entries have public values. [`watch`] reads and watches them, and
-//!    [`leadership`] changes the leader's value. [`lead`] is the loop of campaigning and working.
-//! 3. Handles own nothing at the service. All writes run in driver tasks: acquisitions
-//!    ([`crate::engine::acquisition`], which also handles dropped campaigns) and holds
-//!    ([`crate::engine::hold_task`]).
-//! 4. The coordinator knows its own leaderships by path, so [`local`] answers for every handle.
+//! 2. Entries also have public values. [`watch`] reads and watches them, and [`leadership`] changes
+//!    the leader's value. [`lead`] contains the loop that campaigns and runs the leader's task.
+//! 3. Handles do not own anything on the service. All writes happen in driver tasks, either
+//!    acquisitions ([`crate::engine::acquisition`], which also cleans up after dropped campaigns)
+//!    or holds ([`crate::engine::hold_task`]).
+//! 4. The coordinator tracks the elections it leads by path, which lets [`local`] answer for any
+//!    handle.
 
 mod lead;
 mod leadership;
@@ -40,12 +41,15 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A leader election.
 ///
+/// Use an election when one of your replicas should run a background task and another should take
+/// over if that replica fails.
+///
 /// ```
 /// # use std::time::Duration;
 /// # use leasehold_core::{CancellationToken, Coordinator, Error, FencingToken};
 /// # async fn send_outbox(_: FencingToken) -> std::io::Result<()> { Ok(()) }
 /// # async fn example(coordinator: Coordinator, shutdown: CancellationToken) -> Result<(), Error> {
-/// // Every replica makes this call. After an error or a loss, the next candidate leads.
+/// // Every replica runs this. If the leader fails or loses leadership, the next one takes over.
 /// coordinator.election("outbox").lead(shutdown.cancelled(), async |held| {
 ///     loop {
 ///         send_outbox(held.fencing_token()).await?;
@@ -55,18 +59,19 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// Candidates queue in the order in which the service received their requests. The first candidate
-/// leads until it releases the leadership or its session ends. Each candidate publishes a value,
-/// such as its address. Any client can read the leader's value with [`Election::leader`] or watch
-/// the value with [`Election::watch`].
+/// Candidates queue up in the order in which the service received their requests, and the first one
+/// leads until it resigns or its session ends. Each candidate publishes a value, such as its
+/// address. Any client can read the leader's value with [`Election::leader`] or follow changes to
+/// it with [`Election::watch`].
 ///
-/// [`Election::lead`] runs work while this process leads. [`Election::is_leader`] tells any task
-/// whether this process leads.
+/// [`Election::lead`] runs your closure while this process is the leader, and any task can check
+/// for leadership with [`Election::is_leader`].
 ///
-/// An `Election` is a name and a [`Coordinator`]. Creating it performs no I/O, and clones are
-/// cheap. Each campaign is a separate candidacy, so two tasks exclude each other like two machines.
+/// An `Election` is just a name and a [`Coordinator`], so creating one involves no I/O and cloning
+/// it is cheap. Because each campaign is a separate candidacy, two tasks in the same process
+/// exclude each other just as two machines do.
 ///
-/// For a single term without a loop, use [`Election::campaign`]:
+/// To lead for a single term instead of in a loop, use [`Election::campaign`]:
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -83,14 +88,18 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// At any time, at most one candidate considers itself the leader by its local deadline
-/// ([`Held::is_held`](crate::Held::is_held)), subject to the backend's
-/// [capabilities](crate::backend::Capabilities). Watchers may lag: they can see a former leader, or
-/// not yet see the new leader. A [forced release](crate::admin::Admin::force_release) is an
-/// exception: a disconnected leader considers itself the leader until its deadline.
+/// At most one candidate considers itself the leader at any time. A candidate stops considering
+/// itself the leader once its local deadline has passed (see
+/// [`Held::is_held`](crate::Held::is_held)). This guarantee is subject to the backend's
+/// [capabilities](crate::backend::Capabilities). A [forced
+/// release](crate::admin::Admin::force_release) is an exception, because a disconnected leader
+/// believes that it is still leading until its deadline passes. Watchers can lag behind, so they
+/// may still see a former leader or not yet see the new one.
 ///
-/// *Code* can keep running after its leadership has ended. Send the [fencing
-/// token](crate::FencingToken) with each write, and make the resource reject lower tokens.
+/// Your *code* can keep running after the leadership has ended. To keep this kind of split brain
+/// from doing damage, send the [fencing token](crate::FencingToken) with each write and have the
+/// resource reject tokens lower than the highest it has seen.
+#[doc(alias("LeaderLatch", "LeaderSelector"))]
 #[derive(Clone)]
 pub struct Election {
     key: Arc<KeyHandle>,
@@ -99,16 +108,20 @@ pub struct Election {
 }
 
 impl Coordinator {
-    /// Returns a handle to the election `name`. Performs no I/O; an invalid name is reported on
-    /// first use.
+    /// Returns a handle to the election called `name`.
+    ///
+    /// This does not contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
+    #[doc(alias = "NewElection")]
     pub fn election(&self, name: impl AsRef<str>) -> Election {
         Election::from_key(KeyHandle::new(self.clone(), KeyKind::Election, name.as_ref()))
     }
 }
 
 impl ForeignPath {
-    /// Returns the election at this path. A candidate's value is the entry's whole value, as the
-    /// other client expects.
+    /// Returns the election at this path.
+    ///
+    /// Each entry stores nothing but the candidate's value, which is what the other client expects.
     ///
     /// # Errors
     /// Same as [`ForeignPath::mutex`].
@@ -122,56 +135,58 @@ impl Election {
         Self { key: Arc::new(key), value: Bytes::new(), grace: DEFAULT_GRACE }
     }
 
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Sets the value that each campaign of this handle publishes, also in [`Election::lead`]. The
-    /// default is empty.
+    /// Sets the value that this handle publishes whenever it campaigns, including in
+    /// [`Election::lead`].
+    ///
+    /// The value is empty by default.
     #[must_use]
     pub fn value(mut self, value: impl IntoValue) -> Self {
         self.value = value.into_value();
         self
     }
 
-    /// Campaigns with the handle's [value](Election::value), and waits without a timeout until
+    /// Campaigns with the handle's [value](Election::value) and waits as long as it takes to be
     /// elected.
     ///
-    /// Before the election, the value is visible among the [candidates](Election::candidates). If a
-    /// *waiter* loses its session, it rejoins the end of the queue with a new session.
+    /// While you wait, your value is visible in the list of [candidates](Election::candidates). A
+    /// *waiter* that loses its session rejoins at the back of the queue under a new session.
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
-    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down, even during the
-    ///   wait.
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down before or during the
+    ///   call.
     /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit.
-    ///   Encoding can triple its size.
+    ///   The limit applies to the encoded value, which can be three times as large as the original.
     /// - [`Unauthenticated`](crate::ErrorKind::Unauthenticated),
-    ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses
-    ///   permanently.
+    ///   [`PermissionDenied`](crate::ErrorKind::PermissionDenied) or a similar error if the service
+    ///   rejects the request permanently.
     ///
-    /// No error leaves a candidacy behind. While the service is unreachable, the call keeps
+    /// A failed call never leaves a candidacy behind. If the service is unreachable, the call keeps
     /// waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the candidacy and its position in the queue. The entry is
-    /// withdrawn in the background within about a round trip, at the latest when the session ends.
-    /// This includes an entry created later by a request in flight.
+    /// If you drop the future, you give up your candidacy and your place in the queue. Your queue
+    /// entry is removed in the background within about one round trip, or at the latest when the
+    /// session ends. The entry is removed even if the request that creates it is still in flight.
     pub async fn campaign(&self) -> Result<Leadership, Error> {
         let options = self.candidacy("campaign", AcquireTimeout::Never);
         Ok(Leadership::new(self.key.acquire(options).await?))
     }
 
-    /// Becomes the leader if there is no leader or candidate.
+    /// Becomes the leader if there is currently no leader and no other candidate.
     ///
-    /// Waits only for the service's reply, at most for the request timeout.
+    /// This method waits only for the service to reply, up to the request timeout.
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if there is a leader or candidate.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - The errors of [`Election::campaign`].
+    /// - Any error from [`Election::campaign`].
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].
@@ -180,14 +195,17 @@ impl Election {
         self.key.acquire(options).await.map(Leadership::new)
     }
 
-    /// Campaigns for at most `timeout`, including the time for requests. A zero timeout acts like
-    /// [`Election::try_campaign`].
+    /// Campaigns for leadership, giving up after `timeout`.
+    ///
+    /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
+    /// behaves like [`Election::try_campaign`].
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if a candidate is still ahead.
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is still a candidate ahead of you when the
+    ///   timeout expires.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
     ///   `timeout`.
-    /// - The errors of [`Election::campaign`].
+    /// - Any error from [`Election::campaign`].
     ///
     /// # Cancel safety
     /// Same as [`Election::campaign`].

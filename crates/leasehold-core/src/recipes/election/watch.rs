@@ -4,9 +4,9 @@
 //!
 //! 1. [`Election::leader`] and [`Election::candidates`] are plain reads.
 //! 2. A [`LeaderStream`] receives the latest state from a queue watcher's task (see
-//!    [`crate::client::queue_watcher`]), and skips states with an unchanged leader.
-//! 3. Dropping the last stream stops the task. When the task ends, on shutdown or with its runtime,
-//!    the stream ends.
+//!    [`crate::client::queue_watcher`]) and skips states in which the leader has not changed.
+//! 3. Dropping the last stream stops the task. Conversely, the stream ends when the task exits
+//!    because the coordinator or its runtime has shut down.
 //! 4. The stream owns a coordinator handle, which keeps the session alive.
 
 use std::fmt;
@@ -27,10 +27,13 @@ use crate::engine::entry_value::{EntryValue, ValueFormat};
 use crate::error::Error;
 use crate::recipes::participant::{Participant, participant_methods};
 
-/// A candidate in an election. Its fencing token is the token that it has, or will have, as leader.
+/// A candidate in an election.
 ///
-/// If the entry has another program's format, then the holder has no host and no process id, and
-/// [`since`](Self::since) returns the Unix epoch.
+/// A candidate's fencing token is the one it uses, or will use, as the leader.
+///
+/// If the entry was written in another program's format, the candidate's [holder
+/// information](Self::holder) has no host or process id, and [`since`](Self::since) returns the
+/// Unix epoch.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Candidate {
     participant: Participant,
@@ -58,18 +61,22 @@ impl fmt::Debug for Candidate {
 }
 
 impl Election {
-    /// Reads the current leader. Returns `None` if there is no candidate.
+    /// Returns the current leader, or `None` if there are no candidates.
     ///
-    /// The result reflects all operations of this coordinator, but may lag behind other clients.
+    /// The result reflects everything that this coordinator has done, but may lag behind changes
+    /// made by other clients.
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName) or [`Closed`](crate::ErrorKind::Closed).
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) or a similar error if the service
+    ///   rejects the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[doc(alias = "getLeader")]
     pub async fn leader(&self) -> Result<Option<Candidate>, Error> {
         const OPERATION: &str = "leader";
         let path = self.key.path(OPERATION)?;
@@ -94,15 +101,16 @@ impl Election {
         Ok(first.await?.map(|entry| Candidate::new(value_format, epoch, &entry)))
     }
 
-    /// Lists all candidates in queue order. The first is the leader.
+    /// Lists all candidates in queue order, starting with the leader.
     ///
-    /// May cost a request per candidate.
+    /// This may take one request per candidate.
     ///
     /// # Errors
     /// Same as [`Election::leader`].
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[doc(alias = "getParticipants")]
     pub async fn candidates(&self) -> Result<Vec<Candidate>, Error> {
         const OPERATION: &str = "candidates";
         let path = self.key.path(OPERATION)?;
@@ -113,17 +121,20 @@ impl Election {
         Ok(entries.iter().map(|entry| Candidate::new(value_format, epoch, entry)).collect())
     }
 
-    /// Returns a stream of the leader and its value: the current state, then each change. An item,
-    /// including the first, is `None` if there is no leader.
+    /// Returns a stream that yields the current leader and its value, followed by each change.
     ///
-    /// The latest state is always delivered eventually. Intermediate states may be skipped if they
-    /// change faster than they are read or consumed. Consecutive items always differ.
+    /// Any item, including the first, is `None` if there is no leader.
     ///
-    /// The stream pauses and retries after a lost connection, a lost session, a history compaction
-    /// or a refusal by the service. It ends when the coordinator is shut down.
+    /// The latest state is always delivered eventually, but intermediate states may be skipped if
+    /// changes happen faster than they are fetched or consumed. You never get the same item twice
+    /// in a row.
+    ///
+    /// If the connection or session is lost, or the service compacts its history or rejects a
+    /// request, the stream waits and tries again. It ends when the coordinator is shut down.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName).
+    /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    #[doc(alias = "Observe")]
     pub fn watch(&self) -> Result<LeaderStream, Error> {
         let path = self.key.path("watch")?;
         let value_format = ValueFormat::of(&path);
@@ -135,7 +146,7 @@ impl Election {
     }
 }
 
-/// A stream of an election's leaders. See [`Election::watch`].
+/// A stream of leadership changes, returned by [`Election::watch`].
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct LeaderStream {
     name: Arc<str>,
@@ -147,13 +158,14 @@ pub struct LeaderStream {
 }
 
 impl LeaderStream {
-    /// Returns the election's name as given.
+    /// Returns the name that the election was created with.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Waits for the next state (see [`Election::watch`]). Returns `None` after the coordinator
-    /// is shut down.
+    /// Waits for the next state, or returns `None` once the coordinator has shut down.
+    ///
+    /// See [`Election::watch`] for details.
     ///
     /// # Cancel safety
     /// No item is lost if the future is dropped.

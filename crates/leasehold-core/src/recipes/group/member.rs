@@ -7,7 +7,9 @@ use crate::contract::queue::Entry;
 use crate::engine::entry_value::EntryValue;
 use crate::recipes::participant::{Participant, participant_methods};
 
-/// The id of a membership, equal in all processes. Every join creates a new id.
+/// Identifies a membership across all processes.
+///
+/// A member gets a new id every time it joins.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct MemberId(AttemptId);
 
@@ -54,7 +56,8 @@ impl fmt::Debug for Member {
     }
 }
 
-/// The mode of a member's entry. Version 0.2 would assign items to a member in the exclusive mode.
+/// The mode stored in a member's entry. It is shared because version 0.2 would assign partition
+/// items to a member whose mode was exclusive.
 pub(crate) const MEMBER_MODE: Mode = Mode::Shared;
 
 /// Returns the members in join order. Skips entries with a foreign value.

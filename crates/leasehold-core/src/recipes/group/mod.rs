@@ -1,13 +1,13 @@
-//! Groups of members.
+//! Group membership.
 //!
 //! # Implementation
 //!
 //! 1. A group is a queue without waiters. Each entry is a member, its payload is the member's
 //!    value, and the queue order is the join order.
-//! 2. The rule grants every entry, so `join` is only an enqueue. The engine treats a member as a
-//!    holder for loss, release, drop and entry changes.
-//! 3. Only the service decides membership: an entry belongs to a session and expires with it.
-//!    Watchers may disagree while their watches lag, but agree eventually.
+//! 2. The rule grants every entry, so all that `join` has to do is enqueue one. The engine treats a
+//!    member like a lock holder when its entry is lost, released, dropped or changed.
+//! 3. The service alone decides who is a member, since an entry belongs to a session and expires
+//!    with it. Watchers may disagree while their watches lag behind, but they eventually converge.
 
 mod member;
 mod persistent;
@@ -34,19 +34,10 @@ pub use member::{Member, MemberId};
 pub use persistent::PersistentMembership;
 pub use streams::{GroupEvent, GroupEventStream, MemberStream};
 
-/// A group of live members, each with a public value.
+/// A group of live members, each of which publishes a value.
 ///
-/// A `Group` is a name and a [`Coordinator`]. Creating it performs no I/O. Members join with
-/// [`Group::join`] or [`Group::join_persistent`]. Any client can list and watch the members.
-///
-/// # Guarantees and limits
-///
-/// A leaving member is removed immediately. A crashed member is removed when its session expires,
-/// within the backend's bound after a TTL.
-///
-/// All watchers eventually see the same members in the same order. Two processes may disagree for
-/// the duration of a message, and a disconnected process sees an old state. Work that must not run
-/// twice needs a lock; see [`Group::partition`] for dividing work.
+/// Use a group for service discovery or to keep track of which workers are running. Members join
+/// with [`Group::join`] or [`Group::join_persistent`], and any client can list or watch them.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -59,58 +50,76 @@ pub use streams::{GroupEvent, GroupEventStream, MemberStream};
 /// membership.release().await?;
 /// # Ok(()) }
 /// ```
+///
+/// A `Group` is just a name and a [`Coordinator`], so creating one involves no I/O.
+///
+/// # Guarantees and limits
+///
+/// A member that leaves is removed immediately. One that crashes is removed when its session
+/// expires, which takes up to one TTL plus a bounded delay that depends on the backend.
+///
+/// All watchers eventually see the same members in the same order. However, two processes may see
+/// different members until a change has reached both of them, and a disconnected process sees stale
+/// data. You therefore need a lock for any job that must not run twice. To divide work among the
+/// members, see [`Group::partition`].
+#[doc(alias("GroupMember", "ServiceDiscovery"))]
 #[derive(Clone)]
 pub struct Group {
     key: KeyHandle,
 }
 
 impl Coordinator {
-    /// Returns a handle to the group `name`. Performs no I/O; an invalid name is reported on first
-    /// use.
+    /// Returns a handle to the group called `name`.
+    ///
+    /// This does not contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
     pub fn group(&self, name: impl AsRef<str>) -> Group {
         Group { key: KeyHandle::new(self.clone(), KeyKind::Group, name.as_ref()) }
     }
 }
 
 impl Group {
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Joins the group with a public value. Waits only for the service.
+    /// Joins the group and publishes `value`.
     ///
-    /// Each call creates a separate membership, which ends with the session.
-    /// [`Group::join_persistent`] rejoins automatically.
+    /// This waits only for the service, never for other members. Each call creates a separate
+    /// membership that doesn't outlive the current session. To rejoin automatically, use
+    /// [`Group::join_persistent`].
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName).
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
     /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down.
     /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit.
-    ///   Encoding can triple its size.
-    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied), … if the service refuses
-    ///   permanently.
+    ///   The limit applies to the encoded value, which can be three times as large as the original.
+    /// - [`PermissionDenied`](crate::ErrorKind::PermissionDenied) or a similar error if the service
+    ///   rejects the request permanently.
     ///
-    /// While the service is unreachable, the call keeps waiting.
+    /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future cancels the join. The entry is withdrawn in the background within about
-    /// a round trip, at the latest when the session ends. This includes an entry created later by a
-    /// request in flight. Watchers may see the member until then.
+    /// Dropping the future cancels the call. Your queue entry is removed in the background within
+    /// about one round trip, or at the latest when the session ends. Until the entry is gone,
+    /// watchers may see the member. The entry is removed even if the request that creates it is
+    /// still in flight.
     pub async fn join(&self, value: impl IntoValue) -> Result<Membership, Error> {
         let options = AcquireOptions::new("join", &AlwaysGranted, MEMBER_MODE, AcquireTimeout::Never);
         let options = AcquireOptions { payload: value.into_value(), ..options };
         Ok(Membership { inner: self.key.acquire(options).await? })
     }
 
-    /// Joins the group, and rejoins whenever the membership is lost.
+    /// Joins the group and rejoins whenever the membership is lost.
     ///
-    /// The membership ends on drop, on [`release`](PersistentMembership::release) or on coordinator
-    /// shutdown. A shutdown need not wait for the handle.
+    /// The membership lasts until you drop the handle, call
+    /// [`release`](PersistentMembership::release) or shut down the coordinator. A shutdown does not
+    /// have to wait for you to drop the handle.
     ///
     /// # Errors
-    /// Same as [`Group::join`], but the call waits out refusals like
-    /// [`Election::lead`](crate::Election::lead).
+    /// Same as [`Group::join`], except that this method retries rejected requests in the same way
+    /// as [`Election::lead`](crate::Election::lead).
     ///
     /// # Cancel safety
     /// Same as [`Group::join`].
@@ -118,45 +127,55 @@ impl Group {
         PersistentMembership::join(self, value.into_value()).await
     }
 
-    /// Lists the members in join order.
+    /// Lists the members in the order in which they joined.
     ///
-    /// The list reflects this session's own joins and leaves. Changes by other sessions may appear
-    /// slightly later, depending on the backend.
+    /// The list is up to date for members that joined or left through this session. Depending on
+    /// the backend, changes made by other sessions may appear slightly later.
     ///
     /// # Errors
-    /// - [`InvalidName`](crate::ErrorKind::InvalidName) or [`Closed`](crate::ErrorKind::Closed).
+    /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
+    /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - Any refusal by the service.
+    /// - The service's error if it rejects the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
+    #[doc(alias = "getCurrentMembers")]
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let path = self.key.path("members")?;
         let entries = self.key.entries("members", path).await?;
         Ok(member::members(&entries, self.key.coordinator().engine().epoch))
     }
 
-    /// Returns a stream of member lists: the current list, then the list after each change.
+    /// Returns a stream that yields the current member list, followed by a new list after each
+    /// change.
     ///
-    /// Intermediate states may be skipped, but never the latest state. The stream survives lost
-    /// connections and sessions.
+    /// The stream may skip intermediate states, but never the latest one. It keeps working if the
+    /// connection or session is lost.
+    ///
+    /// All the streams on a coordinator share one view of the group. Every member's value is read
+    /// whenever you open a stream or the coordinator reconnects. After that, each change costs one
+    /// notification from the service and at most one read.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName)
+    /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
     pub fn watch(&self) -> Result<MemberStream, Error> {
         MemberStream::new(self.key.clone(), "watch")
     }
 
-    /// Returns a stream of the differences between the states of [`Group::watch`]. The stream
-    /// starts with a [`Joined`](GroupEvent::Joined) for each current member.
+    /// Returns a stream of events for members that join, leave or change their value.
     ///
-    /// After each complete difference, the events add up to a real state of the group, and
-    /// eventually to the current state. A member that joined and left between two states produces
-    /// no event.
+    /// The stream starts with a [`Joined`](GroupEvent::Joined) event for each current member. After
+    /// that, it reports the differences between successive member lists from [`Group::watch`].
+    ///
+    /// The difference between two snapshots of the group may take several events to describe.
+    /// Once you have applied all of them, you have a member list that actually existed, and you
+    /// eventually catch up with the current list. A member that both joins and leaves between two
+    /// snapshots does not produce any events.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName)
+    /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
     pub fn events(&self) -> Result<GroupEventStream, Error> {
         Ok(GroupEventStream::new(MemberStream::new(self.key.clone(), "events")?))
     }
@@ -165,7 +184,7 @@ impl Group {
         &self.key
     }
 
-    /// Joins for a persistent membership.
+    /// Joins on behalf of a persistent membership.
     async fn join_patiently(&self, value: Bytes) -> Result<Membership, Error> {
         let options = AcquireOptions::persistent("join_persistent", &AlwaysGranted, MEMBER_MODE, value);
         Ok(Membership { inner: self.key.acquire(options).await? })
@@ -178,11 +197,11 @@ impl fmt::Debug for Group {
     }
 }
 
-/// A membership in a [`Group`]. The guard is owned and can move between tasks.
+/// An owned guard that represents membership of a [`Group`].
 ///
-/// Dropping the guard leaves the group in the background. [`Membership::release`] leaves and waits
-/// for confirmation. The guard dereferences to [`Held`](crate::Held). The membership is
-/// [lost](crate::Held::lost) with the session.
+/// The guard dereferences to [`Held`](crate::Held) and can be moved between tasks. When you drop
+/// it, the member is removed from the group in the background. To leave and wait for confirmation,
+/// call [`Membership::release`]. If the session ends, the membership is [lost](crate::Held::lost).
 #[must_use = "dropping the membership leaves the group immediately"]
 pub struct Membership {
     inner: HeldGuard,
@@ -197,17 +216,18 @@ impl Membership {
         MemberId::from_attempt(attempt)
     }
 
-    /// Replaces the published value. The order of the members is unchanged.
+    /// Replaces the published value without changing the order of the members.
     ///
     /// # Errors
     /// - [`Lost`](crate::ErrorKind::Lost) if the membership has ended.
-    /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit, or any
-    ///   other permanent refusal. The old value then remains.
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit. Any
+    ///   other permanent error from the service is also returned. In both cases, the old value
+    ///   stays in place.
     ///
-    /// While the service is unreachable, the call keeps waiting.
+    /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Once polled, the operation continues even if the future is dropped.
+    /// Once the future has been polled, the operation continues even if you drop it.
     pub async fn set_value(&self, value: impl IntoValue) -> Result<(), Error> {
         let change = EntryPatch { payload: Some(value.into_value()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await

@@ -2,23 +2,24 @@
 //!
 //! # Implementation
 //!
-//! A task on the driver owns the current membership. States:
+//! A task on the driver owns the current membership and moves through these states:
 //!
 //! ```text
 //! member → (lost) → rejoining → (joined again) → member …
 //!    └────────────────┴→ ended: left, coordinator draining, or invalid value
 //! ```
 //!
-//! 1. The task publishes the state in a `watch` channel, as the only writer.
-//! 2. The task wakes on a loss, a new value, the drain, or a leave request from its
-//!    [`PersistentMembership`]. Dropping the handle closes the channel for leave requests.
-//! 3. The task always polls this channel first. So dropping the handle during a rejoin cancels the
-//!    join, which leaves no entry.
+//! 1. The task publishes its state in a `watch` channel that nothing else writes to.
+//! 2. The task wakes up when the membership is lost, a new value is set, the coordinator starts
+//!    draining, or its [`PersistentMembership`] asks to leave. Dropping the handle closes the
+//!    channel for leave requests.
+//! 3. The task always polls that channel first, so dropping the handle while the task is rejoining
+//!    cancels the attempt without leaving an entry behind.
 //! 4. Another `watch` channel stores the latest value, which each new membership starts with. A
-//!    change is marked as seen before being published, so a concurrent change is published
-//!    afterwards.
-//! 5. The task and its membership are dropped only with the runtime. The entry then expires with
-//!    the session.
+//!    change is marked as seen before it is published, which ensures that a concurrent change gets
+//!    published afterwards.
+//! 5. The task and its membership are dropped only if the runtime shuts down, in which case the
+//!    entry expires with the session.
 
 use std::fmt;
 
@@ -33,10 +34,11 @@ use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::into_value::IntoValue;
 
-/// A group membership that rejoins after each loss. See [`Group::join_persistent`].
+/// A group membership that rejoins whenever it is lost, returned by [`Group::join_persistent`].
 ///
-/// Dropping the handle leaves the group in the background. Each rejoin creates a new
-/// [membership](MemberId) at the end of the order. In between, the group sees the member as absent.
+/// Each time it rejoins, it gets a new [id](MemberId) and goes to the end of the member list. While
+/// it is rejoining, the rest of the group sees the member as absent. When you drop the handle, the
+/// member is removed from the group in the background.
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
     group: Group,
@@ -77,25 +79,29 @@ impl PersistentMembership {
         Ok(Self { group: group.clone(), value, state, leave })
     }
 
-    /// Returns the id of the current membership, or `None` while not a member.
+    /// Returns the id of the current membership, or `None` if there isn't one at the moment.
     pub fn id(&self) -> Option<MemberId> {
         self.state.borrow().id()
     }
 
-    /// Publishes a new value as soon as the service is reachable. Later memberships use the value
-    /// too. A value too large for the service [ends](PersistentMembership::ended) the membership
-    /// permanently. While the service is full, the old value stays, and the status does not show
-    /// the delay.
+    /// Publishes a new value as soon as the service is reachable.
+    ///
+    /// The new value is also used when rejoining. If it is too large for the service, the
+    /// membership [ends](PersistentMembership::ended) permanently. If the service is full, the old
+    /// value stays in place until there is room. The coordinator's status does not report that the
+    /// new value is still waiting to be published.
     pub fn set_value(&self, value: impl IntoValue) {
         self.value.send_replace(value.into_value());
     }
 
-    /// Waits until the membership ends permanently, and returns the cause.
+    /// Waits until the membership ends permanently and returns the cause.
     ///
-    /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) after `release` or a drop.
-    /// - [`ErrorKind::Closed`] after a coordinator shutdown.
-    /// - [`ErrorKind::TooLarge`] for the value, or a similar error of the service. A refused login,
-    ///   missing rights, and a full service or session do not end the membership.
+    /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) if you called `release` or
+    ///   dropped the handle.
+    /// - [`ErrorKind::Closed`] if the coordinator was shut down.
+    /// - [`ErrorKind::TooLarge`] if the value was too large, or a similar error from the service.
+    ///   The membership does not end if authentication fails, permissions are missing, or the
+    ///   service or session is full.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -110,11 +116,12 @@ impl PersistentMembership {
         }
     }
 
-    /// Runs `work` until the membership [ends](PersistentMembership::ended) permanently, and then
-    /// leaves the group.
+    /// Runs `work` until it returns or the membership [ends](PersistentMembership::ended)
+    /// permanently, and then leaves the group.
     ///
-    /// Unlike under a [`Guard`](crate::Guard), `work` continues after a loss, while the member
-    /// rejoins. So there is no hold, and `work` gets the membership itself.
+    /// Unlike with a [`Guard`](crate::Guard), `work` keeps running if the membership is lost and
+    /// the member has to rejoin. That is why `work` receives the membership itself rather than a
+    /// `Held`.
     ///
     /// ```
     /// # async fn serve() {}
@@ -128,12 +135,14 @@ impl PersistentMembership {
     /// ```
     ///
     /// # Errors
-    /// The cause from [`PersistentMembership::ended`] if the membership ends before `work` returns.
-    /// `work` is then dropped at its current await point, or not called. A release that is not
-    /// confirmed in time, or finds the membership lost, is not an error.
+    /// If the membership ends before `work` returns, this method fails with the cause from
+    /// [`PersistentMembership::ended`], and `work` is either dropped at its current await point or
+    /// never called. Once `work` has returned, you get no error if the service doesn't confirm in
+    /// time that you have left, or if the membership turns out to have been lost already.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and leaves the group in the background.
+    /// Dropping the future drops `work`, and the member is removed from the group in the
+    /// background.
     pub async fn with<T>(self, work: impl AsyncFnOnce(&Self) -> T) -> Result<T, Error> {
         self.check()?;
 
@@ -143,7 +152,7 @@ impl PersistentMembership {
             output = work(&self) => output,
         };
 
-        // The membership may have ended during the last poll of the work.
+        // The membership may have ended while `work` was being polled for the last time.
         self.check()?;
         let _left = self.release().await;
         Ok(output)
@@ -159,13 +168,15 @@ impl PersistentMembership {
         }
     }
 
-    /// Leaves the group and waits for the service to confirm. Also succeeds during a rejoin.
+    /// Leaves the group and waits for the service to confirm.
+    ///
+    /// This succeeds even if the member is in the middle of rejoining.
     ///
     /// # Errors
     /// Same as [`Membership::release`].
     ///
     /// # Cancel safety
-    /// Once polled, the operation continues even if the future is dropped.
+    /// Once the future has been polled, the operation continues even if you drop it.
     pub async fn release(self) -> Result<(), Error> {
         let (reply, outcome) = oneshot::channel();
         let is_sent = self.leave.send(reply).is_ok();
@@ -275,7 +286,7 @@ impl RejoinTask {
         }
     }
 
-    /// Publishes the end, then replies to the caller of `release`, if any.
+    /// Publishes the `Ended` state, then replies to the caller of `release`, if any.
     fn report_left(&self, reply: Option<LeaveReply>, outcome: Result<(), Error>) {
         let released = Error::lost("join_persistent", LossReason::Released);
         self.end(self.group.key.add_context(released));

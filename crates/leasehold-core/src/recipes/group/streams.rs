@@ -3,11 +3,12 @@
 //! # Implementation
 //!
 //! 1. A [`MemberStream`] receives states from a [queue watcher](crate::client::queue_watcher),
-//!    which may skip any state except the latest. This module runs only when a stream is polled.
-//!    Dropping the last stream stops the watcher.
-//! 2. [`GroupEventStream`] delivers the whole difference between two states before taking another
-//!    state. So after the last event of a difference, the events add up to exactly the newer state.
-//! 3. Member ids are never reused, so no event undoes an earlier event of the same difference.
+//!    which may skip any state except the latest. The code in this module runs only when a stream
+//!    is polled. Dropping the last stream stops the watcher.
+//! 2. [`GroupEventStream`] delivers the whole diff between two states before it takes another
+//!    state. After the last event of a diff, the events therefore add up to exactly the newer
+//!    state.
+//! 3. Member ids are never reused, so an event never undoes an earlier one in the same diff.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -21,10 +22,10 @@ use crate::client::key_handle::KeyHandle;
 use crate::client::queue_watcher::{QueueStates, WatchScope};
 use crate::error::Error;
 
-/// A stream of a group's member lists. See [`Group::watch`](crate::group::Group::watch).
+/// A stream of a group's member lists, returned by [`Group::watch`](crate::group::Group::watch).
 ///
-/// The stream ends only when its coordinator shuts down, and pauses while the service is
-/// unreachable.
+/// The stream pauses while the service is unreachable and ends only when its coordinator shuts
+/// down.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct MemberStream {
     states: QueueStates,
@@ -41,13 +42,13 @@ impl MemberStream {
         Ok(Self { states, key, last: None })
     }
 
-    /// Returns the group's name as given.
+    /// Returns the name that the group was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Waits for a new state and returns the latest. Returns `None` after the coordinator is shut
-    /// down.
+    /// Waits for a new member list and returns the latest one, or `None` once the coordinator has
+    /// shut down.
     ///
     /// # Cancel safety
     /// No item is lost if the future is dropped.
@@ -64,7 +65,7 @@ impl Stream for MemberStream {
             let Some(entries) = ready!(self.states.poll_next(context)) else { return Poll::Ready(None) };
             let state = members(&entries, self.key.coordinator().engine().epoch);
 
-            // A change of the queue may leave the members unchanged.
+            // The queue can change without affecting the member list.
             if self.last.as_ref() != Some(&state) {
                 self.last = Some(state.clone());
                 return Poll::Ready(Some(state));
@@ -84,13 +85,13 @@ impl fmt::Debug for MemberStream {
 pub enum GroupEvent {
     /// A member joined.
     Joined(Member),
-    /// A member published a new value. Contains the new state.
+    /// A member published a new value, which is included in the event.
     Changed(Member),
-    /// A member left, or its session ended. Contains the last seen state.
+    /// A member left or its session ended. The event contains the member as it was last seen.
     Left(Member),
 }
 
-/// A stream of a group's changes. See [`Group::events`](crate::group::Group::events).
+/// A stream of changes to a group, returned by [`Group::events`](crate::group::Group::events).
 ///
 /// The stream ends only when its coordinator shuts down.
 #[derive(Debug)]
@@ -106,12 +107,12 @@ impl GroupEventStream {
         Self { states, known: Vec::new(), pending: VecDeque::new() }
     }
 
-    /// Returns the group's name as given.
+    /// Returns the name that the group was created with.
     pub fn name(&self) -> &str {
         self.states.name()
     }
 
-    /// Waits for the next event. Returns `None` after the coordinator is shut down.
+    /// Waits for the next event, or returns `None` once the coordinator has shut down.
     ///
     /// # Cancel safety
     /// No item is lost if the future is dropped.

@@ -2,17 +2,18 @@
 //!
 //! # Implementation
 //!
-//! 1. The state is a register with the value `first=<f>&round=<r>&count=<n>&left=<k>`. A register
-//!    without a value means the full count.
-//! 2. A count-down is a compare-and-set, applied at most once ([`crate::client::register::write`]).
+//! 1. The state is a register with the value `first=<f>&round=<r>&count=<n>&left=<k>`. If the
+//!    register has no value, the latch is at its full count.
+//! 2. Counting down is a compare-and-swap that is applied at most once
+//!    ([`crate::client::register::write`]).
 //! 3. Only a latch at zero can be reset or deleted ([`crate::client::register::delete`]).
-//! 4. The first round's number is the version of the replaced placeholder
-//!    ([`crate::client::register::create`]). A reset adds 1. So the number is below the register's
-//!    version, and rises even across a deletion.
-//! 5. So a later round of the same latch proves that a round reached zero. The module
-//!    [`waiter`] relies on this proof.
+//! 4. The first round's number is the version of the placeholder that it replaced
+//!    ([`crate::client::register::create`]), and each reset adds 1. The number therefore stays
+//!    below the register's version and keeps increasing even across a deletion.
+//! 5. It follows that seeing a later round of the same latch proves that the earlier round reached
+//!    zero. The [`waiter`] module relies on this.
 //!
-//! The linked modules handle dropped futures.
+//! The modules linked above take care of cancellation.
 
 mod round;
 mod waiter;
@@ -37,10 +38,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A latch that blocks all waiters until its count reaches zero.
 ///
-/// The first user of a name sets the count. A client with a different count gets
-/// [`ErrorKind::Mismatch`]. The latch and its count-downs outlive the processes that used it. The
-/// service keeps a small register per name, until [`CountDownLatch::delete`]. Use
-/// [`CountDownLatch::reset`] to reuse a name.
+/// Use a latch to wait until a known number of tasks have finished, wherever they run.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -52,18 +50,25 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
+/// The first client to use a name sets the initial count, and any client that passes a different
+/// count gets [`ErrorKind::Mismatch`]. The latch and its progress outlive the processes that use
+/// it, because the service stores a small register for each name until you call
+/// [`CountDownLatch::delete`]. To reuse a name, call [`CountDownLatch::reset`].
+///
 /// # Guarantees and limits
 ///
-/// Each successful [`CountDownLatch::count_down`] counts exactly once, even with concurrent callers
-/// and lost replies. After [`ErrorKind::Indeterminate`], the call counted once or not at all.
+/// Each successful [`CountDownLatch::count_down`] takes effect exactly once, even if there are
+/// concurrent callers or replies get lost. A call that fails with [`ErrorKind::Indeterminate`] took
+/// effect either once or not at all.
 ///
-/// If a participant crashes before counting down, the waiters keep waiting. Use a lock or a group
-/// if participants may crash. Like a [`Register`](crate::Register), the latch is durable unless the
-/// service loses confirmed writes. If the service returns to an earlier count of the round, the
-/// waiters keep waiting.
+/// If a participant crashes before counting down, the waiters keep waiting, so use a lock or a
+/// group if that can happen. Like a [`Register`](crate::Register), the latch is durable unless the
+/// service loses confirmed writes. If the service loses some of the `count_down` calls made since
+/// the latch was created or last reset, the count goes back up and the waiters keep waiting.
 ///
-/// A lost latch looks like a deleted latch. So a waiter fails with [`ErrorKind::Indeterminate`] if
-/// its latch vanishes: by a restart without data, a failover, a restore, an eviction or a deletion.
+/// A latch can disappear because it was deleted, or because the service lost data in a restart,
+/// failover, restore or eviction. Its waiters then fail with [`ErrorKind::Indeterminate`], because
+/// they can't tell whether the count reached zero first.
 #[derive(Clone)]
 pub struct CountDownLatch {
     key: KeyHandle,
@@ -71,24 +76,27 @@ pub struct CountDownLatch {
 }
 
 impl Coordinator {
-    /// Returns a handle to the latch `name`, which counts down from `count`. Performs no I/O; an
-    /// invalid name or count is reported on first use.
+    /// Returns a handle to the latch called `name`, which counts down from `count`.
+    ///
+    /// This does not contact the service. If the name or count is invalid, you get an error when
+    /// you first use the handle.
     pub fn latch(&self, name: impl AsRef<str>, count: u32) -> CountDownLatch {
         CountDownLatch { key: KeyHandle::new(self.clone(), KeyKind::Latch, name.as_ref()), count }
     }
 }
 
 impl CountDownLatch {
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Reads the remaining count. An unused latch has the full count, and this call does not create
-    /// it.
+    /// Reads the remaining count.
+    ///
+    /// If the latch has never been used, this returns the initial count without creating the latch.
     ///
     /// # Errors
-    /// Same as [`Register::read`](crate::Register::read), and:
+    /// Returns the same errors as [`Register::read`](crate::Register::read), plus:
     ///
     /// - [`ErrorKind::InvalidArgument`] if the initial count is 0.
     /// - [`ErrorKind::Mismatch`] if the latch exists with a different initial count.
@@ -102,15 +110,18 @@ impl CountDownLatch {
         Ok(self.round(OPERATION, &record)?.remaining)
     }
 
-    /// Decrements the count and returns the remainder. A count of zero stays zero.
+    /// Decrements the count and returns the new value.
+    ///
+    /// If the count is already zero, it stays at zero.
     ///
     /// # Errors
-    /// Same as [`CountDownLatch::count`] and [`Register::update`](crate::Register::update). After
-    /// [`ErrorKind::Indeterminate`] or [`ErrorKind::DriverGone`], the call may have counted. After
-    /// any other error, it did not count.
+    /// Same as [`CountDownLatch::count`] and [`Register::update`](crate::Register::update). If the
+    /// error is [`ErrorKind::Indeterminate`] or [`ErrorKind::DriverGone`], the call may still have
+    /// decremented the count. Any other error means that it did not.
     ///
     /// # Cancel safety
-    /// Once polled, the call may count, at most once, even if the future is dropped.
+    /// Once the future has been polled, it may decrement the count (at most once) even if you drop
+    /// it.
     pub async fn count_down(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count_down";
         self.check_count(OPERATION)?;
@@ -129,27 +140,30 @@ impl CountDownLatch {
             .await
     }
 
-    /// Waits until the count is zero. Creates the latch if needed.
+    /// Waits until the count reaches zero, creating the latch if necessary.
     ///
-    /// The wait survives disconnections, service restarts and session loss.
+    /// The call keeps waiting through disconnections, service restarts and lost sessions.
     ///
     /// # Errors
-    /// Same as [`Register::changed`](crate::Register::changed), and the errors of
-    /// [`CountDownLatch::count`] for a wrong count. [`ErrorKind::Indeterminate`] if the latch is
-    /// deleted or lost during the wait. The count may then have reached zero, or not.
+    /// Returns the same errors as [`Register::changed`](crate::Register::changed). If the initial
+    /// count is wrong, the call fails in the same way as [`CountDownLatch::count`]. If the latch is
+    /// deleted or lost while you are waiting, you get [`ErrorKind::Indeterminate`], because the
+    /// count may or may not have reached zero.
     ///
     /// # Cancel safety
-    /// Dropping the future has no effect, but the latch may have been created.
+    /// Dropping the future has no effect, although the latch may already have been created.
     pub async fn wait(&self) -> Result<(), Error> {
         self.wait_until_open("wait", AcquireTimeout::Never).await
     }
 
-    /// Waits like [`CountDownLatch::wait`], for at most `timeout`. A zero timeout checks once.
+    /// Like [`CountDownLatch::wait`], but gives up after `timeout`.
+    ///
+    /// If `timeout` is zero, the count is checked once.
     ///
     /// # Errors
     /// - [`ErrorKind::TimedOut`] if the count is still above zero.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
-    /// - The errors of [`CountDownLatch::wait`].
+    /// - Any error from [`CountDownLatch::wait`].
     ///
     /// # Cancel safety
     /// Same as [`CountDownLatch::wait`].
@@ -157,19 +171,21 @@ impl CountDownLatch {
         self.wait_until_open("wait_for", timeout.into()).await
     }
 
-    /// Starts a new round with the full count if the count is zero. Returns `false` if the latch
-    /// has its full count already.
+    /// Starts a new round by restoring the initial count, provided that the latch has reached zero.
     ///
-    /// All waiters of the old round continue, even if they have not yet read the zero. Later waits
-    /// and count-downs belong to the new round. This includes a surplus count-down meant for the
-    /// old round.
+    /// Returns `false` if the latch is already at its initial count.
+    ///
+    /// Everyone who was waiting for the old round is released, even if they have not yet seen the
+    /// count reach zero. Later calls to `wait` and `count_down` apply to the new round, including
+    /// any extra `count_down` that was meant for the old one.
     ///
     /// # Errors
-    /// Same as [`CountDownLatch::count_down`], and [`ErrorKind::Conflict`] if the round is partly
-    /// counted down. The count then stays.
+    /// Returns the same errors as [`CountDownLatch::count_down`]. If the countdown has started but
+    /// not yet reached zero, the call fails with [`ErrorKind::Conflict`] and leaves the count
+    /// unchanged.
     ///
     /// # Cancel safety
-    /// Once polled, the write may be applied even if the future is dropped.
+    /// If you drop the future after it has been polled, the write may still be applied.
     pub async fn reset(&self) -> Result<bool, Error> {
         const OPERATION: &str = "reset";
         self.check_count(OPERATION)?;
@@ -190,15 +206,19 @@ impl CountDownLatch {
         Ok(found == 0)
     }
 
-    /// Deletes a latch at zero, or a damaged latch, from the service. Returns `false` if nothing
-    /// was stored. The count of this handle does not matter.
+    /// Deletes the latch from the service if it has reached zero or is corrupt.
     ///
-    /// A waiter that has not yet read the zero fails. **A later wait or count-down creates a new
-    /// latch with the full count.** So delete a latch only after all its waits have ended.
+    /// Returns `false` if there was nothing to delete. It does not matter what count this handle
+    /// was created with.
+    ///
+    /// Delete a latch only after all its waiters have returned, because any waiter that has not yet
+    /// seen the count reach zero will fail. **Calling `wait` or `count_down` afterwards creates a
+    /// new latch with the full count.**
     ///
     /// # Errors
-    /// Same as [`Register::delete`](crate::Register::delete), and [`ErrorKind::InUse`] if the
-    /// stored count is above zero. To give up such a latch, count down to zero first.
+    /// Returns the same errors as [`Register::delete`](crate::Register::delete), plus
+    /// [`ErrorKind::InUse`] if the stored count is above zero. To get rid of such a latch, count it
+    /// down to zero first.
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`](crate::Register::delete).

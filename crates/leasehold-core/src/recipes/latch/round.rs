@@ -5,7 +5,7 @@ use crate::client::register::record::RegisterRecord;
 /// The latest round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LatchRound {
-    /// The number of the first round, which identifies the latch until its deletion.
+    /// The number of the first round, which identifies the latch until it is deleted.
     pub(super) first: u64,
     pub(super) number: u64,
     pub(super) count: u32,
@@ -27,7 +27,7 @@ impl LatchRound {
         Self { number: self.number + 1, remaining: self.count, ..self }
     }
 
-    /// Decodes the register. Without a value, returns the first round with `count`.
+    /// Decodes the register. If it has no value, returns the first round with `count`.
     pub(super) fn from_record(record: &RegisterRecord, count: u32) -> Option<Self> {
         match &record.value {
             Some(value) => Self::decode(value),

@@ -1,18 +1,20 @@
-//! The wait for a count-down latch.
+//! Waiting for a count-down latch.
 //!
 //! # Implementation
 //!
-//! 1. A waiter *joins* a round by reading or creating the round, and reads again after each change
-//!    ([`crate::client::register::wait`]).
-//! 2. The wait succeeds if the joined round is at zero, or if the same latch has a later round.
-//! 3. A loss of the register cannot be told from a deletion. So the wait fails if the register has
-//!    no latch, a different latch, or an earlier round. A waiter never creates its latch again.
-//! 4. A waiter creates a missing latch, which protects the count and refuses deletions. The waiter
-//!    uses the two steps of [`crate::client::register::create`], so a late request creates no latch
-//!    after a deletion.
-//! 5. If the second step is refused or gets no reply, the next read normally shows the placeholder
-//!    or a round of this latch. Otherwise either the round is over, or only the placeholder was
-//!    deleted. To continue could be too early, and to wait could last for ever. So the wait fails.
+//! 1. A waiter *joins* a round by reading or creating it, and rereads the register after each
+//!    change ([`crate::client::register::wait`]).
+//! 2. The waiter succeeds if the round it joined is at zero, or if the same latch has moved on to a
+//!    later round.
+//! 3. A lost register is indistinguishable from a deleted one, so the waiter fails if it finds no
+//!    latch, a different latch or an earlier round. It never recreates its latch.
+//! 4. If the latch does not exist yet, the waiter creates it, which pins the count and prevents
+//!    deletion. It uses the two steps in [`crate::client::register::create`] so that a delayed
+//!    request cannot recreate a deleted latch.
+//! 5. If the second step is rejected or gets no reply, the next read normally shows the placeholder
+//!    or a round of this latch. If it does not, either the round is over or only the placeholder
+//!    was deleted. Proceeding could be premature and waiting could take forever, so the waiter
+//!    fails.
 
 use async_trait::async_trait;
 
@@ -31,10 +33,10 @@ pub(super) enum LatchWaitOutcome {
     Unknown,
 }
 
-/// The state of a wait.
+/// The state of one waiter.
 pub(super) struct LatchWaiter {
     count: u32,
-    /// The nonce of the latch's creation.
+    /// The nonce to use when creating the latch.
     nonce: u64,
     joined: Option<LatchRound>,
     /// The number of a round that this waiter has tried to create.

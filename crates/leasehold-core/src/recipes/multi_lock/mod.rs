@@ -2,24 +2,26 @@
 //!
 //! # Implementation
 //!
-//! 1. **Order.** All processes acquire the members sequentially, ordered by label, namespace and
-//!    name. The caller's future owns the guards and the current acquisition; the multi-lock spawns
-//!    no task for them.
-//! 2. **No deadlock among multi-locks.** A waiter holds only members before the awaited member. The
-//!    awaited member's holder can only wait for a later member. So a chain of waiters moves forward
-//!    in the order and cannot form a cycle.
-//! 3. **All members are held at once.** After the last grant, at time `g`, each earlier member is
-//!    checked. An ended hold never resumes, so a member held at the check was also held at `g`.
-//! 4. **Tokens rise in the same order for all members.** Take two guards with times `g < h`. For
-//!    each member, the first guard's hold contains `g` and the second guard's hold contains `h`. So
-//!    the second hold began later.
-//! 5. **Loss while waiting.** Acquired members are watched during each wait. A lost member and all
-//!    later members are acquired again, since waiting while holding a later member would violate
-//!    the order. Earlier members stay held.
-//! 6. **Cancellation.** Dropping the future drops the guards and the current acquisition. Each
-//!    cleans up on its driver. The same applies during the rollback of a failed try.
-//! 7. **The request to stop.** The hold's token is cancelled as soon as the token of any member is
-//!    cancelled. See [`CompositeState`].
+//! 1. **Order.** All processes acquire the members one at a time, ordered by label, namespace and
+//!    name. The caller's future owns the guards and the current acquisition, so the multi-lock does
+//!    not spawn a task for them.
+//! 2. **No deadlock among multi-locks.** A waiter only holds members that come before the one it is
+//!    waiting for, and that member's holder can only be waiting for a later one. A chain of waiters
+//!    therefore moves forward in the order and cannot form a cycle.
+//! 3. **All members are held at the same time.** After the last member is granted, at time `g`,
+//!    each earlier member is checked. A hold never resumes once it has ended, so a member that
+//!    passes the check was also held at `g`.
+//! 4. **Tokens increase in the same order for all members.** Consider two guards with times
+//!    `g < h`. For each member, the first guard's hold contains `g` and the second guard's hold
+//!    contains `h`, which means that the second hold began later.
+//! 5. **Loss while waiting.** While waiting for a member, we watch the ones already acquired. If
+//!    one is lost, we reacquire it and all later members, since waiting while holding a later
+//!    member would violate the order. Earlier members stay locked.
+//! 6. **Cancellation.** Dropping the future drops the guards and the current acquisition, each of
+//!    which cleans up on its own driver. The same is true while a failed attempt is being rolled
+//!    back.
+//! 7. **Stop requests.** The hold's cancellation token is cancelled as soon as any member's token
+//!    is. See [`CompositeState`].
 
 use std::collections::HashMap;
 use std::fmt;
@@ -37,11 +39,11 @@ use crate::recipes::composite::{CompositeGuard, CompositeHeld, CompositeMember};
 use crate::recipes::mutex::Mutex;
 use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 
-/// A lock that acquires all of a set of [mutexes](Mutex) or none. The mutexes may be on different
-/// services.
+/// A lock that acquires several [mutexes](Mutex) on an all-or-nothing basis.
 ///
-/// The members are always acquired sequentially in the same order: by label, then namespace, then
-/// name. So multi-locks never deadlock each other, however their sets overlap.
+/// The mutexes, called *members*, may be on different services. They are always acquired one at a
+/// time and in the same order: by label, then namespace, then name. As a result, multi-locks never
+/// deadlock with each other, no matter how their members overlap.
 ///
 /// ```
 /// # use leasehold_core::composite::MultiLock;
@@ -58,36 +60,40 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 ///
 /// # Labels
 ///
-/// A label is the application's name for a member's service. Labels determine the order, so they
-/// **must be the same in all processes**. An address would not work, because a cluster can have
-/// many addresses.
+/// A label is your own name for the service that a member lives on. Because labels determine the
+/// lock order, they **must be the same in all processes**. The service's address would not work for
+/// this purpose, since a cluster can have many addresses.
 ///
-/// Coordinators with the same label count as the same service. Two members with equal label,
-/// namespace and name are duplicates. A service may have two labels, but a lock listed under both
-/// would wait for itself. This mistake is rejected only if both members use the same coordinator or
-/// its [sessions](crate::Coordinator::to_builder).
+/// Coordinators with the same label are treated as the same service, so two members with the same
+/// label, namespace and name are duplicates. You may give a service two labels, but if you add the
+/// same mutex under both, the multi-lock will deadlock with itself. leasehold can catch this
+/// mistake only if both members use the same coordinator or [sessions derived from
+/// it](crate::Coordinator::to_builder).
 ///
 /// # Guarantees and limits
 ///
-/// A [`CompositeGuard`] is returned only if all members were held at the same instant. Each member
-/// has the guarantees of a [`Mutex`] and its own fencing token. **There is no combined token.** A
-/// resource needs a fence for each lock protecting it.
+/// You get a [`CompositeGuard`] only if all members were held at the same instant. Each member has
+/// its own fencing token and provides the same guarantees as a [`Mutex`]. **There is no combined
+/// token**, so a resource must track the highest token separately for each lock that protects it.
 ///
-/// Each member is held from its own grant. So while waiting for a busy member, a multi-lock blocks
-/// the contenders of all earlier members. A single mutex acquired *while holding* a multi-lock or
-/// another guard is outside the order and can deadlock.
+/// Each member is held from the moment it is granted. This means that while a multi-lock is waiting
+/// for a busy member, it blocks anyone who wants one of the members that it has already acquired.
+/// If you lock an individual mutex *while holding* a multi-lock or another guard, you bypass the
+/// lock order and can deadlock.
 ///
 /// # Losing members
 ///
-/// If a member is lost during the acquisition, the multi-lock rejoins the end of the member's
-/// queue, and also acquires all later members again.
+/// If a member is lost while the multi-lock is still being acquired, the multi-lock goes to the
+/// back of that member's queue and also reacquires every member that follows it in the lock order.
 ///
-/// After the acquisition, the first loss ends the whole hold: [`CompositeHeld::is_held`] returns
-/// `false`, and [`MultiLock::with`] drops its work and names the member. The remaining members stay
-/// locked until the guard is released or dropped, to protect the holder's cleanup.
+/// Once you hold the multi-lock, losing any member means losing the whole lock.
+/// [`CompositeHeld::is_held`] returns `false`, and [`MultiLock::with`] cancels your closure and
+/// reports which member was lost. The remaining members stay locked until the guard is released or
+/// dropped, so you still hold them while your cleanup code runs.
 ///
 #[doc = include_str!("links.txt")]
 #[doc = include_str!("migration.md")]
+#[doc(alias = "InterProcessMultiLock")]
 #[derive(Clone, Default)]
 #[must_use = "creating a multi-lock acquires nothing"]
 pub struct MultiLock {
@@ -112,7 +118,7 @@ impl OrderedMember<'_> {
         (self.label, self.mutex.key().coordinator().namespace().as_str(), self.mutex.name())
     }
 
-    /// Returns the backend and path. Members with equal identities are certainly the same lock.
+    /// Returns the backend and path. Members with the same identity are definitely the same lock.
     fn identity(&self) -> (*const (), &KeyPath) {
         let engine = self.mutex.key().coordinator().engine();
         (Arc::as_ptr(&engine.backend).cast(), &self.path)
@@ -120,32 +126,36 @@ impl OrderedMember<'_> {
 }
 
 impl MultiLock {
-    /// Creates a multi-lock without members.
+    /// Creates a multi-lock with no members.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a member. `label` is any name for the mutex's service, equal in all processes.
+    /// Adds a mutex as a member.
     ///
-    /// The handle's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) count from the member's own
-    /// grant. The minimum applies only once all members are acquired.
+    /// `label` identifies the mutex's service. You can choose any label, as long as all processes
+    /// use the same one for that service.
+    ///
+    /// The mutex's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) are measured from when that
+    /// member is granted. The minimum applies only once all members have been acquired.
     pub fn member(mut self, label: impl AsRef<str>, mutex: Mutex) -> Self {
         self.members.push(Member { label: label.as_ref().into(), mutex });
         self
     }
 
-    /// Acquires all members, runs `work` while all are held, and releases them.
+    /// Acquires all members, runs `work` while holding them, and then releases them.
     ///
-    /// If a member is lost first, `work` is dropped at its current await point and the remaining
-    /// members are released.
+    /// If a member is lost before `work` finishes, `work` is dropped at its current await point and
+    /// the remaining members are released.
     ///
     /// # Errors
-    /// Same as [`MultiLock::lock`], and [`Lost`](ErrorKind::Lost) if a member was lost during
-    /// `work` or before the release. A release that is not confirmed in time is not an error, and
-    /// continues in the background.
+    /// Returns the same errors as [`MultiLock::lock`], plus [`Lost`](ErrorKind::Lost) if a member
+    /// was lost while `work` was running or before it could be released. If the release is not
+    /// confirmed in time, it continues in the background and no error is returned.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work` and releases all members, as in [`MultiLock::lock`].
+    /// Dropping the future drops `work` and releases all members, as described for
+    /// [`MultiLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(CompositeHeld) -> W,
@@ -154,30 +164,34 @@ impl MultiLock {
         self.lock().await?.with(work).await
     }
 
-    /// Acquires all members, waiting without a timeout.
+    /// Acquires all members, waiting as long as necessary.
     ///
     /// # Errors
-    /// - [`ErrorKind::InvalidArgument`] for no members or a duplicate lock, or
-    ///   [`ErrorKind::InvalidName`]. Both are reported before any request.
-    /// - Any error of a member's [`Mutex::lock`], naming the member. The call first releases the
-    ///   acquired members, and waits up to their request timeouts for confirmation.
+    /// - [`ErrorKind::InvalidArgument`] if there are no members or a lock is listed twice, or
+    ///   [`ErrorKind::InvalidName`] if a name is invalid. Both are reported before any request is
+    ///   sent.
+    /// - Any error from a member's [`Mutex::lock`], tagged with that member's label. Before
+    ///   returning, the call releases the members it has acquired and waits up to each member's
+    ///   request timeout for confirmation.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws all entries in the background within about a round trip, at
-    /// the latest when the sessions end. Nothing stays held.
+    /// If you drop the future, nothing is left locked. All entries are withdrawn in the background
+    /// within about one round trip, or at the latest when their sessions end.
     pub async fn lock(&self) -> Result<CompositeGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires all members if none has a holder or waiter. Otherwise holds nothing.
+    /// Acquires all members if nobody is holding or waiting for any of them.
     ///
-    /// Waits only for the services' replies, in sequence. Of concurrent tries with the same
-    /// members, one succeeds.
+    /// If any member can't be acquired, nothing is left locked. This method contacts the services
+    /// one at a time and waits only for their replies, never for a busy member. If several callers
+    /// try to lock the same members concurrently, one of them succeeds.
     ///
     /// # Errors
-    /// Same as [`MultiLock::lock`], and:
+    /// Returns the same errors as [`MultiLock::lock`], plus:
     ///
-    /// - [`ErrorKind::Busy`], naming the member, if a member has a holder or waiter.
+    /// - [`ErrorKind::Busy`] if someone is holding or waiting for a member. The error says which
+    ///   one.
     /// - [`ErrorKind::Unavailable`] if a service did not reply within its request timeout.
     /// - [`ErrorKind::Lost`] if a member was lost before the last member was acquired.
     ///
@@ -189,13 +203,14 @@ impl MultiLock {
 
     /// Acquires all members, waiting at most `timeout` in total.
     ///
-    /// On timeout, releases the acquired members in the background. A zero
-    /// timeout acts like [`MultiLock::try_lock`].
+    /// If the timeout expires, any members already acquired are released in the background. If
+    /// `timeout` is zero, this behaves like [`MultiLock::try_lock`].
     ///
     /// # Errors
-    /// - [`ErrorKind::Busy`] if a member stayed busy. The error names the member.
-    /// - [`ErrorKind::Unavailable`] if a service did not reply within the rest of `timeout`.
-    /// - The errors of [`MultiLock::lock`].
+    /// - [`ErrorKind::Busy`] if a member is still busy when the timeout expires. The error says
+    ///   which one.
+    /// - [`ErrorKind::Unavailable`] if a service did not reply before the timeout expired.
+    /// - Any error from [`MultiLock::lock`].
     ///
     /// # Cancel safety
     /// Same as [`MultiLock::lock`].
@@ -292,7 +307,7 @@ impl fmt::Debug for MultiLock {
     }
 }
 
-/// Returns the guard of all members. `acquired` has a guard for each member of `order`.
+/// Returns a guard that covers all members. `acquired` has a guard for each member of `order`.
 fn deliver(order: &[OrderedMember<'_>], acquired: Vec<AcquiredMember>) -> CompositeGuard {
     let mut members = Vec::new();
     for (member, (label, guard)) in order.iter().zip(&acquired) {
@@ -313,14 +328,14 @@ fn first_lost(acquired: &[AcquiredMember]) -> Option<(usize, LossReason)> {
         .find_map(|(index, (_, guard))| Some((index, guard.held().state().end_reason()?)))
 }
 
-/// Releases the members acquired by a failed try.
+/// Releases the members acquired by a failed attempt.
 ///
-/// Waits for the releases, so the next try does not find these entries. A call with a timeout
-/// does not wait, because its time may be used up.
+/// Waits for the releases so that the next `try_lock` does not run into these entries. A call with
+/// a timeout does not wait, because it may have run out of time.
 async fn roll_back(acquired: Vec<AcquiredMember>, timeout: AcquireTimeout) {
     match timeout {
         AcquireTimeout::After(_) => drop(acquired),
-        // Ignore errors: the try has already failed, and an unconfirmed release continues in
+        // Ignore errors: the attempt has already failed, and an unconfirmed release continues in
         // the background.
         AcquireTimeout::Immediate | AcquireTimeout::Never => drop(release_all(acquired).await),
     }

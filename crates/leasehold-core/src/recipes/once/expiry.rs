@@ -1,22 +1,23 @@
-//! The removal of expired records.
+//! Garbage collection of expired records.
 //!
 //! # Implementation
 //!
-//! 1. **Sampling.** After its release, a runner reads the [`SAMPLE_SIZE`] records that follow its
-//!    own record in the namespace, and deletes the expired records. The paths start with a hash, so
-//!    this is a random sample of all jobs. Concurrent runners take different samples without
-//!    any coordination.
-//! 2. **Bound.** A completion adds a record. If a share `s` of the records has expired, the
-//!    completion removes `s` × [`SAMPLE_SIZE`] records on average. So `s` settles at an eighth.
-//! 3. **Deletion** requires the version that was read. So a new record of the same occurrence is
-//!    never deleted, even by a late request.
-//! 4. **Clocks.** A runner with a clock far ahead would take every record for expired. So the
-//!    [`RecentTimes`] in a register limit the runner's time. The register is written at most twice
-//!    per completion, and a failure is ignored.
-//! 5. The caller waits for at most a request timeout. After a drop or an error, requests already
-//!    sent may still be applied, and the remaining expired records stay for a later sample.
-//! 6. A full service refuses the record, so no completion would take a sample. So a runner also
-//!    goes through the records while its write takes long.
+//! 1. **Sampling.** After releasing the lock, a runner reads the [`SAMPLE_SIZE`] records that
+//!    follow its own in the namespace and deletes any that have expired. Paths start with a hash,
+//!    which makes this a random sample across all jobs. Concurrent runners get different samples
+//!    without having to coordinate.
+//! 2. **Bound.** Each completion adds one record. If a fraction `s` of the records have expired, it
+//!    also removes `s` × [`SAMPLE_SIZE`] on average, so `s` settles at one eighth.
+//! 3. **Deletion** is conditional on the version that was read, so not even a delayed request can
+//!    delete a new record for the same occurrence.
+//! 4. **Clocks.** A runner whose clock is far ahead would consider every record expired. To prevent
+//!    that, its time is capped by the [`RecentTimes`] stored in a register. That register is
+//!    written at most twice per completion, on a best-effort basis.
+//! 5. The caller waits for at most one request timeout. If the future is dropped or fails, requests
+//!    that were already sent may still be applied, and the other expired records are left for a
+//!    later sample.
+//! 6. A full service rejects new records, so no job would ever complete and take a sample. For that
+//!    reason, a runner also sweeps the records whenever its own write is taking a long time.
 
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
@@ -55,9 +56,9 @@ impl Once {
         }
     }
 
-    /// Deletes expired records, a sample per [`ROOM_INTERVAL`], until the future is dropped.
+    /// Deletes expired records, one sample per [`ROOM_INTERVAL`], until the future is dropped.
     pub(super) async fn make_room(&self, operation: &'static str) -> Infallible {
-        // Only once, or the runner would confirm its own clock.
+        // Record our time only once. Otherwise, the runner would end up vouching for its own clock.
         let times = loop {
             self.key.sleep(ROOM_INTERVAL).await;
             if let Ok(times) = self.recent_times(operation).await {
@@ -72,7 +73,7 @@ impl Once {
             page.truncate(SAMPLE_SIZE);
             join_all(page.iter().map(|path| self.remove_if_expired(operation, path, &times))).await;
 
-            // A page that is not full is the last, so the next page is the first again.
+            // A partial page is the last one, so wrap around to the start.
             after = match page.get(SAMPLE_SIZE - 1) {
                 Some(last) => last.last_segment().to_owned(),
                 None => String::new(),
@@ -95,7 +96,7 @@ impl Once {
         Ok(sample)
     }
 
-    /// Adds the local time to the recent times, and returns their previous state.
+    /// Adds the local time to the recent times and returns them as they were before the update.
     async fn recent_times(&self, operation: &'static str) -> Result<RecentTimes, Error> {
         let coordinator = self.key.coordinator();
         let path = KeyPath::recent_times(coordinator.namespace());

@@ -1,15 +1,16 @@
-//! The listing and the deletion of a job's records.
+//! Listing and deleting a job's records.
 //!
 //! # Implementation
 //!
-//! 1. The history reads the run locks before the records. So an occurrence that completes meanwhile
-//!    appears in either listing, and its record takes precedence.
-//! 2. `delete` reads the record, checks the run lock, and deletes by version. The record's runner
-//!    has then no entry any more, and cannot write the record again. A new record has another
-//!    version, so the deletion is safe to repeat. So has a record with a new expiry, which a second
-//!    read recognises by its attempt.
-//! 3. `delete` does not take the run lock, because callers would then see a runner.
-//! 4. Dropping a future leaves at most a deletion in flight.
+//! 1. `history` reads the run locks before the records. An occurrence that completes in the
+//!    meantime therefore appears in at least one of the two listings, and its record takes
+//!    precedence.
+//! 2. `delete` reads the record, checks the run lock and deletes by version. By that point, the
+//!    runner that wrote the record no longer has an entry and cannot write it again. A new record
+//!    would have a different version, which makes the deletion safe to retry. Setting an expiry
+//!    also changes the version, but a second read recognises that record by its attempt.
+//! 3. `delete` does not take the run lock, because other callers would mistake it for a runner.
+//! 4. Dropping a future leaves nothing behind, except perhaps a deletion in flight.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -28,7 +29,7 @@ use crate::error::{Error, ErrorKind};
 
 const HISTORY: &str = "history";
 
-/// The number of concurrent requests of a history.
+/// How many requests `history` sends concurrently.
 const CONCURRENT_READS: usize = 32;
 
 /// An occurrence in the [history](Once::history) of a job.
@@ -37,7 +38,7 @@ const CONCURRENT_READS: usize = 32;
 pub struct Occurrence {
     /// The name given to [`Once::occurrence`], or `None` for a job without occurrences.
     pub name: Option<String>,
-    /// Running, completed or damaged.
+    /// Whether the occurrence is running, has completed or has a damaged record.
     pub state: OccurrenceState,
 }
 
@@ -45,12 +46,13 @@ pub struct Occurrence {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OccurrenceState {
-    /// The completion is recorded.
+    /// The occurrence has been recorded as complete.
     Completed(Completion),
-    /// This contender holds the run lock. A dead runner is listed until its session expires.
+    /// The given contender holds the job's lock. If that process dies, the occurrence is listed as
+    /// running until the process's session expires.
     Running(ContenderInfo),
-    /// The record cannot be decoded. The occurrence neither runs nor expires until
-    /// [`Once::delete`] deletes the record.
+    /// The record cannot be decoded. The occurrence won't run or expire until you remove the record
+    /// with [`Once::delete`].
     Damaged,
 }
 
@@ -65,15 +67,20 @@ impl OccurrenceState {
 }
 
 impl Once {
-    /// Lists the job's completed occurrences by time, then the damaged and the running occurrences.
-    /// A handle with an [occurrence](Once::occurrence) lists only this occurrence.
+    /// Lists the job's occurrences.
     ///
-    /// A failed or interrupted run leaves no record, so the occurrence is missing from the list.
-    /// So is an occurrence with an expired record.
+    /// Completed occurrences come first, in order of completion, followed by damaged ones and then
+    /// running ones. If this handle refers to a specific [occurrence](Once::occurrence), only that
+    /// one is listed.
     ///
-    /// The call costs a request per occurrence, and a request per 1,000 records of all jobs in the
-    /// namespace. The list is no snapshot. On Kubernetes, the call waits up to a minute for the
-    /// expiry of a runner that looks dead.
+    /// Failed and interrupted runs leave no record, so they don't appear in the list. Neither do
+    /// occurrences whose records have expired.
+    ///
+    /// This takes one request per occurrence, plus one for every 1,000 records across all jobs in
+    /// the namespace. The result is not an atomic snapshot.
+    ///
+    /// On Kubernetes, if a runner appears to be dead, the call waits up to a minute for its session
+    /// to expire. A dead runner whose TTL is longer than a minute stays listed until the next run.
     ///
     /// # Errors
     /// Same as [`Admin::contenders`](crate::admin::Admin::contenders).
@@ -106,20 +113,23 @@ impl Once {
         Ok(history)
     }
 
-    /// Deletes the record, so the next caller runs the work again. Returns `false` if there was no
-    /// record. A damaged or expired record is deleted too.
+    /// Deletes the completion record so that the next caller runs the job again.
     ///
-    /// A handle without an occurrence deletes only the record of the job without occurrences.
-    /// Repeat an earlier occurrence with a [retention](Once::retention), so that the record of the
-    /// current occurrence stays.
+    /// Returns `false` if there was no record. Damaged and expired records are deleted too.
+    ///
+    /// If this handle doesn't refer to a specific occurrence, only the job's own record is deleted,
+    /// and the records of its occurrences are kept. When you rerun an earlier occurrence, set a
+    /// [retention period](Once::retention). Otherwise, the rerun becomes the job's most recent
+    /// completion, which causes the current occurrence's record to expire 7 days later.
     ///
     /// # Errors
     /// - [`ErrorKind::InUse`] if the occurrence is running.
-    /// - [`ErrorKind::Indeterminate`] if the deletion got no reply. The call is safe to repeat.
-    /// - The errors of [`Admin::contenders`](crate::admin::Admin::contenders).
+    /// - [`ErrorKind::Indeterminate`] if the service didn't reply to the deletion. It is safe to
+    ///   retry.
+    /// - Any error from [`Admin::contenders`](crate::admin::Admin::contenders).
     ///
     /// # Cancel safety
-    /// Once polled, the record may be deleted even if the future is dropped.
+    /// If you drop the future after polling it, the record may still be deleted.
     pub async fn delete(&self) -> Result<bool, Error> {
         const OPERATION: &str = "delete";
         let path = self.record_path(OPERATION)?;
@@ -129,7 +139,7 @@ impl Once {
         let record = stored.as_ref().and_then(|stored| Record::decode(&stored.value));
         let valid_record = record.filter(|record| !self.is_expired(record));
 
-        // Beside a valid record, further holders are about to find the record, and do not run.
+        // If there is a valid record, any other holder is about to find it and won't run.
         let runner = self.runner(OPERATION).await?;
         let is_running = match (runner, valid_record) {
             (Some(runner), Some(record)) => record.attempt == runner.entry.attempt(),
@@ -159,7 +169,7 @@ impl Once {
                     return Ok(());
                 }
 
-                // The same record may have got a new expiry.
+                // This may be the same record with a new expiry.
                 let Some(current) = live.session.read(path).await? else { return Ok(()) };
                 if attempt_of(&current.value) == attempt {
                     live.session.delete(path, current.version).await?;
@@ -193,7 +203,7 @@ impl Once {
     }
 
     /// Waits for a [pending expiry](crate::backend::Queue::pending_expiry), so that short-lived
-    /// monitors do not see a dead runner for ever. Returns `true` after a wait.
+    /// monitors do not see a dead runner forever. Returns `true` if it waited.
     async fn outwait_dead_runner(&self, operation: &'static str) -> Result<bool, Error> {
         const MAX_WAIT: Duration = Duration::from_secs(60);
         let path = self.runs.path(operation)?;

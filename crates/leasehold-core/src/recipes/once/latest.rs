@@ -1,15 +1,18 @@
-//! The default retention, which begins only when the job completes again.
+//! The default retention period, which only starts when the job next completes.
 //!
 //! # Implementation
 //!
-//! 1. A runner without a retention writes its record without an expiry. A register per job, the
-//!    *pointer*, has the attempt and the occurrence of the latest such record. The pointer lies
-//!    among the records, and its name has no slash.
-//! 2. After its release, the runner gives the record at the pointer an expiry, and moves the
-//!    pointer to its own record. Both writes require the version that was read.
-//! 3. If a concurrent runner has moved the pointer first, the own record gets the expiry.
-//! 4. So a record gets an expiry only beside a later or concurrent record without an expiry. After
-//!    a drop, a crash or an error, at most the runner's own record stays for ever.
+//! 1. If no retention is set, the runner writes its record without an expiry. A per-job register,
+//!    the *pointer*, stores the attempt and occurrence of the latest such record. It lives
+//!    alongside the records, under a name that has no slash.
+//! 2. After releasing the lock, the runner sets an expiry on the record that the pointer refers to,
+//!    then moves the pointer to its own record. Both writes are conditional on the version that was
+//!    read.
+//! 3. If a concurrent runner moved the pointer first, this runner sets the expiry on its own
+//!    record.
+//! 4. As a result, a record only gets an expiry when there is a later or concurrent record without
+//!    one. If the runner is dropped, crashes or hits an error, the worst case is that its own
+//!    record is kept forever.
 
 use std::time::SystemTime;
 
@@ -28,7 +31,8 @@ struct Pointer {
 }
 
 impl Once {
-    /// Makes `own` the job's latest record, unless the handle has a retention or no occurrence.
+    /// Makes `own` the job's latest record. Does nothing if the handle has a retention period or
+    /// doesn't refer to an occurrence.
     pub(super) async fn replace_latest(&self, operation: &'static str, own: &Record) -> Result<(), Error> {
         let (Some(occurrence), None) = (&self.occurrence, self.retention) else { return Ok(()) };
 
@@ -51,7 +55,7 @@ impl Once {
         Ok(())
     }
 
-    /// Deletes the pointer if it names this occurrence.
+    /// Deletes the pointer if it refers to this occurrence.
     pub(super) async fn delete_pointer(&self, operation: &'static str) -> Result<(), Error> {
         let Pointer { path, version, target } = self.read_pointer(operation).await?;
         if target.is_some_and(|(_, latest)| latest.occurrence == self.occurrence) {
@@ -83,7 +87,8 @@ impl Once {
         if has_valid_name { Some((attempt, latest)) } else { None }
     }
 
-    /// Gives the record of `attempt` the default retention from `now`, unless it has an expiry.
+    /// Starts the default retention period for `attempt`'s record at `now`, unless the record
+    /// already has an expiry.
     async fn begin_retention(
         &self,
         operation: &'static str,

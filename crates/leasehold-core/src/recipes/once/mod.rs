@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! Each job and occurrence has a *run lock*: a queue with the mutex's rule. Its holder is the
-//! *runner*. A completed occurrence has a register of its own, the [`record`].
+//! Each occurrence of a job has a *run lock*, a queue that follows the same rule as a mutex. Its
+//! holder is the *runner*. Once completed, an occurrence gets its own register, the [`record`].
 //!
 //! ```text
 //! read the record ─ found ──────────────────────────────────────────────────────────→ result
@@ -11,19 +11,21 @@
 //!                  └─ no → wait for the grant, or for the record ───────────────────→ result
 //! ```
 //!
-//! 1. **Recorded at most once.** See [`runner`]. An expired record counts as absent. Only
-//!    [`expiry`] and [`history`] delete records. Only [`latest`] changes a record: its expiry.
-//! 2. **Run at least once.** A crashed runner's entry expires with its session. The next waiter
-//!    finds no record and runs. The crashed runner's effects remain.
-//! 3. **Never run after being recorded.** A runner records before releasing. The next holder's
-//!    session has seen the release, and sees the service's history in order. So its read after the
-//!    grant shows the record. After a session loss the read might be older, but then the lock is
-//!    lost too, and the work does not start.
-//! 4. **Wake-ups.** The record wakes the waiters of its occurrence, with a single event per
-//!    process, and each withdraws its entry. A crashed or failed runner wakes the next waiter, as
-//!    in the mutex.
-//! 5. **Cancellation.** Everything runs in the caller's future. Dropping the future drops the work
-//!    and withdraws the entry in the background. The service may still apply a record already sent.
+//! 1. **Recorded at most once.** See [`runner`]. An expired record is treated as absent. Records
+//!    are only deleted by [`expiry`] and [`history`], and only modified by [`latest`], which sets
+//!    their expiry.
+//! 2. **Run at least once.** If a runner crashes, its entry expires with its session. The next
+//!    waiter finds no record and runs the job. The crashed runner's side effects aren't undone.
+//! 3. **Never run after being recorded.** A runner writes the record before it releases the lock.
+//!    The next holder's session has seen that release and observes the service's history in order,
+//!    so its read after the grant finds the record. If the session was lost, the read might be
+//!    stale, but then the lock is lost too and the job doesn't start.
+//! 4. **Wake-ups.** Writing the record wakes the occurrence's waiters, with one event per process,
+//!    and they all withdraw their entries. If the runner crashes or fails, the next waiter is
+//!    woken, as with a mutex.
+//! 5. **Cancellation.** Everything runs inside the caller's future. Dropping it drops the job and
+//!    withdraws the entry in the background. The service may still store a record that was already
+//!    sent.
 
 mod expiry;
 mod job_result;
@@ -55,7 +57,11 @@ use crate::recipes::once::record::Record;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A job that a single node runs on behalf of all nodes: once in total, or once per occurrence.
+/// A job that one node runs on behalf of all the others, either once overall or once per
+/// occurrence.
+///
+/// Use it for tasks such as a migration or a billing run. Every node calls [`Once::run`], and one
+/// of them, the *runner*, does the work while the rest wait for its result.
 ///
 /// ```
 /// # use leasehold_core::Coordinator;
@@ -71,29 +77,32 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// *The work runs at least once, and its completion is recorded at most once.* If a runner crashes
-/// or loses its session, the next runner starts from the beginning. The first runner may have done
-/// some or all of the work. No service can guarantee more for external effects. Make the work
-/// idempotent, or send the [fencing token](Held::fencing_token) to the resource.
+/// *The job runs at least once, and its completion is recorded at most once.* If a runner crashes
+/// or loses its session, the next one starts from the beginning, even though the first may already
+/// have done some or all of the work. No service can guarantee more than that for external side
+/// effects, so make the job idempotent or pass the [fencing token](Held::fencing_token) to the
+/// resource.
 ///
-/// No node starts the work after the completion is recorded. A former runner cannot record a
-/// completion, even after a long pause. If the service loses confirmed writes, as Redis may in a
-/// failover, completions can be lost too. See [`Register`](crate::Register).
+/// Once the completion has been recorded, no node starts the job. A runner that has lost the lock
+/// cannot record a completion, even if it wakes up from a long pause. However, if the service loses
+/// acknowledged writes, as Redis may during a failover, completion records can be lost too. See
+/// [`Register`](crate::Register) for details.
 ///
 /// # Occurrences
 ///
-/// For a periodic job, prefer a [`Schedule`](crate::Schedule), unless another scheduler starts it.
+/// For a recurring job, use [`Once::occurrence`] to pick one instance, such as a date or a batch
+/// number. Occurrences don't block each other or share results. If a node with a slow clock arrives
+/// after the job has finished, it finds the completion record and doesn't repeat the job. A plain
+/// lock wouldn't stop that node, because the lock would be free again by then.
 ///
-/// [`Once::occurrence`] selects an instance of a recurring job, such as a day or a batch number.
-/// Occurrences neither block each other nor share results. A peer with a late clock does not repeat
-/// a short job, because it finds the occurrence recorded. (A plain lock would be free again by
-/// then.)
+/// For periodic jobs, prefer a [`Schedule`](crate::Schedule) unless another scheduler already
+/// starts them.
 ///
 /// # Stopping a job early
 ///
-/// **`Ok` means done.** Work that stops early must return an error, and
-/// [`Held::check_stop`] gives this error. Nothing is then recorded, and the next caller runs the
-/// work from the start.
+/// **`Ok` means done.** If your job stops early, it must return an error, such as the one from
+/// [`Held::check_stop`]. Nothing is recorded in that case, and the next caller runs the job from
+/// the start.
 ///
 /// ```
 /// # use leasehold_core::Coordinator;
@@ -109,48 +118,57 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// The coordinator's [shutdown](Coordinator::shutdown) asks a job to stop, and sets the grace
-/// period. A [release request](Held::asked_to_release) stops only work that waits for it. A job
-/// inside a leader loop or a partition checks the outer hold too.
+/// [Shutting down](Coordinator::shutdown) the coordinator asks the job to stop and gives it a grace
+/// period in which to return. A [release request](Held::asked_to_release) has no effect unless the
+/// job listens for it. If the job runs inside `Election::lead` or `Partition::run`, it should also
+/// check for stop requests on the leader's or item's `Held`.
 ///
-/// After the start of a shutdown, an error is no [failure](crate::observability::WorkFailure), and
-/// a job that returns `Ok` is recorded with a warning.
+/// Once shutdown has begun, an error from the job isn't reported as a
+/// [failure](crate::observability::WorkFailure). A job that returns `Ok` is still recorded as
+/// complete, but a warning is logged.
 ///
 /// # Records
 ///
-/// Each completed occurrence has a record of its own: about 100 bytes and the result.
-/// [`Once::history`] lists the records, and [`Once::delete`] deletes a record.
+/// Each completed occurrence has its own record, which takes about 100 bytes plus the name and the
+/// result. You can list records with [`Once::history`] and remove one with [`Once::delete`].
 ///
-/// By default, **a job's last completed record never expires**, and each earlier record expires 7
-/// days after the next completion. If a runner dies or shuts down directly after its completion,
-/// its record stays until it is deleted.
+/// By default, **a job's most recent record never expires**, and each earlier record expires 7 days
+/// after the completion that followed it. If a runner dies or shuts down right after completing the
+/// job, the record that it wrote is kept until you delete it.
 ///
-/// Set a [retention](Once::retention) for backfills and for occurrences that run side by side,
-/// because the last completed occurrence is then not the current occurrence.
+/// Set a [retention period](Once::retention) if you backfill or run occurrences in parallel. By
+/// default, only the record of the occurrence that completed last is kept indefinitely, and that
+/// may not be the current occurrence.
 ///
-/// A record with a retention expires after this time, even as the last. A caller with a later
-/// wall clock ignores the record, and runs the occurrence again. So the retention must be **longer
-/// than the largest clock difference between nodes plus the largest scheduling delay**.
+/// With a retention period, even the most recent record expires. A caller whose wall clock is past
+/// the expiry time ignores the record and runs the occurrence again, so the period must be **longer
+/// than the maximum clock skew between nodes plus the maximum scheduling delay**.
 ///
 /// # How expired records are removed
 ///
-/// The number of requests per run does not grow with the records. On ZooKeeper, each completion
-/// also reads the names of about 1/256 of the records.
+/// There is no background task to remove expired records. Instead, each completed run examines 8
+/// records from across the namespace and removes any that have expired. In the steady state, about
+/// one stored record in eight has expired and is waiting to be removed. Nothing is removed unless
+/// jobs are completing.
 ///
-/// There is no background task. Each completion examines 8 records of any job in the namespace, and
-/// removes the expired records among them. So about an eighth of the records is expired, and the
-/// records stay while no job completes.
+/// The number of requests per run doesn't grow with the number of records, although on ZooKeeper
+/// each completed run also lists a small fraction (about 1/256) of all record names.
 ///
-/// A single node with a wrong clock does not remove the records of the rest. The record of another
-/// [host](crate::config::HolderInfo::host) is removed only if a second host has completed a job
-/// around or after the expiry. A clock that is more than an hour ahead of the previous completion
-/// counts only after 10 completions. The register `<namespace>/!times` keeps the times for both
-/// checks. Containers with different host names count as different hosts, even with the same clock.
+/// Two checks stop a single node with a bad clock from removing the other nodes' records:
+///
+/// - A [host](crate::config::HolderInfo::host) doesn't rely on its own clock alone to remove a
+///   record that it didn't write. Some other host must also have completed a job around or after
+///   the record's expiry time. Containers with different host names count as different hosts, even
+///   if they share a clock.
+/// - If a clock shows that more than an hour has passed since the previous completion, that clock
+///   isn't trusted until 10 completions have confirmed the jump.
+///
+/// The timestamps for both checks are stored in the `<namespace>/!times` register.
 #[derive(Clone)]
 pub struct Once {
-    /// The job, for errors and requests.
+    /// The job's key, used for errors and requests.
     key: KeyHandle,
-    /// The queue of the run lock. The record has the same name.
+    /// The run lock's queue, which has the same name as the record.
     runs: KeyHandle,
     /// `None` for a non-recurring job.
     occurrence: Option<Arc<str>>,
@@ -158,8 +176,10 @@ pub struct Once {
 }
 
 impl Coordinator {
-    /// Returns a handle to the run-once job `name`. Performs no I/O; an invalid name is reported on
-    /// first use.
+    /// Returns a handle to the run-once job `name`.
+    ///
+    /// This doesn't contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
     pub fn once(&self, name: impl AsRef<str>) -> Once {
         let name = name.as_ref();
         Once {
@@ -175,13 +195,14 @@ impl Once {
     /// The maximum size of a result, in bytes.
     pub const MAX_RESULT_BYTES: usize = 4096;
 
-    /// The default retention of a record, counted from the job's next completion: 7 days.
+    /// How long a record is kept by default (7 days), counted from the job's next completion.
     pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-    /// Returns a handle to an occurrence of the job, such as a date.
+    /// Returns a handle to one occurrence of the job, such as the one for a given date.
     ///
-    /// The job's name and the occurrence may have 254 bytes together. Each `/` and `%` in the job's
-    /// name counts as three bytes. The same limit applies to a job without occurrences.
+    /// The job name and the occurrence are limited to 254 bytes in total, with each `/` or `%` in
+    /// the job name counting as three bytes. For a job without occurrences, the same limit applies
+    /// to the name alone.
     #[must_use]
     pub fn occurrence(&self, occurrence: impl AsRef<str>) -> Self {
         let coordinator = self.key.coordinator().clone();
@@ -193,56 +214,63 @@ impl Once {
         }
     }
 
-    /// Sets how long the records of this handle's runs count, from their completion.
-    /// Existing records keep their own expiry.
+    /// Sets how long the records written through this handle remain valid after the run completes.
     ///
-    /// See the [minimum safe retention](Once#records). The record of a non-recurring job is kept
-    /// forever, as with [`Duration::MAX`].
+    /// Check the [minimum safe retention](Once#records) before you choose a value. Existing records
+    /// keep their own expiry. A non-recurring job's record is always kept forever, as if you had
+    /// passed [`Duration::MAX`].
     #[must_use]
     pub fn retention(mut self, time: Duration) -> Self {
         self.retention = Some(time);
         self
     }
 
-    /// Returns the name as given, without the occurrence.
+    /// Returns the name that this job was created with, without the occurrence.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Runs `work` unless the job is completed, and returns the completion from any node.
+    /// Runs `work` unless the job has already completed, and returns the completion record no
+    /// matter which node ran the job.
     ///
-    /// If another runner is active, the call waits, and takes over if the runner fails.
+    /// If another caller is running the job, this method waits for that run to finish and takes
+    /// over if it fails.
     ///
-    /// `work` receives the [`Held`] of the job's lock. If the lock is lost, `work` is dropped at
-    /// its current await point. If `work` fails, the call records nothing and returns the error,
-    /// and the next waiter runs. A panic likewise reaches the caller. On success, all callers get
-    /// the result, of at most [`Once::MAX_RESULT_BYTES`]. The runner's call then removes [expired
-    /// records](Once#records), for at most a request timeout.
+    /// `work` receives the [`Held`] for the job's lock. When `work` succeeds, every caller gets its
+    /// result, which can be up to [`Once::MAX_RESULT_BYTES`] long. The runner then spends up to one
+    /// request timeout removing [expired records](Once#records) before it returns.
     ///
-    /// The [result](JobResult) is `()`, text or bytes. A closure that ends with `Ok(…)` must name
-    /// its error type, like any async block: `Ok::<_, std::io::Error>(())`.
+    /// If `work` fails or panics, nothing is recorded: the error or panic propagates to you, and
+    /// the next waiter runs the job. If the lock is lost, `work` is dropped at its current await
+    /// point.
+    ///
+    /// The [result](JobResult) can be `()`, text or bytes. As with any async block, a closure that
+    /// ends in `Ok(…)` needs its error type spelled out: `Ok::<_, std::io::Error>(())`.
     ///
     /// # Errors
-    /// The inner error comes from `work`. After these outer errors, `work` did not run:
+    /// The inner error comes from `work`. The following outer errors mean that `work` did not run:
     ///
-    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::InvalidName`] if the name or occurrence is invalid.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down.
-    /// - [`ErrorKind::Corrupt`] if the record of this occurrence is damaged.
-    /// - [`ErrorKind::Unavailable`], or a refusal by the service.
+    /// - [`ErrorKind::Corrupt`] if this occurrence's record is damaged.
+    /// - [`ErrorKind::Unavailable`] if the service can't be reached, or the service's own error if
+    ///   it rejects a request.
     ///
-    /// After these errors, `work` may have run, and the next caller repeats the work:
+    /// These errors mean that `work` may have run, and that the next caller will run it again:
     ///
-    /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded. Causes
-    ///   include an unreachable service and the end of a shutdown's grace period.
+    /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded, for example
+    ///   because the service was unreachable or the shutdown grace period expired.
     /// - [`ErrorKind::TooLarge`] if the result is too large.
-    /// - [`ErrorKind::Corrupt`], or a refusal by the service, while recording.
+    /// - [`ErrorKind::Corrupt`] or a rejection from the service, if the error occurs while the
+    ///   completion is being recorded.
     ///
-    /// After [`ErrorKind::Indeterminate`], `work` has run, and the completion may have been
-    /// recorded.
+    /// [`ErrorKind::Indeterminate`] means that `work` ran, but its completion may or may not have
+    /// been recorded.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work` and leaves the queue, as in
-    /// [`Mutex::lock`](crate::Mutex::lock). A completion in flight may still be recorded.
+    /// [`Mutex::lock`](crate::Mutex::lock). If the request to record the completion has already
+    /// been sent, it may still take effect.
     pub async fn run<F, W, R, E>(&self, work: F) -> Result<Result<Completion, E>, Error>
     where
         F: FnOnce(Held) -> W,
@@ -265,7 +293,7 @@ impl Once {
         self.run_and_release(OPERATION, guard, Box::new(work)).await
     }
 
-    /// Runs like [`Once::run`], but does not wait for another runner.
+    /// Like [`Once::run`], but doesn't wait if the job is already running.
     ///
     /// To skip a job that is already running, use `.optional()?.transpose()?`. Without the
     /// `transpose`, **`.optional()?;` silently discards the job's error**, because the compiler
@@ -289,12 +317,12 @@ impl Once {
     /// ```compile_fail
     /// # #![deny(unused_must_use)]
     /// # async fn example(job: leasehold_core::Once) -> Result<(), leasehold_core::Error> {
-    /// job.try_run(async |_held| Err::<(), _>("disk full")).await?; // lacks a second `?`
+    /// job.try_run(async |_held| Err::<(), _>("disk full")).await?; // missing a second `?`
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
-    /// Same as [`Once::run`], and [`ErrorKind::Busy`] if another runner is active.
+    /// Same as [`Once::run`], plus [`ErrorKind::Busy`] if another runner is active.
     ///
     /// # Cancel safety
     /// Same as [`Once::run`].
@@ -314,7 +342,7 @@ impl Once {
             return self.run_and_release(OPERATION, guard, Box::new(work)).await;
         }
 
-        // The runner may have completed without having released yet.
+        // The runner may have completed the job but not yet released the lock.
         let Some(done) = self.read_completion(OPERATION).await? else {
             let detail = format!("{} is already running", self.subject());
             return Err(self.key.error(ErrorKind::Busy, OPERATION, &detail));
@@ -322,7 +350,7 @@ impl Once {
         Ok(Ok(done))
     }
 
-    /// Reads the completion. Returns `None` if the job is not completed, or the record has expired.
+    /// Returns the job's completion, or `None` if it hasn't completed or its record has expired.
     ///
     /// # Errors
     /// Same as [`Register::read`](crate::Register::read).
@@ -333,11 +361,11 @@ impl Once {
         self.read_completion("completion").await
     }
 
-    /// Waits until the job is completed, without running the work.
+    /// Waits for the job to complete, without running it.
     ///
-    /// The wait survives disconnections, service restarts and session loss. If the occurrence is
-    /// completed and removed during a disconnection, the wait lasts until the next completion. See
-    /// the [minimum safe retention](Once#records).
+    /// This keeps waiting through disconnections, service restarts and session loss. If the
+    /// occurrence completes and its record is removed while you are disconnected, the call waits
+    /// until the occurrence completes again. See the [minimum safe retention](Once#records).
     ///
     /// # Errors
     /// Same as [`Register::changed`](crate::Register::changed).
@@ -348,12 +376,14 @@ impl Once {
         self.wait_until_done("wait", AcquireTimeout::Never).await
     }
 
-    /// Waits like [`Once::wait`], for at most `timeout`. A zero timeout checks once.
+    /// Like [`Once::wait`], but gives up after `timeout`.
+    ///
+    /// If `timeout` is zero, this checks once whether the job has completed.
     ///
     /// # Errors
-    /// - [`ErrorKind::TimedOut`] if the job is not completed in time.
+    /// - [`ErrorKind::TimedOut`] if the job doesn't complete in time.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
-    /// - The errors of [`Once::wait`].
+    /// - Any error from [`Once::wait`].
     ///
     /// # Cancel safety
     /// Same as [`Once::wait`].
@@ -378,7 +408,7 @@ impl Once {
         }
     }
 
-    /// Returns the register's version, and the record even if expired.
+    /// Returns the register's version and the record, even if it has expired.
     async fn read_record(&self, operation: &'static str) -> Result<(u64, Option<Record>), Error> {
         let path = self.record_path(operation)?;
         let Some(stored) = self.key.read_register(operation, &path).await? else { return Ok((0, None)) };
@@ -401,7 +431,7 @@ impl Once {
 
         let mut first_read = None;
         let check = move |stored: Option<&VersionedValue>| {
-            // A record written during the wait counts, however short its retention.
+            // Accept a record written while we were waiting, however short its retention.
             let first = first_read.get_or_insert_with(|| stored.cloned());
             let is_old = first.as_ref() == stored;
 
@@ -428,7 +458,7 @@ impl Once {
         })
     }
 
-    /// Names the occurrence in an error message.
+    /// Describes the occurrence for use in error messages.
     fn subject(&self) -> String {
         match &self.occurrence {
             Some(occurrence) => format!("occurrence {occurrence:?}"),

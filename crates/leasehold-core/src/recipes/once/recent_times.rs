@@ -1,23 +1,24 @@
-//! The wall-clock times of recent completions in a namespace, which confirm a runner's clock.
+//! The wall-clock times of a namespace's recent completions, used to cross-check a runner's clock.
 //!
-//! The first line has the times that guard against a jump of any clock. While the clocks agree,
-//! there is a single time, renewed every half hour. After a jump ahead, each completion adds its
-//! time, until the time from before the jump is pushed out.
+//! The times on the first line protect against a jump in any clock. As long as the clocks agree,
+//! the line holds a single time, which is refreshed every half hour. After a clock jumps forward,
+//! each completion appends its own time until the one from before the jump is pushed out.
 //!
-//! A single host can push this time out. So up to two further lines have the latest time and the
-//! name of two different hosts, and the record of another host needs the time of a second host.
+//! Since a single host could push that time out by itself, up to two more lines each store a
+//! different host's name and latest time. A host can only remove another host's record if a second
+//! host's time confirms its own.
 
 use std::time::{Duration, SystemTime};
 
 use super::record::{decode_host, decode_time, encode_host, encode_time};
 
-/// The largest lead of a clock without a need for confirmation.
+/// How far ahead a clock can be before it needs to be confirmed.
 const TOLERANCE: Duration = Duration::from_secs(3600);
 
 /// The number of consecutive completions needed to confirm a larger jump.
 const CONFIRMATIONS: usize = 10;
 
-/// The number of hosts with a stored time. With two, each host finds a second host.
+/// How many hosts have their time stored. With two, every host can find one other than itself.
 const MAX_HOSTS: usize = 2;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,7 +48,8 @@ impl RecentTimes {
         times + &hosts.collect::<String>()
     }
 
-    /// Limits the time `now` of `host` to the confirmed time, for a record written by `writer`.
+    /// Returns the time to use when `host` checks whether `writer`'s record has expired: `now`,
+    /// capped at what the stored times confirm.
     pub(super) fn trusted(&self, host: &str, now: SystemTime, writer: &str) -> SystemTime {
         let other_hosts = self.hosts.iter().filter(|(name, _)| name != host);
         let second_host = if writer == host { None } else { other_hosts.map(|(_, time)| time).max() };

@@ -1,6 +1,6 @@
 //! The record of a completed occurrence.
 //!
-//! A record is a line of ASCII, followed by the unchanged result. The line is
+//! A record is a line of ASCII, followed by the raw result. The line is
 //! `at=<time>&took=<duration>&expires=<time>&by=<attempt>&host=<name>`, with times in milliseconds
 //! since 1970. `expires` is `never` for a permanent record. The host is percent-encoded. Unknown
 //! fields from later versions are ignored.
@@ -25,17 +25,17 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// Returns the result of the work.
+    /// Returns the job's result.
     pub fn result(&self) -> &Bytes {
         &self.record.result
     }
 
-    /// Returns the completion time by the runner's wall clock, to the millisecond.
+    /// Returns the job's completion time according to the runner's wall clock, to the millisecond.
     pub fn completed_at(&self) -> SystemTime {
         self.record.completed_at
     }
 
-    /// Returns the duration of the work, to the millisecond. Failed runs are not included.
+    /// Returns how long the job took, to the millisecond, not counting failed runs.
     pub fn duration(&self) -> Duration {
         self.record.duration
     }
@@ -45,13 +45,15 @@ impl Completion {
         &self.record.host
     }
 
-    /// Returns the end of the [retention](crate::Once::retention), or `None` if the record has no
-    /// expiry. A job's last record gets its default expiry with the next completion.
+    /// Returns the time at which the record's [retention period](crate::Once::retention) ends, or
+    /// `None` if it has no expiry.
+    ///
+    /// By default, a job's most recent record has no expiry time until the job completes again.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.record.expires_at
     }
 
-    /// Returns `true` if the call that returned this completion made the recorded run.
+    /// Returns `true` if the call that returned this completion is the one that ran the job.
     pub fn ran_here(&self) -> bool {
         self.ran_here
     }
@@ -68,7 +70,7 @@ pub(super) struct Record {
     pub(super) completed_at: SystemTime,
     pub(super) duration: Duration,
     pub(super) expires_at: Option<SystemTime>,
-    /// The attempt of the runner's queue entry.
+    /// The attempt id of the runner's queue entry.
     pub(super) attempt: AttemptId,
     pub(super) host: String,
     pub(super) result: Bytes,

@@ -1,17 +1,17 @@
-//! The steps under the run lock: the work, and the write of its record.
+//! What happens under the run lock: running the job and writing its record.
 //!
 //! # Implementation
 //!
-//! 1. **Recorded at most once.** The write requires both the run lock (`if_held`) and the version
-//!    of an absent or expired record, checked in a single transaction. So a paused runner that has
-//!    lost the lock cannot record.
-//! 2. **Retries.** The runner repeats the write during its hold, so an outage does not
-//!    discard finished work. A repetition keeps any valid record, and the attempt in the record
-//!    shows whether an earlier try was applied.
-//! 3. **Late writes.** The service refuses every try once the runner's entry is gone. So a record
-//!    that is deleted afterwards never returns. After a lost reply, only such a refusal and a
-//!    following read prove that nothing was recorded.
-//! 4. Dropping the future drops the work. The service may still apply a write already sent.
+//! 1. **Recorded at most once.** The write is conditional on both the run lock (`if_held`) and the
+//!    version of an absent or expired record. Both are checked in one transaction, so a paused
+//!    runner that has lost the lock cannot record anything.
+//! 2. **Retries.** The runner retries the write for as long as it holds the lock, so that an outage
+//!    doesn't discard finished work. A retry leaves any valid record in place, and the attempt
+//!    stored in that record shows whether an earlier write was applied.
+//! 3. **Late writes.** Once the runner's entry is gone, the service rejects all of its writes, so a
+//!    record that is deleted after that never reappears. If a reply is lost, only such a rejection
+//!    followed by a read proves that nothing was recorded.
+//! 4. Dropping the future drops the job. The service may still apply a write that was already sent.
 
 use std::panic::resume_unwind;
 
@@ -26,8 +26,8 @@ use crate::engine::queue_entry::transient_backoff;
 use crate::error::{Error, ErrorKind};
 
 impl Once {
-    /// Runs, records and awaits the release, so the next caller finds the run lock free. An
-    /// unconfirmed release is not an error.
+    /// Runs the job, records its completion and waits for the release, so that the next caller
+    /// finds the run lock free. An unconfirmed release is not an error.
     pub(super) async fn run_and_release<F, W, R, E>(
         &self,
         operation: &'static str,
@@ -88,7 +88,7 @@ impl Once {
         let clock = &engine.options.clock;
         let now = clock.wall_time();
         let expires_at = match self.retention {
-            // A retention beyond the range of the clock never ends.
+            // If the retention period overflows the clock, the record never expires.
             Some(retention) if self.occurrence.is_some() => now.checked_add(retention).and_then(stored_time),
             _ => None,
         };
@@ -160,7 +160,7 @@ impl Once {
             self.key.sleep(backoff.next_delay()).await;
         };
 
-        // After a loss, the next runner may have completed.
+        // If we lost the lock, the next runner may have completed the job.
         if in_doubt.is_none() && error.kind() != ErrorKind::Lost {
             return Err(error);
         }
@@ -179,7 +179,7 @@ impl Once {
     }
 }
 
-/// Runs the work, and reports its ending. Only `Ok` means that the job is done.
+/// Runs the job and reports its outcome. Only `Ok` means that it is done.
 async fn run_job<F, W, R, E>(engine: &Engine, held: &Held, work: F) -> Result<Result<R, E>, Error>
 where
     F: FnOnce(Held) -> W,

@@ -2,15 +2,18 @@
 //!
 //! # Implementation
 //!
-//! 1. **An item starts only when its claim is published**, and stops as soon as the claim is beaten
-//!    or the item leaves the list. So a slow or refused write stops no item, and keeps none either.
-//! 2. **Wake-ups.** The loop plans after a change of the group or of the list, and after each step
-//!    of the [`Publisher`]. Everything that depends on time or on the work is checked at each
-//!    wake-up, and at least once per [`TICK`]. A tick without news makes no plan and no request.
-//! 3. **An item that the session refuses** counts as unclaimed from then on, and limits the
-//!    [`Room`]. The next tick drops all refused claims in a single write.
-//! 4. **Drops.** The only await is the wait for a wake-up, and each of its branches keeps its state
-//!    outside the future. The whole loop is dropped only with its membership.
+//! 1. **An item only starts once its claim is published**, and stops as soon as another claim wins
+//!    or the item is removed from the list. A slow or rejected write therefore neither stops an
+//!    item nor keeps one running.
+//! 2. **Wake-ups.** The loop makes a plan whenever the group or the list changes, and after each
+//!    step of the [`Publisher`]. Anything that depends on time or on the items' tasks is checked on
+//!    every wake-up, and at least once per [`TICK`]. If nothing has changed, a tick doesn't make a
+//!    plan or send a request.
+//! 3. **An item that the session rejects** is treated as unclaimed from then on and puts a limit on
+//!    the [`Room`]. The next tick drops all rejected claims in a single write.
+//! 4. **Cancellation.** The only await point is where the loop waits to be woken, and each branch
+//!    there keeps its state outside the future. The loop itself is only dropped together with its
+//!    membership.
 //! 5. The timers run on the driver, because the caller's runtime may have none.
 
 use std::collections::BTreeSet;
@@ -43,16 +46,16 @@ use crate::error::Error;
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The time after a plan in which changes of the group are collected for the next plan.
+/// How long to batch up group changes after a plan before making the next one.
 const COLLECTION_TIME: Duration = Duration::from_millis(50);
 
-/// The time after which an unclaimed item is reported. It has opened to all members by then.
+/// How long an item can go unclaimed before it is reported. By then it is open to all members.
 const UNCLAIMED_TIME: Duration = Duration::from_secs(15);
 
-/// The part of a value that the keys leave for the state, the stamp and an operator's requests.
+/// The space in a value that is reserved for the state, the stamp and operator requests.
 const RESERVED_BYTES: usize = 512;
 
-/// The state of a run that outlasts a membership.
+/// The state that a running partition keeps when the member rejoins.
 pub(super) struct RunState {
     pub(super) list: watch::Receiver<Arc<ItemList>>,
     pub(super) settling_time: Duration,
@@ -72,7 +75,7 @@ impl RunState {
     }
 }
 
-/// The inputs of a plan that change without a wake-up.
+/// The planning inputs that can change without waking the loop.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Situation {
     state: MemberState,
@@ -89,17 +92,17 @@ pub(super) struct Claimant<'a> {
     peers: Peers,
     publisher: Publisher<'a>,
     room: Room,
-    /// The published claims with an item that the session has refused.
+    /// The published claims whose items the session rejected.
     refused: BTreeSet<ItemKey>,
     unclaimed: OpenItems,
     offered: OpenItems,
     report: Report,
-    /// The situation of the last plan, or `None` if a further input has changed since.
+    /// The situation that the last plan was made for, or `None` if another input has changed since.
     planned_for: Option<Situation>,
 }
 
 impl<'a> Claimant<'a> {
-    /// `claims` are those with which the member has joined.
+    /// `claims` are the claims that the member joined with.
     pub(super) fn new(
         group: &'a KeyHandle,
         membership: &'a HeldGuard,
@@ -144,7 +147,8 @@ impl<'a> Claimant<'a> {
         }
     }
 
-    /// Waits for a changed input or a tick. Ignores the group during `collection_time`.
+    /// Waits for an input to change or for the next tick, ignoring group changes for
+    /// `collection_time`.
     async fn wait(&mut self, collection_time: Option<Duration>) -> Result<(), Error> {
         let mut tick = pin!(self.group.sleep(TICK));
         let mut group_changed = pin!(async {
@@ -192,7 +196,7 @@ impl<'a> Claimant<'a> {
         }
     }
 
-    /// Brings the health and the room up to date.
+    /// Updates the member's health and how many claims it has room for.
     fn assess(&mut self, list: &ItemList) -> Situation {
         let runs = self.run.tasks.runs();
         self.run.health.update(&runs);
@@ -207,20 +211,20 @@ impl<'a> Claimant<'a> {
         Situation { state: self.run.state_with(list), is_new, conditions }
     }
 
-    /// Returns `true` if most members are sick, and this member may merely be late to notice.
+    /// Returns `true` if most members are unhealthy and this one may just not have noticed yet.
     fn suspects_shared_fault(&self) -> bool {
         let Some(most_sick_for) = self.peers.most_sick_for() else { return false };
         let settled_for = self.joined_at.elapsed().saturating_sub(self.run.settling_time);
 
         if settled_for <= most_sick_for {
-            // The member has got its items during the fault, and they may need minutes to fail.
+            // The member got its items during the fault, and they may take minutes to fail.
             settled_for < MAX_PROOF_TIME
         } else {
             most_sick_for < SHARED_FAULT_TIME
         }
     }
 
-    /// Returns the number of claims that fit into the entry, beside the application's value.
+    /// Returns how many claims fit in the entry alongside the application's value.
     fn room_in_entry(&self) -> usize {
         let max_bytes = self.group.coordinator().capabilities().max_value_bytes;
         let used_bytes = self.own_entry().map_or(0, |own| own.bytes_beside_claims);
@@ -232,7 +236,8 @@ impl<'a> Claimant<'a> {
     }
 
     fn needs_plan(&self, situation: Situation) -> bool {
-        // Such a view is older than the join, or the membership is about to be lost.
+        // If our entry is missing, either the view predates our joining or we are about to lose the
+        // membership.
         let Some(own) = self.own_entry() else { return false };
 
         self.planned_for != Some(situation)
@@ -262,11 +267,11 @@ impl<'a> Claimant<'a> {
         self.offered.update(&plan.offered);
         self.room.set_needed(!self.unclaimed.is_empty());
 
-        // A refusal ends with its claim, or when the plan takes the item again.
+        // Forget a rejection once its claim is gone or the plan takes the item again.
         let published = self.publisher.published();
         self.refused.retain(|key| published.keys.contains(key) && !plan.claims.keys.contains(key));
 
-        // With fewer items than members, a probe may never get an item.
+        // With fewer items than members, a probing member may never get one.
         let is_standby = plan.claims.state == MemberState::Probing && plan.claims.keys.is_empty();
         self.report.set_offering(plan.claims.state.is_sick() && !is_standby);
         self.report.set_unclaimed(self.unclaimed.count_open_for(UNCLAIMED_TIME));

@@ -1,9 +1,9 @@
-//! A member's judgement of its own work.
+//! How a member assesses its own health.
 //!
 //! | From | To | When |
 //! |---|---|---|
 //! | healthy | offering | most items are failing |
-//! | offering | probing | all items are gone, and a rest has passed |
+//! | offering | probing | all items are gone, and a rest period has passed |
 //! | probing | offering | the item fails once |
 //! | offering, probing | healthy | at least half of the items work |
 //!
@@ -18,8 +18,8 @@ use tokio::time::Instant;
 use super::runs::Runs;
 use crate::engine::claims::MemberState;
 
-/// The time within which all members notice the start or the end of a fault that they share.
-/// Exceeds the longest pause of a loop.
+/// How long it can take all members to notice that a shared fault has started or cleared. This is
+/// longer than a loop's maximum backoff.
 pub(super) const SHARED_FAULT_TIME: Duration = Duration::from_secs(60);
 
 const FIRST_REST: Duration = Duration::from_secs(60);
@@ -32,14 +32,14 @@ enum Phase {
     Probing,
 }
 
-/// The health of a run of a partition. It outlasts a rejoin.
+/// The member's health during one call to `Partition::run`. It is kept when the member rejoins.
 pub(super) struct Health {
     phase: Phase,
-    /// The length of a run that shows a recovery.
+    /// How long a run must last to demonstrate recovery.
     proof_time: Duration,
-    /// The time from an offer to the next probe.
+    /// How long the member rests between offering its items and probing again.
     rest: Duration,
-    /// The last time at which the member was sick, or had many failures.
+    /// When the member was last unhealthy or had many failures.
     troubled_at: Option<Instant>,
 }
 
@@ -61,10 +61,10 @@ impl Health {
         }
     }
 
-    /// Judges the member by the runs of its `items`.
+    /// Assesses the member's health from the recent runs of its `items`.
     pub(super) fn update(&mut self, items: &[Runs]) {
-        // The latest median is about the same on all members that share a fault. So they recover
-        // together.
+        // Use the latest median. It is roughly the same on all members that share a fault, so they
+        // recover together.
         let failing = items.iter().filter(|runs| runs.is_failing());
         let mut proof_times: Vec<_> = failing.map(Runs::proof_time).collect();
         if 2 * proof_times.len() > items.len() {
@@ -74,8 +74,8 @@ impl Health {
 
         self.update_phase(items);
 
-        // This is well below the half that leads to an offer. Otherwise the members would keep
-        // passing their items around if about half of all items are broken.
+        // This threshold is well below the one for offering items (half). Otherwise, members would
+        // keep passing their items around whenever about half of all items were broken.
         let has_many_failures = 3 * count(items, Runs::has_failed_repeatedly) > items.len();
         if has_many_failures || self.state().is_sick() {
             self.troubled_at = Some(Instant::now());
@@ -110,7 +110,8 @@ impl Health {
         }
     }
 
-    /// Returns `true` if this member shows no sign of sharing the fault of an offering member.
+    /// Returns `true` if this member shows no sign of having the same fault as one that is offering
+    /// its items.
     pub(super) fn can_accept_offers(&self) -> bool {
         self.troubled_at.is_none_or(|troubled_at| troubled_at.elapsed() >= SHARED_FAULT_TIME)
     }

@@ -1,4 +1,4 @@
-//! The items that a member knows.
+//! The items that a member knows about.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::contract::key_path::{KeyKind, join_names};
 use crate::engine::claims::ItemKey;
 use crate::error::Error;
 
-/// A member's list of items, by their keys.
+/// A member's items, indexed by key.
 pub(super) struct ItemList {
     items: BTreeMap<ItemKey, Vec<Arc<str>>>,
     keys: Vec<ItemKey>,
@@ -16,7 +16,7 @@ pub(super) struct ItemList {
 
 impl ItemList {
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item's lock has no valid name.
+    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item's lock name is invalid.
     pub(super) fn new(group: &KeyHandle, names: impl IntoIterator<Item: AsRef<str>>) -> Result<Self, Error> {
         let mut items = BTreeMap::<_, Vec<_>>::new();
         for name in names {
@@ -29,7 +29,7 @@ impl ItemList {
         Ok(Self { items, keys })
     }
 
-    /// Returns the keys, sorted and distinct.
+    /// Returns the keys, sorted and deduplicated.
     pub(super) fn keys(&self) -> &[ItemKey] {
         &self.keys
     }
@@ -40,7 +40,7 @@ impl ItemList {
     }
 }
 
-/// Returns the lock of an item of `group`.
+/// Returns the lock for an item in `group`.
 pub(super) fn lock_of(group: &KeyHandle, item: &str) -> KeyHandle {
     KeyHandle::new(group.coordinator().clone(), KeyKind::Partition, &join_names(group.name(), item))
 }

@@ -1,17 +1,17 @@
-//! The tasks of the items that a member owns, awaits or is giving up.
+//! The tasks for the items that a member owns, is waiting for or is giving up.
 //!
 //! # Implementation
 //!
 //! 1. **Each item has a task on the caller's runtime**, which runs a
-//!    [loop](crate::client::work_loop). So busy, blocked or failing work of an item delays no
-//!    further item.
-//! 2. **Each task has a token**, which revokes the item. The token is a child of the run's token,
-//!    so a stop of the run revokes all items at once.
-//! 3. **An item has at most one task.** An item that is claimed again during its release gets its
-//!    next task when the former task has ended.
-//! 4. **A drop aborts all tasks.** Each task owns its guard. So a lock is released only after the
-//!    last poll of its work, even if that poll runs on another thread.
-//! 5. **A task writes the record of its [runs](super::runs)**, and the member copies the record.
+//!    [loop](crate::client::work_loop). An item that is busy, blocked or failing therefore doesn't
+//!    delay the others.
+//! 2. **Each task has a cancellation token** that revokes the item. It is a child of the run's
+//!    token, so stopping the run revokes all items together.
+//! 3. **An item has at most one task.** If it is claimed again while being released, the new task
+//!    starts once the old one has finished.
+//! 4. **Dropping the set aborts all tasks.** Because each task owns its guard, a lock is only
+//!    released after the last poll of its work, even if that poll runs on another thread.
+//! 5. **Each task keeps a record of its [runs](super::runs)**, which the member copies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,19 +33,19 @@ use crate::error::{BoxError, Error, ErrorKind};
 use crate::rules::FifoRule;
 use crate::util::sync::Mutex;
 
-/// The tasks of a run of a partition.
+/// The item tasks for one call to `Partition::run`.
 pub(super) struct ItemTasks {
     group: KeyHandle,
-    /// The token and the grace period of the run.
+    /// The run's cancellation token and grace period.
     policy: StopPolicy,
     run_loop: RunLoop,
     wanted: BTreeSet<Arc<str>>,
-    /// The items with a task.
+    /// The items that currently have a task.
     running: BTreeMap<Arc<str>, RunningItem>,
     tasks: TaskSet<(Arc<str>, Result<(), Error>)>,
 }
 
-/// A function that runs a loop with a clone of the work. It hides the type of the work.
+/// A type-erased function that runs an item's loop with a clone of the user's closure.
 type RunLoop = Box<dyn Fn(ItemLoop) -> BoxFuture<'static, Result<(), Error>> + Send>;
 
 struct RunningItem {
@@ -53,10 +53,10 @@ struct RunningItem {
     runs: Arc<Mutex<Runs>>,
 }
 
-/// An end of an item's task after which the run goes on.
+/// The ways an item's task can exit without stopping the partition.
 pub(super) enum TaskEnd {
     Revoked,
-    /// The session has no room for the item's lock. The item is no longer wanted.
+    /// The session has no room for the item's lock, so the item is no longer wanted.
     Refused {
         item: Arc<str>,
         error: Error,
@@ -91,7 +91,8 @@ impl ItemTasks {
         kept.map(|item| *item.runs.lock()).collect()
     }
 
-    /// Revokes the items that are not in `wanted`, and starts the wanted items without a task.
+    /// Revokes the items that are not in `wanted` and starts a task for each wanted item that lacks
+    /// one.
     pub(super) fn reconcile(&mut self, wanted: BTreeSet<Arc<str>>) {
         for (item, running) in &self.running {
             if !wanted.contains(item) {
@@ -121,8 +122,8 @@ impl ItemTasks {
         self.tasks.spawn(async move { (item, item_loop.await) });
     }
 
-    /// Waits until a task ends, and starts its item again if the item is wanted. Returns `None` if
-    /// there is no task. Dropping the future has no effect.
+    /// Waits for a task to exit, restarting its item if it is still wanted. Returns `None` if there
+    /// are no tasks. Dropping the future has no effect.
     pub(super) async fn join_next(&mut self) -> Option<Result<TaskEnd, Error>> {
         match self.tasks.join_next().await? {
             Ok((item, outcome)) => Some(self.end_task(item, outcome)),
@@ -148,7 +149,7 @@ impl ItemTasks {
         }
     }
 
-    /// Revokes all items, and waits until their tasks have ended. Returns the first error.
+    /// Revokes all items and waits for their tasks to exit. Returns the first error.
     pub(super) async fn stop(&mut self) -> Result<(), Error> {
         self.policy.request.cancel();
 

@@ -1,14 +1,16 @@
-//! The task of a run: joins the group, joins again after each loss, and finally leaves.
+//! The member's task, which joins the group, rejoins whenever the membership is lost, and finally
+//! leaves.
 //!
 //! # Implementation
 //!
-//! 1. The task owns the membership, the [items' tasks](super::item_tasks) and the
-//!    [health](super::health). All further state belongs to the [`Claimant`] of one membership.
-//! 2. **A loss** revokes all items. The next membership is new, and has no claims.
-//! 3. **A stop** drops the claimant or the join. The task revokes all items, and leaves the group
-//!    at once, so the remaining members queue for its items. It returns when all work has ended.
-//! 4. **An abort** aborts the items' tasks and drops the membership. The engine withdraws their
-//!    entries.
+//! 1. The task owns the membership, the [item tasks](super::item_tasks) and the [health
+//!    state](super::health). All other state belongs to the current membership's [`Claimant`].
+//! 2. **Losing the membership** revokes all items. The member rejoins as a newcomer with no claims.
+//! 3. **A stop request** drops the claimant or the pending join. The task revokes all items and
+//!    leaves the group immediately, so that the other members can queue for them. It returns once
+//!    all work has finished.
+//! 4. **Aborting the task** aborts the item tasks and drops the membership. The engine withdraws
+//!    their entries.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -37,7 +39,7 @@ impl Member {
         Self { group, value, run, membership: None }
     }
 
-    /// Takes part in the partition, until `stop` is cancelled or an error.
+    /// Takes part in the partition until `stop` is cancelled or an error occurs.
     pub(super) async fn run(mut self, stop: CancellationToken) -> Result<(), Error> {
         let outcome = tokio::select! {
             biased;
@@ -73,7 +75,7 @@ impl Member {
 async fn leave(group: &KeyHandle, membership: Option<HeldGuard>) {
     let Some(membership) = membership else { return };
 
-    // The entry also ends with its session, so a blocked driver does not keep this task waiting.
+    // The entry expires with its session anyway, so don't keep waiting for a blocked driver.
     tokio::select! {
         biased;
         _ = membership.release() => {}

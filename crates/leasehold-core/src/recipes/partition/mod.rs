@@ -3,20 +3,23 @@
 //! # Implementation
 //!
 //! 1. **Exclusion.** Each member publishes [claims](crate::engine::claims) in its group entry, and
-//!    members may disagree for a while. A lock per item decides the owner. So claims only select
-//!    the locks to wait for: a wrong [plan] costs time, and cannot cause two owners.
-//! 2. **Ownership.** The future of [`Partition::run`] owns the [member]'s task. This task owns the
-//!    membership, and [a task](item_tasks) for each item that is owned, awaited or being released.
-//!    So items move however the application polls the future.
-//! 3. **A move.** A member publishes a claim with a higher stamp, and queues for the item's lock.
-//!    The former owner's [claimant] sees the claim, and revokes the item. After the release, the
-//!    engine wakes the next owner.
-//! 4. **Progress.** Once all views agree, a single claim wins each item. The remaining members stop
-//!    waiting, or release after their work ends. A lost member's locks and claims end with the same
-//!    session, and an unclaimed item opens to every member.
+//!    members may temporarily disagree. Ownership is decided by a per-item lock, and claims only
+//!    determine which locks to wait for. A bad [plan] can waste time, but it can't give an item two
+//!    owners.
+//! 2. **Ownership.** The future returned by [`Partition::run`] owns the [member]'s task, which in
+//!    turn owns the membership and [a task](item_tasks) for each item that is owned, awaited or
+//!    being released. Items therefore keep moving regardless of how the application polls the
+//!    future.
+//! 3. **Moving an item.** A member publishes a claim with a higher stamp and queues for the item's
+//!    lock. The previous owner's [claimant] sees the claim and revokes the item. Once the lock is
+//!    released, the engine wakes the new owner.
+//! 4. **Progress.** Once all views agree, each item has a single winning claim. The other members
+//!    stop waiting, or release the lock when their work finishes. A lost member's locks and claims
+//!    expire with the same session, and an unclaimed item becomes open to every member.
 //! 5. **Cancellation.** Dropping the future aborts the member's task.
-//! 6. **Version 0.2** counts only members in the exclusive mode, and publishes no claims. So each
-//!    version divides all items among its own members, and the locks keep both apart.
+//! 6. **Version 0.2** only counts members in exclusive mode and doesn't publish claims. In a mixed
+//!    group, each version divides all the items among its own members, and the locks keep the two
+//!    apart.
 
 mod claimant;
 mod health;
@@ -79,40 +82,50 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 /// # Ok(()) }
 /// ```
 ///
-/// Each participating process calls [`Partition::run`]. Each item has its own lock and fencing
-/// token, held by a single process during the work. When one of *n* members joins or leaves, only
-/// about 1/*n* of the items move.
+/// Every participating process calls [`Partition::run`]. Each item has its own lock and fencing
+/// token, and a process holds the lock while it works on the item. Rebalancing is automatic, and
+/// only about 1/*n* of the items move when one of *n* members joins or leaves.
 ///
-/// Each member claims items from its own list, so the lists may differ, as during a deploy. Each
-/// set of items needs its own group. Members that [join](Group::join) without running the partition
-/// get no items.
+/// Each member has its own list of items and claims only items on that list. It's fine for the
+/// lists to differ, for example during a deploy. You need a separate group for each set of items.
+/// Members that [join](Group::join) the group without running the partition aren't assigned any
+/// items.
 ///
 /// # Guarantees and limits
 ///
-/// No two processes own an item at once, within the limits of a [`Mutex`](crate::Mutex). Send the
-/// [fencing token](crate::Held::fencing_token) to the item's resource.
+/// No two processes own an item at the same time, with the same caveats as for a
+/// [`Mutex`](crate::Mutex): a paused process, for example, can resume after losing its lock. Pass
+/// the [fencing token](crate::Held::fencing_token) to any resource that you access for the item.
 ///
-/// - An unclaimed item is claimed within seconds by a member that lists the item and has room.
+/// - An unclaimed item is picked up within seconds by a member that has the item on its list and
+///   has room for another lock in its session.
 /// - One member can briefly own every item, for example at a cold start or after an outage, so
-///   don't size a process for an even share only.
-/// - With equal lists and healthy members, the shares come to differ by at most one. Then nothing
-///   moves, and nothing is written.
+///   don't assume an even share when you size a process.
+/// - If all members are healthy and have the same list, their shares converge to within one item of
+///   each other. After that, no items move and the partition writes nothing to the service.
 /// - A new member takes items from other members only after its
-///   [settling time](Partition::settling_time).
-/// - A member *offers* its items if most of them fail or panic three times in a row. It works on
-///   until healthy members take the items. After 1 to 32 minutes, it tries again with a single
-///   item. A stop or a loss does not count. `Ok` resets an item's count. So does a run of 70 s,
-///   unless the runs keep failing after the same time of less than five minutes, as by a timeout.
-/// - If the work keeps failing on all members, each item stays claimed. Items eventually stop
-///   moving, unless there are more members than items: idle members keep trying an item, at
-///   intervals that grow to 32 minutes.
+///   [settling time](Partition::settling_time) has passed.
+/// - If your closure fails or panics three times in a row for most of a member's items, that member
+///   *offers* its items to the others. It keeps working on the items until healthy members take
+///   over. After a backoff of between 1 and 32 minutes, it takes a single item to test whether it
+///   has recovered.
+/// - Being stopped or losing the lock doesn't count as a failure. An item's failure count is reset
+///   when your closure returns `Ok` or runs for 70 s. The exception is a closure that keeps failing
+///   after the same length of time, which suggests that it is hitting a timeout. Such a run doesn't
+///   reset the count unless it lasts five minutes.
+/// - If your closure keeps failing on all members, every item still has an owner, and items
+///   eventually stop moving between members. If there are more members than items, however, the
+///   idle members keep taking over an item to test whether they have recovered. The interval
+///   between these attempts grows to 32 minutes.
 ///
-/// Hung work is no failure, so give each step a timeout. A member that is stuck or has lost its
-/// rights keeps its items until its session ends.
+/// A task that hangs doesn't count as failed, so put a timeout on each operation that your closure
+/// waits for. A member that is stuck or has lost its permissions keeps its items until its session
+/// ends.
 ///
-/// A ZooKeeper session has room for about 2,000 items. A member keeps the items that fit, raises
-/// [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull), and leaves the rest to
-/// other members. While no member has room for these items, its status is unhealthy.
+/// A ZooKeeper session has room for about 2,000 items. A member that reaches this limit keeps the
+/// items that fit, raises [`Alert::PartitionFull`](crate::observability::Alert::PartitionFull) and
+/// leaves the rest to other members. Its coordinator's status is unhealthy for as long as nobody
+/// has room for the remaining items.
 #[derive(Clone)]
 pub struct Partition {
     group: Group,
@@ -123,12 +136,14 @@ pub struct Partition {
 }
 
 impl Group {
-    /// Returns a [`Partition`] of `items` among the members that [run](Partition::run) it. Performs
-    /// no I/O.
+    /// Creates a [`Partition`] that divides `items` among the members that [run](Partition::run)
+    /// it.
+    ///
+    /// This doesn't contact the service.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item combined with the group's name is
-    /// not a valid name.
+    /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if combining the group's name with an
+    /// item produces an invalid name.
     pub fn partition<I>(&self, items: I) -> Result<Partition, Error>
     where
         I: IntoIterator,
@@ -146,44 +161,47 @@ impl Group {
 }
 
 impl Partition {
-    /// Sets the member value published by runs of this handle.
+    /// Sets the value that this member publishes to the group while it runs the partition.
     #[must_use]
     pub fn value(mut self, value: impl IntoValue) -> Self {
         self.value = value.into_value();
         self
     }
 
-    /// Sets the time that the work of an item gets to return after a stop request. See
-    /// [`Election::grace`](crate::Election::grace).
+    /// Sets how long an item's task may take to return after it is asked to stop.
+    ///
+    /// See [`Election::grace`](crate::Election::grace) for details.
     #[must_use]
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Sets the time after each join in which the member takes only unclaimed items. The default is
-    /// 30 s.
+    /// Sets how long a member waits after joining or rejoining before it takes items from other
+    /// members.
     ///
-    /// So a process that crashes within this time stops no running item. A deploy moves each item
-    /// once if each old process stops within this time after its replacement has started.
+    /// The default is 30 s. During this period, the member only takes unclaimed items, so a process
+    /// that crashes before the period is over doesn't interrupt items that are running elsewhere. A
+    /// rolling deploy moves each item just once, provided that every old process stops no more than
+    /// one settling time after its replacement starts.
     ///
-    /// If no member has settled yet, the members divide the
-    /// items at once. After a member has left within its settling time, unclaimed items go to the
-    /// settled members first, for the same time.
+    /// A member has *settled* once its settling time has passed. If no member has settled yet, the
+    /// items are divided immediately. If a member leaves before it has settled, the settled members
+    /// get first pick of unclaimed items until the settling time has elapsed once more.
     #[must_use]
     pub fn settling_time(mut self, time: Duration) -> Self {
         self.settling_time = time;
         self
     }
 
-    /// Replaces the items of this handle, its clones and their runs.
+    /// Replaces the item list for this handle and its clones, including any that are running.
     ///
-    /// This member releases a removed item. **The item then runs on any member that still lists
-    /// it**, so remove the item in every process.
+    /// When you remove an item, this member releases it, but **it then runs on any member that
+    /// still lists it**. To retire an item, remove it in every process.
     ///
     /// # Errors
-    /// [`InvalidName`](crate::ErrorKind::InvalidName) if an item combined with the group's name is
-    /// not a valid name. The items are then unchanged.
+    /// Returns [`InvalidName`](crate::ErrorKind::InvalidName), leaving the list unchanged, if
+    /// combining the group's name with an item produces an invalid name.
     pub fn set_items<I>(&self, items: I) -> Result<(), Error>
     where
         I: IntoIterator,
@@ -194,28 +212,32 @@ impl Partition {
         Ok(())
     }
 
-    /// Joins the group and runs `work` for each owned item, until `shutdown` resolves or the
-    /// coordinator shuts down. [`Partition`] has an example.
+    /// Joins the group and runs `work` for each item this member owns, until `shutdown` resolves or
+    /// the coordinator shuts down.
     ///
-    /// Each item has its own task on the caller's Tokio runtime, and each start calls a clone of
-    /// `work`. So write the closure with `async move`, and capture shared state in an `Arc`.
-    /// Changes to variables captured by value are lost when the item restarts.
+    /// Each item gets its own task on your Tokio runtime. Whenever the task starts or restarts, it
+    /// calls a fresh clone of `work`. Use an `async move` closure and keep shared state in an
+    /// `Arc`. Changes to variables captured by value are lost on each restart. See [`Partition`]
+    /// for an example.
     ///
-    /// An item restarts and stops like the [work of a leader](crate::Election::lead), without
-    /// affecting the remaining items. A move or a removal of the item is a further stop request.
-    /// The next owner starts when the work has returned, or a TTL after the
-    /// [grace period](Partition::grace).
+    /// Each item's task restarts and stops independently of the others, following the same rules as
+    /// a [leader's task](crate::Election::lead). The task is also asked to stop when its item is
+    /// reassigned or removed. The item's next owner starts once `work` returns. If `work` doesn't
+    /// return within the [grace period](Partition::grace), the next owner starts one TTL after that
+    /// period expires.
     ///
-    /// At a shutdown, the call leaves the group, and returns `Ok` when all work has ended.
+    /// On shutdown, this method leaves the group and returns `Ok` once every item's task has
+    /// stopped.
     ///
     /// # Errors
-    /// Same as [`Election::lead`](crate::Election::lead), and [`ErrorKind::InvalidConfig`] outside
-    /// a Tokio runtime. An item that is [`TooLarge`](ErrorKind::TooLarge) for the session is
-    /// left to other members instead. All work has ended when an error is returned.
+    /// Same as [`Election::lead`](crate::Election::lead), plus [`ErrorKind::InvalidConfig`] if
+    /// called outside a Tokio runtime. If the session has no room for another item's lock, that
+    /// item is left to other members instead of causing a [`TooLarge`](ErrorKind::TooLarge) error.
+    /// By the time an error is returned, every item's task has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future aborts the tasks of all items, and leaves the group in the background.
-    /// The lock of an item is released when its task has ended.
+    /// Dropping the future aborts every item's task and leaves the group in the background. Each
+    /// item's lock is released once its task has exited.
     pub async fn run<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
         F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,
@@ -235,7 +257,8 @@ impl Partition {
         let mut member = TaskSet::new(group)?;
         member.spawn(Member::new(group.clone(), self.value.clone(), run).run(stop.clone()));
 
-        // Busy work in the caller's task can use up Tokio's budget before each poll of this future.
+        // If the caller's task is busy with other work, it can exhaust Tokio's cooperative budget
+        // before every poll of this future.
         let ended = pin!(unconstrained(member.join_next()));
         let ended = stop_on(shutdown, &stop, ended).await;
         match ended.expect("the member's task was spawned")? {

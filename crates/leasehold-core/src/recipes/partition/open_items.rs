@@ -1,4 +1,4 @@
-//! The times for which items have waited for a claim.
+//! Tracks how long items have been waiting to be claimed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,11 @@ use tokio::time::Instant;
 
 use crate::engine::claims::ItemKey;
 
-/// The time for which a claim must last to end an item's wait. A full member's retry is shorter.
+/// How long a claim must last before the item stops counting as open. When a full member retries an
+/// item, its claim doesn't last this long.
 const MIN_CLAIM_TIME: Duration = Duration::from_secs(3);
 
-/// The items that are unclaimed, or the items that are offered.
+/// A set of open items: either the unclaimed ones or the offered ones.
 #[derive(Default)]
 pub(super) struct OpenItems(BTreeMap<ItemKey, Wait>);
 
@@ -20,7 +21,7 @@ struct Wait {
 }
 
 impl OpenItems {
-    /// Records that exactly the items in `open` are open now.
+    /// Replaces the set of currently open items with `open`.
     pub(super) fn update(&mut self, open: &[ItemKey]) {
         let now = Instant::now();
         for key in open {

@@ -1,4 +1,4 @@
-//! The argument of an item's work.
+//! The argument passed to a partition's closure.
 
 use std::fmt;
 use std::ops::Deref;
@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use crate::engine::held::Held;
 
-/// An item owned by this process, passed to the work. Dereferences to its [`Held`].
+/// An item that this process owns, as passed to your closure.
+///
+/// This type dereferences to [`Held`].
 #[derive(Clone)]
 pub struct OwnedItem {
     pub(super) item: Arc<str>,
@@ -14,12 +16,13 @@ pub struct OwnedItem {
 }
 
 impl OwnedItem {
-    /// Returns the item as given.
+    /// Returns the item's name, exactly as you listed it.
     pub fn item(&self) -> &str {
         &self.item
     }
 
-    /// Returns the hold of the item's lock, with its fencing token and state.
+    /// Returns the [`Held`] for the item's lock, which you can use to get the fencing token and
+    /// check whether the lock is still held.
     pub fn held(&self) -> &Held {
         &self.held
     }

@@ -14,7 +14,7 @@ use crate::engine::claims::{Claims, MemberState};
 use crate::engine::entry_value::EntryValue;
 use crate::observability::PartitionEvent;
 
-/// The entries of a group, including the member's own, and the recent changes among them.
+/// A group's entries, including the member's own, and how they have changed recently.
 #[derive(Default)]
 pub(super) struct Peers {
     /// In join order.
@@ -23,7 +23,7 @@ pub(super) struct Peers {
     most_sick_since: Option<Instant>,
 }
 
-/// A decoded entry of the group.
+/// A decoded group entry.
 pub(super) struct Peer {
     id: AttemptId,
     value: Bytes,
@@ -61,7 +61,7 @@ impl Peer {
 }
 
 impl Peers {
-    /// Adopts a new state of the group. Decodes only the entries that have changed.
+    /// Updates the view of the group, decoding only the entries that have changed.
     pub(super) fn update(&mut self, entries: &[Entry], report: &Report) {
         let mut former: BTreeMap<_, _> =
             mem::take(&mut self.peers).into_iter().map(|peer| (peer.id, peer)).collect();
@@ -94,12 +94,12 @@ impl Peers {
         self.peers.iter().find(|peer| peer.id == id)
     }
 
-    /// Returns the claims of the members that have joined before `id`.
+    /// Returns the claims of the members that joined before `id`.
     pub(super) fn before(&self, id: AttemptId) -> impl Iterator<Item = &Claims> {
         self.peers.iter().take_while(move |peer| peer.id != id).filter_map(Peer::claims)
     }
 
-    /// Returns the claims of the members that have joined after `id`.
+    /// Returns the claims of the members that joined after `id`.
     pub(super) fn after(&self, id: AttemptId) -> impl Iterator<Item = &Claims> {
         self.peers.iter().skip_while(move |peer| peer.id != id).skip(1).filter_map(Peer::claims)
     }
@@ -108,7 +108,7 @@ impl Peers {
         self.newcomer_left_at.is_some_and(|left_at| left_at.elapsed() < time)
     }
 
-    /// Returns the time for which most members have been sick, if they are.
+    /// If most members are unhealthy, returns how long that has been the case.
     pub(super) fn most_sick_for(&self) -> Option<Duration> {
         self.most_sick_since.map(|since| since.elapsed())
     }

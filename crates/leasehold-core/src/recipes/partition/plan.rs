@@ -1,25 +1,27 @@
-//! The rule by which a member chooses its claims, as a pure function.
+//! The pure function that a member uses to choose its claims.
 //!
-//! 1. **A member plans only for itself, and only with the items that it lists.** So no item goes to
-//!    a member that is dead, or does not know the item.
-//! 2. **Of two claims on an item, the higher stamp wins**, and then the later member. The items
-//!    that a member wins are its *share*.
-//! 3. **Each member has a quota.** The quotas are as even as the members' [limits](Fleet::limit)
-//!    allow. Older members get the remainder, so a join raises no quota, and a leave lowers none.
-//! 4. **Members need not act at the same time.** All pair the same unclaimed and surplus items with
-//!    the same *vacancies* below the quotas. A member that takes its part changes no further pair.
-//! 5. **An item that is not taken opens to further members**: to one after a second, and to twice
-//!    as many after each further second. They *adopt* the item, whatever their quota.
-//! 6. **Items stop moving once no member changes its state.** Between members without a limit, an
-//!    item moves only to a smaller share. If the two shares merely swap, the item moves to the
-//!    member that is first for the remainder.
+//! 1. **A member only plans for itself, and only with the items it lists**, so an item never goes
+//!    to a member that is dead or doesn't know about it.
+//! 2. **When two members claim an item, the higher stamp wins**, with ties going to the one that
+//!    joined later. The items that a member wins are its *share*.
+//! 3. **Each member has a quota.** Quotas are as even as the members' [limits](Fleet::limit) allow.
+//!    The remainder goes to the older members, so no quota rises when a member joins or falls when
+//!    one leaves.
+//! 4. **Members don't have to act at the same time.** They all pair the same unclaimed and surplus
+//!    items with the same *vacancies* (unfilled places in a quota). When one member takes its
+//!    items, the other pairings don't change.
+//! 5. **An item that isn't taken opens up to other members**: one after a second, and twice as many
+//!    with every second after that. They *adopt* it regardless of their quota.
+//! 6. **Items stop moving once the members' states stop changing.** Between members without a
+//!    limit, an item only moves to a smaller share. If that would merely swap the sizes of the two
+//!    shares, the item goes to the member that is first in line for the remainder.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::engine::claims::{Claims, ItemKey, MemberState};
 
-/// The facts that only the planning member knows. They depend on time and on its health.
+/// Inputs that only the planning member knows, which depend on the time and its health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Conditions {
     /// `true` if a new member has just left, which may be part of a crash loop.
@@ -30,13 +32,13 @@ pub(super) struct Conditions {
     pub(super) room: usize,
 }
 
-/// The input of a plan.
+/// The input to the planner.
 pub(super) struct Fleet<'a> {
     /// The claims of all members, in join order.
     pub(super) members: Vec<&'a Claims>,
     /// The index of the planning member.
     pub(super) own: usize,
-    /// The items of the planning member's list, sorted and distinct.
+    /// The items on the planning member's list, sorted and deduplicated.
     pub(super) listed: &'a [ItemKey],
     pub(super) conditions: Conditions,
 }
@@ -54,7 +56,7 @@ pub(super) struct Plan {
     pub(super) offered: Vec<ItemKey>,
 }
 
-/// The listed items, by the member that wins them. Each list is sorted.
+/// The listed items, grouped by the member that wins them. Each list is sorted.
 struct Division {
     shares: Vec<Vec<ItemKey>>,
     unclaimed: Vec<ItemKey>,
@@ -70,7 +72,7 @@ enum Preference {
 }
 
 impl Fleet<'_> {
-    /// Returns the plan. `open_for` returns the time for which an item was unclaimed or offered.
+    /// Computes the plan. `open_for` returns how long an item has been unclaimed or offered.
     pub(super) fn plan(&self, open_for: impl Fn(ItemKey) -> Duration) -> Plan {
         let division = self.divide();
         let offered = self.acceptable_offers(&division);
@@ -141,7 +143,7 @@ impl Fleet<'_> {
         division
     }
 
-    /// Returns the largest quota of a member that has `share` items.
+    /// Returns the maximum quota for a member that has `share` items.
     fn limit(&self, member: usize, share: usize) -> usize {
         let mut limit = match self.members[member].state {
             MemberState::Healthy => usize::MAX,
@@ -160,7 +162,7 @@ impl Fleet<'_> {
         limit
     }
 
-    /// Deals the items out like cards, and skips each member that has reached its limit.
+    /// Deals the items out like cards, skipping members that have reached their limit.
     fn quotas(&self, division: &Division) -> Vec<usize> {
         let limits: Vec<_> =
             self.indices().map(|member| self.limit(member, division.shares[member].len())).collect();
@@ -212,13 +214,13 @@ impl Fleet<'_> {
         pairs.filter(|(_, (_, member))| *member == self.own).map(|(key, _)| key).collect()
     }
 
-    /// Returns the items of `share` above `quota`.
+    /// Returns the items in `share` that exceed `quota`.
     fn surplus(&self, member: usize, share: &[ItemKey], quota: usize) -> Vec<ItemKey> {
         if share.len() <= quota {
             return Vec::new();
         }
 
-        // The stamp varies the choice. Otherwise each probe could get the same broken item.
+        // Vary the choice with the stamp, or every probe could get the same broken item.
         let mut surplus = share.to_vec();
         surplus.sort_by_cached_key(|key| key.shuffled(self.members[member].stamp));
         surplus.split_off(quota)
@@ -233,7 +235,7 @@ impl Fleet<'_> {
         offering.flat_map(|member| &division.shares[member]).copied().collect()
     }
 
-    /// Returns the `open` items that have opened to this member.
+    /// Returns the `open` items that this member is now allowed to adopt.
     fn adopted_items<'k>(
         &self,
         open: impl Iterator<Item = &'k ItemKey>,

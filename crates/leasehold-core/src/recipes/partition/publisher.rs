@@ -1,4 +1,4 @@
-//! The writes of a member's claims.
+//! Publishes a member's claims.
 //!
 //! # Implementation
 //!
@@ -6,12 +6,13 @@
 //! idle → writing → pausing → idle
 //! ```
 //!
-//! 1. At most one write is in flight. Only its confirmation changes the published claims.
-//! 2. A pause follows each write, and is longer after a refusal. Claims are never queued: after the
-//!    pause, the member makes a new plan.
-//! 3. The write and the pause are stored here, so a dropped [`Publisher::advance`] has no effect.
-//! 4. The service can lose a write, and an operator can damage the entry. So the claims are written
-//!    again if the member's own view of the group keeps showing different claims.
+//! 1. At most one write is in flight, and the published claims only change once it is acknowledged.
+//! 2. The publisher pauses after every write, and for longer after a rejected one. Claims are never
+//!    queued, because the member makes a new plan after the pause.
+//! 3. The write and pause futures are stored here, so dropping [`Publisher::advance`] has no
+//!    effect.
+//! 4. Because the service can lose a write and an operator can damage the entry, the claims are
+//!    written again if the member's own view of the group keeps showing different ones.
 
 use std::future::pending;
 use std::time::Duration;
@@ -26,10 +27,10 @@ use crate::engine::hold_task::EntryPatch;
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 
-/// The time between two writes. Each write costs every member a read.
+/// The delay between writes, each of which costs every member a read.
 const PACE: Duration = Duration::from_millis(50);
 
-/// The time after which the view of the group must show a write.
+/// How long a write may take to appear in our view of the group.
 const ECHO_TIME: Duration = Duration::from_secs(10);
 
 enum State<'a> {
@@ -38,7 +39,7 @@ enum State<'a> {
     Pausing(BoxFuture<'a, ()>),
 }
 
-/// A refusal of claims for their size, by a server with a lower limit than the backend's.
+/// The claims were rejected as too large by a server whose limit is lower than the backend's.
 pub(super) struct TooManyClaims {
     pub(super) count: usize,
     pub(super) error: Error,
@@ -54,7 +55,7 @@ pub(super) struct Publisher<'a> {
 }
 
 impl<'a> Publisher<'a> {
-    /// `published` are the claims with which the member has joined.
+    /// `published` are the claims that the member joined with.
     pub(super) fn new(group: &'a KeyHandle, membership: &'a HeldGuard, published: Claims) -> Self {
         let stall = Stall::new(group.coordinator().engine());
         Self { group, membership, published, published_at: Instant::now(), state: State::Idle, stall }
@@ -64,12 +65,13 @@ impl<'a> Publisher<'a> {
         &self.published
     }
 
-    /// Returns `true` if the claims must be written again. `seen` are those in the group's view.
+    /// Returns `true` if the claims must be written again. `seen` holds the claims shown in our
+    /// view of the group.
     pub(super) fn needs_repair(&self, seen: Option<&Claims>) -> bool {
         self.published_at.elapsed() >= ECHO_TIME && seen != Some(&self.published)
     }
 
-    /// Begins to write `claims` if this is necessary, and if the publisher is idle.
+    /// Starts writing `claims` if they need to be written and the publisher is idle.
     pub(super) fn propose(&mut self, claims: Claims, seen: Option<&Claims>) {
         if !matches!(self.state, State::Idle) {
             return;
@@ -83,7 +85,7 @@ impl<'a> Publisher<'a> {
         self.state = State::Writing(claims, Box::pin(self.membership.change("run", patch)));
     }
 
-    /// Waits until the write or the pause has ended.
+    /// Waits for the current write or pause to finish.
     pub(super) async fn advance(&mut self) -> Result<(), TooManyClaims> {
         match &mut self.state {
             State::Idle => pending().await,

@@ -1,4 +1,4 @@
-//! A member's part of the status, the metrics and the alerts.
+//! A member's contribution to the status, metrics and alerts.
 
 use std::mem;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use crate::contract::key_path::KeyPath;
 use crate::engine::Engine;
 use crate::observability::{PartitionEvent, Reporter};
 
-/// The reported problems of a membership. A drop removes them from the status and the gauges.
+/// The problems reported for a membership. Dropping this clears them from the status and gauges.
 pub(super) struct Report {
     engine: Arc<Engine>,
     reporter: Reporter,

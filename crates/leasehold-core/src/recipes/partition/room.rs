@@ -1,8 +1,8 @@
-//! The number of claims that a member has room for, as learned from refusals.
+//! How many claims a member has room for, as learned from rejected requests.
 //!
-//! A refusal limits the claims to the number that has fitted. After a pause, the limit grows by 1,
-//! 2, 4 and so on, until the next refusal. So a full session gets a single try per pause, and a
-//! session with room fills quickly.
+//! A rejection caps the claims at the number that fitted. After a pause, the cap grows by 1, 2, 4
+//! and so on until the next rejection. A full session thus sees only one attempt per pause, while
+//! one that has room fills up quickly.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::engine::stall::Stall;
 use crate::error::Error;
 use crate::observability::PartitionEvent;
 
-/// The pause after a refusal, if items are unclaimed.
+/// The pause after a rejection when there are unclaimed items.
 const SHORT_PAUSE: Duration = Duration::from_secs(5);
 
-/// The pause after a refusal, if a try would interrupt an item on another member.
+/// The pause after a rejection when retrying would interrupt an item on another member.
 const LONG_PAUSE: Duration = Duration::from_secs(60);
 
 const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) struct Room {
     state: State,
     /// `true` while listed items are unclaimed.
     is_needed: bool,
-    /// Lasts from a refusal until all items are claimed.
+    /// Active from when a request is rejected until all items are claimed.
     stall: Stall,
 }
 
@@ -70,7 +70,7 @@ impl Room {
         }
     }
 
-    /// Raises the limit if this is due. The limit ends once all `listed` items have fitted.
+    /// Raises the limit when an increase is due, and removes it once all `listed` items fit.
     pub(super) fn grow(&mut self, listed: usize) {
         let now = Instant::now();
         let pause = if self.is_needed { SHORT_PAUSE } else { LONG_PAUSE };

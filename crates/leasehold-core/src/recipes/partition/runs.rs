@@ -1,9 +1,10 @@
-//! The recent runs of an item's work on this member.
+//! An item's recent runs on this member.
 //!
-//! Sound work usually never returns `Ok`. So the length of a run can end a series of failures too:
+//! A healthy task usually runs forever rather than returning `Ok`, so running for long enough can
+//! also end a failure streak:
 //!
-//! - A [long run](LONG_RUN) has made progress, unless the run before has failed after the same
-//!   time. This is the mark of a long timeout.
+//! - A [long run](LONG_RUN) counts as progress, unless the previous run failed after the same
+//!   length of time, which suggests a long timeout.
 //! - A failing item has recovered once a run clearly outlasts the failed runs.
 
 use std::time::Duration;
@@ -17,20 +18,21 @@ const FAILURES_IN_A_ROW: u32 = 3;
 
 const MIN_PROOF_TIME: Duration = Duration::from_secs(5);
 
-/// The length of a run that always counts as progress.
+/// A run this long always counts as progress.
 pub(super) const MAX_PROOF_TIME: Duration = Duration::from_secs(300);
 
-/// The length of a run that exceeds the usual timeouts of a step.
+/// A run this long has outlasted the usual timeouts for a single step.
 const LONG_RUN: Duration = Duration::from_secs(70);
 
-/// The record of an item's runs, since the member has claimed the item.
+/// The record of an item's runs since the member claimed it.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Runs {
     /// The start of the current run.
     started: Option<Instant>,
     /// The number of failures since the last success.
     failures: u32,
-    /// The lengths of the last two failed runs. The run before may have worked for a long time.
+    /// The lengths of the last two failed runs. Earlier runs are ignored because they may have
+    /// worked for a long time before failing.
     failed_after: [Duration; 2],
     has_succeeded: bool,
 }
@@ -60,7 +62,8 @@ impl Runs {
         self.failures >= FAILURES_IN_A_ROW && self.has_failed_recently()
     }
 
-    /// Returns `true` from the second failure in a row, which a transient error rarely causes.
+    /// Returns `true` after two or more failures in a row, which a transient error is unlikely to
+    /// cause.
     pub(super) fn has_failed_repeatedly(&self) -> bool {
         self.failures >= 2 && self.has_failed_recently()
     }
@@ -69,12 +72,12 @@ impl Runs {
         self.failures > 0 && self.running_for() < self.proof_time()
     }
 
-    /// Returns `true` if the last run has succeeded, or the current run has lasted `proof_time`.
+    /// Returns `true` if the last run succeeded or the current one has lasted for `proof_time`.
     pub(super) fn is_working(&self, proof_time: Duration) -> bool {
         self.has_succeeded || (self.running_for() >= proof_time && !self.is_failing())
     }
 
-    /// Returns the length of a run which shows that the cause of the failures is gone.
+    /// Returns how long a run must last to show that the cause of the failures is gone.
     pub(super) fn proof_time(&self) -> Duration {
         let [earlier, later] = self.failed_after;
         (2 * earlier.max(later) + MIN_PROOF_TIME).min(MAX_PROOF_TIME)

@@ -1,4 +1,4 @@
-//! Tasks on the caller's runtime, which end with their owner.
+//! Tasks that run on the caller's runtime and are aborted when their owner is dropped.
 
 use std::panic::resume_unwind;
 
@@ -9,7 +9,7 @@ use crate::client::key_handle::KeyHandle;
 use crate::error::{Error, ErrorKind};
 use crate::observability::in_current_span;
 
-/// A set of tasks of a partition's run. A drop aborts the tasks.
+/// A set of tasks that belong to a running partition. Dropping it aborts them.
 pub(super) struct TaskSet<T> {
     group: KeyHandle,
     runtime: Handle,
@@ -35,15 +35,15 @@ impl<T: Send + 'static> TaskSet<T> {
         };
     }
 
-    /// Waits until a task ends, and returns its output. Returns `None` if there is no task.
-    /// Dropping the future has no effect.
+    /// Waits for a task to finish and returns its output, or `None` if there are no tasks. Dropping
+    /// the future has no effect.
     ///
     /// # Errors
     /// [`ErrorKind::Closed`] if the runtime has shut down.
     pub(super) async fn join_next(&mut self) -> Option<Result<T, Error>> {
         let ended = match self.tasks.join_next().await? {
             Ok(output) => Ok(output),
-            // A loop catches the panics of the work, but not those of its `Clone`.
+            // The loop catches panics in the closure, but not in its `Clone` implementation.
             Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
             Err(_) => Err(self.group.error(ErrorKind::Closed, "run", "the runtime has shut down")),
         };

@@ -1,10 +1,10 @@
-//! Acquisition of the members, concurrently or in order.
+//! Acquires the members, either concurrently or in order.
 //!
 //! # Implementation
 //!
 //! The acquisition's task owns the guards, the pending requests and each member's last reply. The
-//! replies outlive the guards, so a timeout can report its cause. Each round starts without guards
-//! and replies.
+//! replies outlive the guards so that a timeout can report its cause. Each round starts with no
+//! guards or replies.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -27,11 +27,11 @@ use crate::recipes::composite::guard::release_members;
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after};
 
-/// The first and the longest pause between two rounds.
+/// The initial and maximum delay between rounds.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// The channel for the result to the caller.
+/// The channel that carries the result to the caller.
 type Reply = oneshot::Sender<Result<Option<CompositeGuard>, Error>>;
 
 /// Acquires the lock and sends the result. Stops if the caller drops its future.
@@ -52,12 +52,12 @@ pub(super) async fn acquire_and_reply(
     let _ = reply.send(response);
 }
 
-/// The behaviour of a concurrent try once too many members are busy for a majority.
+/// What a concurrent attempt does once too many members are busy for it to reach a majority.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WhenBusy {
-    /// Stops at once.
+    /// Stops immediately.
     FailFast,
-    /// Waits for the remaining replies, which show the reachable members.
+    /// Waits for the remaining replies to find out which members are reachable.
     AwaitReplies,
 }
 
@@ -112,8 +112,8 @@ struct QuorumAcquire<'a> {
     responses: Vec<MemberResponse>,
     acquired: Vec<(usize, HeldGuard)>,
     pending: FuturesUnordered<MemberRequest>,
-    /// `true` if an acquisition ahead in the process has found the lock busy. Decides the result of
-    /// a timeout until the first round has its own replies.
+    /// `true` if an acquisition ahead of this one in the same process found the lock busy. Until
+    /// the first round has its own replies, this determines how a timeout is reported.
     is_behind_waiters: bool,
 }
 
@@ -203,7 +203,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// Tries all members concurrently until a majority is held, all have replied, or the member
-    /// timeout expires. `when_busy` may end the wait earlier.
+    /// timeout expires. Depending on `when_busy`, it may return sooner.
     async fn try_all_members(&mut self, when_busy: WhenBusy) {
         self.responses.fill_with(|| MemberResponse::None);
         self.pending = (0..self.responses.len())
@@ -238,8 +238,8 @@ impl<'a> QuorumAcquire<'a> {
 
     /// Waits for each reachable member in order, until a majority is held or impossible.
     ///
-    /// First releases the members of the concurrent try in the background. Their old entries are
-    /// ordinary predecessors until removed.
+    /// Any members acquired by the concurrent attempt are first released in the background. Their
+    /// old entries are ordinary predecessors until they are removed.
     async fn acquire_in_order(&mut self) {
         self.roll_back_in_background();
         let mut order: VecDeque<_> =
@@ -296,7 +296,7 @@ impl<'a> QuorumAcquire<'a> {
         if guard.is_held() { Some(guard) } else { None }
     }
 
-    /// Releases the acquired members, waiting at most for the member timeout.
+    /// Releases the acquired members, waiting no longer than the member timeout.
     async fn roll_back(&mut self) {
         self.pending.clear();
         let acquired =
@@ -313,7 +313,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// # Errors
-    /// A member's error, if permanent failures make a majority impossible.
+    /// Returns a member's error if permanent failures make a majority impossible.
     fn check_permanent_failures(&self) -> Result<(), Error> {
         if self.count(MemberResponse::has_failed_permanently) <= self.tolerated_failures() {
             return Ok(());
@@ -328,7 +328,8 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     /// # Errors
-    /// Fails if the try lacked a majority because of failed members, rather than busy members.
+    /// Fails if the attempt fell short of a majority because members failed rather than because
+    /// they were busy.
     fn check_availability(&self) -> Result<(), Error> {
         self.check_permanent_failures()?;
 

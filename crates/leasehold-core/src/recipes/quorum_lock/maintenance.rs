@@ -4,19 +4,22 @@
 //!
 //! 1. Each quorum guard has a task on a held member's driver. The task owns the members' guards and
 //!    an acquisition for each missing member.
-//! 2. The quorum guard owns a channel sender. A message means a release, and closing means a drop.
-//!    In both cases the task first drops its acquisitions, so no member is acquired afterwards.
-//! 3. Each member has a single future: the end of its hold, or its acquisition. After each end, the
-//!    task checks the majority, which reports a loss. After a loss, the task adds no more members,
-//!    but keeps the rest for the holder's cleanup.
-//! 4. The task waits in a missing member's queue like any waiter. The holder does not depend on
-//!    this wait, so no deadlock can result (see [`super`]).
-//! 5. A member released by force is not acquired again, so an administrator can break the lock
-//!    member by member.
-//! 6. When a member's coordinator starts to shut down, the member is released immediately if a
-//!    majority remains. Otherwise the work is asked to stop, and the shutdown waits as for any
-//!    holder. The member is not acquired again.
-//! 7. If dropped with its runtime, the task reports `DriverGone` before dropping the guards.
+//! 2. The quorum guard owns the sending half of a channel. A message means that the guard was
+//!    released, and a closed channel means that it was dropped. Either way, the task drops its
+//!    acquisitions first so that no member is acquired afterwards.
+//! 3. Each member has a single future, which waits either for the member to be acquired or for its
+//!    hold to end. Whenever a hold ends, the task checks for a majority and reports the lock as
+//!    lost if there is none. Once the lock is lost, the task stops adding members but keeps the
+//!    remaining ones so that the holder can clean up.
+//! 4. The task waits in a missing member's queue like any other waiter. This cannot cause a
+//!    deadlock, because the holder does not depend on getting that member (see [`super`]).
+//! 5. A member that was released by force is not reacquired, which lets an administrator break the
+//!    lock one member at a time.
+//! 6. When a member's coordinator starts to shut down, the member is released immediately if that
+//!    still leaves a majority. Otherwise, the holder is asked to stop and the shutdown waits for it
+//!    as usual. The member is not reacquired.
+//! 7. If the task is dropped because its runtime shuts down, it reports `DriverGone` before
+//!    dropping the guards.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +41,7 @@ use crate::recipes::composite::{CompositeGuard, CompositeMember};
 use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::Backoff;
 
-/// The maximum delay before retrying a member after a refusal.
+/// The maximum delay before retrying a member that rejected a request.
 const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(10);
 
 enum MemberEvent {
@@ -144,7 +147,7 @@ impl QuorumMaintenance {
             MemberEvent::Ended(index, reason) => {
                 self.acquired[index] = None;
 
-                // Check for every reason, so a loss is always reported.
+                // Check regardless of the reason, so that a loss is always reported.
                 self.state.check_members();
                 if !matches!(reason, LossReason::ForceReleased | LossReason::ShutDown) {
                     self.acquire_member(index, Duration::ZERO);
@@ -171,8 +174,8 @@ impl QuorumMaintenance {
         self.events.push(acquisition.boxed());
     }
 
-    /// Handles a member's shutdown: releases the member, or asks the work to stop if the majority
-    /// needs the member.
+    /// Handles a member's shutdown by releasing it, or by asking the holder to stop if the member
+    /// is needed for a majority.
     fn release_member_or_stop(&mut self, index: usize) {
         let others = self.acquired.iter().enumerate().filter(|(other, _)| *other != index);
         let held = others.filter(|(_, guard)| guard.as_ref().is_some_and(|guard| guard.held().is_held()));

@@ -6,39 +6,40 @@
 //! members at the same instant. [`acquire`] acquires the lock, [`maintenance`] keeps it, and
 //! [`state`](crate::recipes::composite::state) defines when the hold ends.
 //!
-//! 1. **Exclusion.** Two majorities share a member, and a member has a single holder. So two holds
-//!    never overlap while each member meets its guarantees. How and when the members were acquired
-//!    does not matter.
+//! 1. **Exclusion.** Any two majorities have a member in common, and each member has only one
+//!    holder. As long as every member upholds its guarantees, two holds therefore never overlap,
+//!    regardless of how or when the members were acquired.
 //! 2. **Fast path.** An acquisition first tries all members concurrently, without waiting in any
-//!    queue. A majority of grants acquires the lock. The maintenance task takes over pending
-//!    requests.
-//! 3. **Slow path.** Otherwise the acquisition releases everything. It then waits for each
-//!    reachable member in label order, until it has a majority. There is no repeated race, so
-//!    contention needs no random delay.
-//! 4. **No deadlock.** A waiter holds only members before the awaited member, or already holds the
-//!    lock and needs no more. So a chain of waiters leads to later members or to a holder, even if
-//!    the waiters skipped different members.
+//!    queue. If a majority are granted, it has the lock, and the maintenance task takes over any
+//!    pending requests.
+//! 3. **Slow path.** Otherwise, the acquisition releases everything and waits for each reachable
+//!    member in label order until it has a majority. Since contenders do not race repeatedly, there
+//!    is no need for a random delay under contention.
+//! 4. **No deadlock.** A waiter either holds only members that come before the one it is waiting
+//!    for, or already holds the lock and does not need any more. A chain of waiters therefore leads
+//!    to later members or to a holder, even if the waiters skipped different members.
 //! 5. **Bounded overtaking.** All waiters queue at the first reachable member, in FIFO order. Only
-//!    a fast path can overtake, and only while the first member's holder has a minority. Each time,
-//!    this holder waits at some member, is granted next, and so holds one more. With n members and
-//!    a majority of m, it is overtaken at most n − m times. Processes that reach different members
-//!    form several such queues, and each progresses independently.
-//! 6. **Unresponsive members.** A round skips members without a reply within the member timeout.
-//!    During a wait, a member is skipped once its session has been suspect for the same time. If
-//!    too few remain, everything is released, since waiting while holding later members would
-//!    violate the order. The next round starts after a growing delay.
-//! 7. **Ownership.** An acquisition is a task on a member's driver, so the caller needs no runtime.
-//!    The task owns the guards and pending requests, and the caller's future owns a channel
-//!    receiver. On success, the task passes everything to the maintenance task and sends the guard,
-//!    with no await in between.
+//!    a caller on the fast path can overtake them, and only while the first member's holder has a
+//!    minority. Each time that happens, this holder waits at some member, is the next to be granted
+//!    it, and ends up holding one more. With n members and a majority of m, it is overtaken at most
+//!    n − m times. Processes that can reach different members form several such queues, each of
+//!    which makes progress independently.
+//! 6. **Unresponsive members.** A round skips members that do not reply within the member timeout.
+//!    A member that we are already waiting for is skipped once its session has been suspect for
+//!    that long. If too few remain, everything is released, since waiting while holding later
+//!    members would violate the order. The next round starts after an exponential backoff.
+//! 7. **Ownership.** An acquisition runs as a task on a member's driver, so the caller does not
+//!    need a runtime. The task owns the guards and pending requests, and the caller's future owns a
+//!    channel receiver. On success, the task passes everything to the maintenance task and sends
+//!    the guard, with no await in between.
 //! 8. **Cancellation.** If the receiver is dropped, the task drops its guards and requests. Each
 //!    withdraws its entry as soon as the service is reachable, or the entry expires with the
 //!    session. If a member's runtime shuts down, its acquisitions restart on another member's
 //!    runtime.
-//! 9. **A backlog waits in the process.** The tries of thousands of tasks would outlast the member
-//!    timeout in each round. So an acquisition that may wait keeps a
-//!    [place](crate::engine::queue_places) over all its rounds. These places are separate from
-//!    those of the members, and a task that waits for one holds no member.
+//! 9. **A backlog waits in the process.** If thousands of tasks tried the members at the same time,
+//!    every round would exceed the member timeout. To prevent this, an acquisition that is allowed
+//!    to wait keeps a [place](crate::engine::queue_places) across all its rounds. These places are
+//!    separate from the members' own, and a task does not hold any members while waiting for one.
 
 mod acquire;
 mod maintenance;
@@ -63,15 +64,17 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// The default for [`QuorumLock::member_timeout`].
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Fewer members tolerate no failure.
+/// With fewer members, the lock could not tolerate any failures.
 const MIN_MEMBERS: usize = 3;
 
-/// A lock held on a majority of independent services. Works while fewer than half of them are down.
+/// A lock that is held on a majority of independent services and keeps working as long as fewer
+/// than half of them are down.
 ///
-/// Each member is a [`Coordinator`] for a separate service, for example three or five Redis
-/// servers, or any mix of backends. The lock is held while more than half of the members are held.
-/// This is the Redlock algorithm, but with queues instead of polling. Members are renewed, lost and
-/// acquired again individually.
+/// A quorum lock is made up of *members*, each of which is a mutex on a separate service, reached
+/// through its own [`Coordinator`]. You might use three or five Redis servers, for example, or any
+/// mix of backends. You hold the quorum lock as long as you hold more than half of these mutexes.
+/// This is the Redlock algorithm, with two differences: waiters queue instead of polling, and each
+/// member is renewed, lost and reacquired independently.
 ///
 /// ```
 /// # use leasehold_core::composite::QuorumLock;
@@ -80,45 +83,50 @@ const MIN_MEMBERS: usize = 3;
 /// let lock = QuorumLock::new([("a", a), ("b", b), ("c", c)], "cache/users")?;
 /// lock.with(async |held| {
 ///     println!("held by {:?}", held.members());
-/// }).await?; // an error if fewer than two members were left
+/// }).await?; // fails if fewer than two members remain held
 /// # Ok(()) }
 /// ```
 ///
 /// # The members
 ///
-/// **All processes must use the same members.** With different sets, two majorities may share no
-/// member. A label is the application's name for a member's service. Labels determine the waiting
-/// order, so they must also be the same everywhere.
+/// **All processes must use the same members**, or two majorities might not have any member in
+/// common. Each member has a label, which is your own name for its service. Labels must also be the
+/// same everywhere, because they determine the order in which callers wait for the members.
 ///
-/// Two members must not use the same service. This mistake is rejected only if both use the same
-/// coordinator or its [sessions](Coordinator::to_builder).
+/// No two members may use the same service. leasehold can catch this mistake only if both use the
+/// same coordinator or [sessions derived from it](Coordinator::to_builder).
 ///
-/// Use an odd number: a fourth member adds a request but tolerates no additional failure. On each
-/// member, the lock is the [mutex](Coordinator::mutex) of the same name, visible to an
-/// [`Admin`](crate::admin::Admin). Locking this mutex directly makes the member busy.
+/// Use an odd number of members. Going from three to four, for example, costs an extra request
+/// without letting you survive another failure. Each member is an ordinary
+/// [mutex](Coordinator::mutex) with the same name as the quorum lock, and you can inspect it with
+/// [`Admin`](crate::admin::Admin). Locking that mutex directly makes the member busy.
 ///
 /// # Guarantees and limits
 ///
-/// At any time, at most one guard is held according to the local deadlines
-/// ([`CompositeHeld::is_held`]), **provided every member meets its own guarantees**. Exclusion
-/// depends on the member shared by two majorities. [`QuorumLock::capabilities`] returns the
-/// combined guarantees.
+/// At most one guard holds the lock at any time, **provided that every member upholds its own
+/// guarantees**. That condition matters because two majorities may have just one member in common,
+/// in which case that member is all that keeps a second caller out. Whether a guard still holds the
+/// lock is determined by its members' local deadlines (see [`CompositeHeld::is_held`]).
+/// [`QuorumLock::capabilities`] returns the combined guarantees.
 ///
-/// Some services have no safe deadline, such as Redis with its wall clock. If the holder has a bare
-/// majority, a single faulty service can admit a second holder. If all members are held, a majority
-/// must be faulty within a TTL. The holder therefore keeps acquiring missing members.
+/// Some services cannot guarantee that a lock lasts until the holder's local deadline. Redis, for
+/// example, expires locks by its wall clock, which can jump forward. If the holder has a bare
+/// majority, a single faulty service is enough to let in a second holder. If the holder has every
+/// member, a majority of the services would have to misbehave within one TTL for that to happen.
+/// For that extra safety, the holder keeps trying to acquire any members that it is missing.
 ///
-/// **A member that loses its data must stay down for a TTL.** Otherwise a restarted Redis server
-/// grants its mutex again while the first holder still counts on it. Redis's [description of the
-/// algorithm][redlock] gives two remedies: use `appendonly yes` with `appendfsync always`, or
-/// restart a crashed server only after the longest TTL. Promoting a Redis replica can also lose
-/// data.
+/// **A member that loses its data must stay down for one TTL.** Otherwise, a restarted Redis server
+/// will grant its mutex again while the first holder is still relying on it. Redis's [description
+/// of the algorithm][redlock] suggests two fixes: use `appendonly yes` with `appendfsync always`,
+/// or wait for the longest TTL before restarting a crashed server. Promoting a Redis replica can
+/// also lose data.
 ///
-/// **There is no fencing token.** The members count independently, so no number is certain to rise
-/// from holder to holder. Nothing stops a holder paused after checking its lock; see Martin
-/// Kleppmann's [analysis]. Use this lock to avoid duplicate work that is wasteful but harmless. To
-/// protect data, use the resource's own compare-and-set, or a [fence](crate::fencing) with a
-/// [`Mutex`] on a single service with durable tokens (etcd, ZooKeeper).
+/// **There is no fencing token.** The members have independent counters, so no number is guaranteed
+/// to increase from one holder to the next. As Martin Kleppmann's [analysis] explains, without such
+/// a number, nothing stops a paused holder from resuming its work after it has lost the lock. Use
+/// this lock to avoid duplicate work that is wasteful but harmless. To protect data, use the
+/// resource's own compare-and-swap, or a [fence](crate::fencing) with a [`Mutex`] on a single
+/// service that has durable tokens (etcd, ZooKeeper).
 ///
 /// **There are no guarded writes, and grants are not strictly FIFO.** No single service knows who
 /// has the majority, so you can't pass the guard to
@@ -127,25 +135,30 @@ const MIN_MEMBERS: usize = 3;
 ///
 /// # Losing members
 ///
-/// The holder acquires a lost member again as soon as possible, behind the member's waiters. So a
-/// hold survives a rolling restart of all members, given time to recover between restarts. A member
-/// is not acquired again after a forced release or its coordinator's shutdown.
+/// If the holder loses a member, it queues behind that member's waiters and reacquires the member
+/// as soon as possible. This lets you keep the lock through a rolling restart of all members, as
+/// long as there is time to recover between restarts. A member is not reacquired if it was released
+/// by force or its coordinator was shut down.
 ///
-/// Below a majority, the lock is lost immediately and permanently. The remaining members stay
-/// locked until the guard is released or dropped, to protect the holder's cleanup.
+/// If you no longer hold a majority of the members, the lock is lost immediately and permanently.
+/// The remaining members stay locked until the guard is released or dropped, so you still hold them
+/// while your cleanup code runs.
 ///
 /// # Order
 ///
-/// Waiters are granted in order of arrival at the first reachable member. A caller that finds a
-/// majority free can overtake the next waiter: once with three members, twice with five. There is
-/// no order among processes that reach different members. A waiter also loses its position when it
-/// restarts because too few members remain.
+/// Waiters get the lock in the order in which they joined the queue of the first reachable member,
+/// with members sorted by label. However, a caller that finds a majority of members free can
+/// overtake the next waiter. That waiter can be overtaken at most once if the lock has three
+/// members, or twice if it has five. No order is guaranteed between processes that can't reach the
+/// same set of members. A waiter also loses its position if it has to start over because too few
+/// members are responding.
 ///
 /// [redlock]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
 /// [analysis]: https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html
+#[doc(alias = "Redlock")]
 #[derive(Clone)]
 pub struct QuorumLock {
-    /// Sorted by label, which is the waiting order.
+    /// Sorted by label, which is the order in which callers wait for them.
     members: Arc<[Member]>,
     name: Arc<str>,
     member_timeout: Duration,
@@ -161,7 +174,7 @@ impl Member {
         self.mutex.key().coordinator()
     }
 
-    /// Waits until the session has not been live for `timeout`.
+    /// Waits until the session has been out of the `Live` state for `timeout`.
     async fn wait_unresponsive(&self, timeout: Duration) {
         let mut status = self.coordinator().status();
         // The coordinator owns the sender, and `self` keeps the coordinator alive.
@@ -176,12 +189,14 @@ impl Member {
 }
 
 impl QuorumLock {
-    /// Creates the lock `name` over the labelled members. Performs no I/O.
+    /// Creates a quorum lock called `name` from a set of labelled coordinators.
+    ///
+    /// This does not contact any of the services.
     ///
     /// # Errors
-    /// - [`ErrorKind::InvalidArgument`] for fewer than three members, a duplicate label, or two
-    ///   members known to use the same service.
-    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::InvalidArgument`] if there are fewer than three members, a label is used
+    ///   twice, or two members are known to use the same service.
+    /// - [`ErrorKind::InvalidName`] if the name is invalid.
     pub fn new<L: AsRef<str>>(
         members: impl IntoIterator<Item = (L, Coordinator)>,
         name: impl AsRef<str>,
@@ -225,22 +240,22 @@ impl QuorumLock {
         Ok(Self { members: members.into(), name, member_timeout: MEMBER_TIMEOUT })
     }
 
-    /// Sets how long a member may take to reply before counting as down. The default is 500 ms.
+    /// Sets how long a member may take to reply before it is considered down.
     ///
-    /// Choose a time well below the TTL and well above a round trip. This timeout does not limit
-    /// the wait for a busy lock.
+    /// The default is 500 ms. Choose a value well below the TTL and well above the round-trip time.
+    /// This timeout does not limit how long you wait for a busy lock.
     #[must_use]
     pub fn member_timeout(mut self, time: Duration) -> Self {
         self.member_timeout = time;
         self
     }
 
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the members' labels in waiting order.
+    /// Returns the members' labels, in the order in which callers wait for the members.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.members.iter().map(|member| &*member.label)
     }
@@ -252,9 +267,10 @@ impl QuorumLock {
 
     /// Returns the combined guarantees of the members.
     ///
-    /// `durable_tokens` is always `false`, because a quorum lock has no fencing token. The deadline
-    /// is safe if any two majorities share a member with a safe deadline. With an odd number of
-    /// members, all members need a safe deadline.
+    /// `durable_tokens` is always `false`, because a quorum lock has no fencing token. The lock as
+    /// a whole has a safe deadline if every pair of majorities shares at least one member whose
+    /// deadline is safe. With an odd number of members, two majorities can overlap in any single
+    /// member, so every member needs a safe deadline.
     pub fn capabilities(&self) -> Capabilities {
         let members = || self.members.iter().map(|member| member.coordinator().capabilities());
         let min_ttl = members().map(|member| member.min_ttl).max().unwrap_or_default();
@@ -268,18 +284,20 @@ impl QuorumLock {
         combined
     }
 
-    /// Acquires the lock, runs `work` while a majority is held, and releases.
+    /// Acquires the lock, runs `work` while holding a majority of the members, and then releases
+    /// them.
     ///
-    /// If the lock is lost first, `work` is dropped at its current await point and the remaining
-    /// members are released.
+    /// If the lock is lost before `work` finishes, `work` is dropped at its current await point and
+    /// the remaining members are released.
     ///
     /// # Errors
-    /// Same as [`QuorumLock::lock`], and [`Lost`](ErrorKind::Lost) if the lock was lost during
-    /// `work` or before the release. A release that is not confirmed in time is not an error, and
-    /// continues in the background.
+    /// Returns the same errors as [`QuorumLock::lock`], plus [`Lost`](ErrorKind::Lost) if the lock
+    /// was lost while `work` was running or before it could be released. If the release is not
+    /// confirmed in time, it continues in the background and no error is returned.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work` and releases all members, as in [`QuorumLock::lock`].
+    /// Dropping the future drops `work` and releases all members, as described for
+    /// [`QuorumLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(CompositeHeld) -> W,
@@ -288,30 +306,32 @@ impl QuorumLock {
         self.lock().await?.with(work).await
     }
 
-    /// Acquires the lock, waiting without a timeout.
+    /// Acquires the lock, waiting as long as necessary.
     ///
     /// # Errors
-    /// A member's permanent error ([`ErrorKind::Closed`], [`ErrorKind::PermissionDenied`], …) if
-    /// such errors make a majority impossible. While too few members are reachable, the call keeps
-    /// waiting.
+    /// If so many members fail permanently that a majority is impossible, this returns one of their
+    /// errors, such as [`ErrorKind::Closed`] or [`ErrorKind::PermissionDenied`]. If too few members
+    /// are reachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws all entries in the background, and nothing stays held. This
-    /// takes about a round trip on reachable members. On unreachable members, the entry stays until
-    /// they reply again or the session ends.
+    /// If you drop the future, all entries are withdrawn in the background and nothing is left
+    /// locked. This takes about one round trip for reachable members. On an unreachable member, the
+    /// entry remains until the service responds again or the session ends.
     pub async fn lock(&self) -> Result<CompositeGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if a majority is free.
+    /// Acquires the lock if a majority of its members are free.
     ///
-    /// Waits only for the necessary replies, at most for the member timeout. Releasing after a
-    /// failed try can take as long again. Concurrent tries may all fail.
+    /// This method waits only until enough members have replied to decide the outcome, and no
+    /// longer than the [member timeout](QuorumLock::member_timeout). If it fails, releasing the
+    /// members it did acquire can take up to another member timeout. When several callers try at
+    /// the same time, they may all fail.
     ///
     /// # Errors
     /// - [`ErrorKind::Busy`] if too many members are busy.
-    /// - [`ErrorKind::Unavailable`] if no majority replied.
-    /// - The errors of [`QuorumLock::lock`].
+    /// - [`ErrorKind::Unavailable`] if too few members replied to form a majority.
+    /// - Any error from [`QuorumLock::lock`].
     ///
     /// # Cancel safety
     /// Same as [`QuorumLock::lock`].
@@ -319,15 +339,16 @@ impl QuorumLock {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the lock, waiting at most `timeout`, including the time for requests.
+    /// Acquires the lock, giving up after `timeout`.
     ///
-    /// If the lock stayed busy, releases the acquired members in the
-    /// background. A zero timeout acts like [`QuorumLock::try_lock`].
+    /// The timeout includes the time spent on requests to the services. If the lock is still busy
+    /// when the timeout expires, any members already acquired are released in the background. If
+    /// `timeout` is zero, this behaves like [`QuorumLock::try_lock`].
     ///
     /// # Errors
-    /// - [`ErrorKind::Busy`] if the lock stayed busy.
-    /// - [`ErrorKind::Unavailable`] if no majority replied within `timeout`.
-    /// - The errors of [`QuorumLock::lock`].
+    /// - [`ErrorKind::Busy`] if the lock stayed busy until the timeout.
+    /// - [`ErrorKind::Unavailable`] if too few members replied within `timeout` to form a majority.
+    /// - Any error from [`QuorumLock::lock`].
     ///
     /// # Cancel safety
     /// Same as [`QuorumLock::lock`].

@@ -2,10 +2,10 @@
 //!
 //! # Implementation
 //!
-//! A handle has only a name and a codec. [`crate::client::register::record`] defines the value and
-//! its header of write ids. [`crate::client::register::write`] implements writes,
-//! [`crate::client::register::delete`] deletions, and [`crate::client::register::wait`] waits. They
-//! also handle dropped futures.
+//! A handle is just a name and a codec. [`crate::client::register::record`] defines the stored
+//! value and its header of write IDs. Writing, deleting and waiting are implemented in
+//! [`crate::client::register::write`], [`crate::client::register::delete`] and
+//! [`crate::client::register::wait`], which also deal with dropped futures.
 
 mod stream;
 
@@ -33,17 +33,16 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A small value shared by all nodes, with a version for optimistic locking.
 ///
-/// The version grows with every write. [`Register::compare_and_set`] and [`Register::update`] write
-/// only if the version is unchanged. [`Register::write_held`] writes only if a lock is still held,
-/// which the service checks in the same transaction.
+/// Use a register for small pieces of data such as settings, cursors and numbers. The value
+/// outlives sessions and processes, and is kept until you [delete](Register::delete) it.
 ///
-/// A `Register` is a name and a [`Coordinator`]. Creating it performs no I/O. The value outlives
-/// sessions and processes, until a [deletion](Register::delete). Use a register for small data
-/// such as settings, positions and numbers. The size limit is
-/// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about
-/// 700 bytes for leasehold's header.
+/// Every write increases the version. [`Register::compare_and_set`] and [`Register::update`] only
+/// write if the version hasn't changed (compare-and-swap). [`Register::write_held`] only writes if
+/// you still hold a lock, which the service checks in the same transaction.
 ///
-/// The values are bytes by default. With the feature `serde`, `json` returns a typed register.
+/// A `Register` is just a name and a [`Coordinator`], so creating one doesn't contact the service.
+/// It stores bytes by default, but with the `serde` feature you can call `json` to get a typed
+/// register.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error, ErrorKind};
@@ -64,33 +63,42 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// At most one conditional write is applied per version. A register without a value has version 0.
-/// No higher version ever repeats, even after a deletion.
+/// At most one conditional write is applied per version. A register with no value has version 0,
+/// and no other version is ever reused, even after the register is deleted.
 ///
-/// A conditional write of the first value costs an additional request, which reserves the name. If
-/// the write is interrupted, [`Admin::stored`](crate::admin::Admin::stored) may list a name
-/// without a value. [`Register::delete`] removes such a name too.
+/// Values are limited to
+/// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about
+/// 700 bytes for a header that leasehold stores with each value.
 ///
-/// Each write has a unique id, and the header keeps the latest 16 ids. After a lost reply, the
-/// writer searches the header for its id. If the outcome stays unknown, the error is
-/// [`ErrorKind::Indeterminate`]. A write that was or may still be applied is never reported as
-/// failed.
+/// A conditional write to a register with no value takes an extra request to reserve the name. If
+/// the write is interrupted, [`Admin::stored`](crate::admin::Admin::stored) may list the name even
+/// though it has no value. You can remove the name with [`Register::delete`].
 ///
-/// A write preserves the list of earlier ids only if it reads the register before writing.
-/// [`Register::write`] and a deletion erase the list, and [`Register::compare_and_set`] keeps only
-/// the outcome for its own version. With several writers, prefer [`Register::update`].
+/// A write that was applied, or might still be applied, is never reported as having definitely
+/// failed. Each write has a unique ID, and the IDs of the last 16 writes are stored in a header
+/// alongside the value. If the reply to a write is lost, leasehold looks for the write's ID in that
+/// header. If it still can't tell whether the write was applied, it returns
+/// [`ErrorKind::Indeterminate`].
 ///
-/// A read is at least as fresh as every reply to any client before the read began. The exception is
-/// ZooKeeper: a read can miss a write that another session has just completed, and a deposed leader
-/// serves old values until it notices its replacement. But a holder sees the writes of the lock's
-/// earlier holders. A stale value never lets a conditional write succeed or fail, and never makes
-/// an update or a deletion return `Ok` without a change.
+/// If you have several writers, prefer [`Register::update`]. It reads the register before writing,
+/// which lets it preserve the IDs that other writers need to recover from a lost reply.
+/// [`Register::write`] and deletions erase those IDs. After [`Register::compare_and_set`], the
+/// header shows only which write replaced the version that you passed.
 ///
-/// These guarantees have two conditions:
+/// A read reflects every change that any client had completed or observed before the read
+/// began. The exception is ZooKeeper, where a read can miss a write that another session has
+/// just completed. A ZooKeeper server that is no longer the ensemble's leader also serves stale
+/// values until it notices that it has been replaced. Even on ZooKeeper, a lock holder sees
+/// everything that the lock's earlier holders wrote. A stale read never determines whether a
+/// conditional write succeeds. Nor can it cause an update or deletion to be skipped and still
+/// return `Ok`.
 ///
-/// - The register is never deleted with the service's own tools, which may restart the versions.
-/// - The service keeps confirmed writes. After a failover, Redis can show an older version and
-///   accept a conditional write on it.
+/// These guarantees rely on two conditions:
+///
+/// - You never delete the register with the service's own tools, which may reset its version.
+/// - The service doesn't lose acknowledged writes. Redis can lose them in a failover, after which
+///   it may return an older version and accept a conditional write against it.
+#[doc(alias("SharedValue", "DistributedAtomicValue"))]
 pub struct Register<T = Bytes> {
     key: KeyHandle,
     encode: fn(&T) -> io::Result<Bytes>,
@@ -103,7 +111,7 @@ pub struct Register<T = Bytes> {
 pub enum Updated<T = Bytes> {
     /// The closure's value was written.
     Written(VersionedValue<T>),
-    /// The closure returned `None`. Nothing was written.
+    /// The closure returned `None`, so nothing was written.
     Declined,
 }
 
@@ -127,7 +135,7 @@ enum Seen {
 }
 
 impl Seen {
-    /// After a restore, a version can name another value. So this compares the whole content.
+    /// Compares the full contents, because after a restore the same version can have another value.
     fn differs_from(&self, now: Option<&VersionedValue>) -> bool {
         match self {
             Seen::Nothing => true,
@@ -137,8 +145,10 @@ impl Seen {
 }
 
 impl Coordinator {
-    /// Returns a handle to the register `name`. Performs no I/O; an invalid name is reported on
-    /// first use.
+    /// Returns a handle to the register `name`.
+    ///
+    /// This doesn't contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
     pub fn register(&self, name: impl AsRef<str>) -> Register {
         Register {
             key: KeyHandle::new(self.clone(), KeyKind::Register, name.as_ref()),
@@ -150,10 +160,11 @@ impl Coordinator {
 
 #[cfg(feature = "serde")]
 impl Register {
-    /// Converts to a register of `T`, stored as JSON. Needs the feature `serde`.
+    /// Converts this handle into a typed register that stores `T` as JSON.
     ///
-    /// The service does not store the type. During a rolling update, each version of `T` must
-    /// decode the values of both versions.
+    /// This method requires the `serde` feature. The type itself isn't stored, so during a rolling
+    /// update, the old and new versions of `T` must be able to decode each other's values as well
+    /// as their own.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -176,21 +187,22 @@ impl Register {
 }
 
 impl<T> Register<T> {
-    /// Returns the name as given.
+    /// Returns the name that this register was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Reads the value and its version. Returns `None` if the register is unwritten or deleted.
+    /// Reads the value and its version, returning `None` if the register has never been written or
+    /// has been deleted.
     ///
     /// # Errors
-    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::InvalidName`] if the name is invalid.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
     /// - [`ErrorKind::Corrupt`] if the stored value is not in the register format, or is not a
     ///   valid `T`. In the second case, the error's source gives the reason.
     /// - [`ErrorKind::Closed`] if the coordinator is shut down.
-    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], … if the service refuses
-    ///   permanently.
+    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`] or a similar error if the
+    ///   service permanently rejects the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -202,34 +214,36 @@ impl<T> Register<T> {
     /// Writes `value` unconditionally and returns the new version.
     ///
     /// # Errors
-    /// - [`ErrorKind::TooLarge`], or an error of [`Register::read`]: nothing was written. An
-    ///   invalid old value causes no [`ErrorKind::Corrupt`], because it is not read.
-    /// - [`ErrorKind::InvalidArgument`] if the value cannot be encoded and decoded again, such as
-    ///   NaN in JSON. Nothing was written. JSON stores `Some(NaN)` as `None`, without an error.
-    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the value is not found afterwards.
-    ///   The write was overwritten, was lost, or is still in flight.
-    /// - [`ErrorKind::DriverGone`] also leaves the outcome unknown.
+    /// - [`ErrorKind::TooLarge`] or any error from [`Register::read`], in which case nothing was
+    ///   written. The old value isn't read, so an invalid one doesn't cause [`ErrorKind::Corrupt`].
+    /// - [`ErrorKind::InvalidArgument`] if the value can't be encoded and then decoded, as with NaN
+    ///   in JSON. Nothing was written. Note that JSON silently stores `Some(NaN)` as `None`.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and leasehold couldn't find the write
+    ///   in the register afterwards. The write may have been overwritten or lost, or it may still
+    ///   be in flight.
+    /// - [`ErrorKind::DriverGone`] if the driver's runtime has shut down. The outcome is unknown in
+    ///   this case too.
     ///
     /// # Cancel safety
-    /// Once polled, the write may be applied even if the future is dropped.
+    /// If you drop the future after polling it, the write may still be applied.
     pub async fn write(&self, value: impl IntoValue<T>) -> Result<u64, Error> {
         self.put("write", value.into_value(), None).await
     }
 
-    /// Writes like [`Register::write`], but only if `held` is still held.
+    /// Like [`Register::write`], but only writes if the lock behind `held` is still held.
     ///
-    /// The service checks the hold in the same transaction. Nothing is written once another client
-    /// may hold the lock in a conflicting mode, however long this process was paused. This fences
-    /// data stored in the lock's own service.
+    /// Use this to fence data that lives in the same service as the lock. The service checks the
+    /// lock in the same transaction as the write. No matter how long this process was paused, the
+    /// write is rejected if another client could have acquired a conflicting lock in the meantime.
     ///
     /// A write that begins under a write lock is never applied after a
     /// [downgrade](crate::RwLockWriteGuard::downgrade).
     ///
     /// # Errors
-    /// Same as [`Register::write`], and:
+    /// Same as [`Register::write`], plus:
     ///
-    /// - [`ErrorKind::Lost`] if the hold has ended, or was downgraded during the call. Nothing was
-    ///   written.
+    /// - [`ErrorKind::Lost`] if the lock is no longer held or was downgraded during the call.
+    ///   Nothing was written.
     /// - [`ErrorKind::InvalidArgument`] if `held` belongs to a different coordinator.
     ///
     /// # Cancel safety
@@ -238,26 +252,29 @@ impl<T> Register<T> {
         self.put("write_held", value.into_value(), Some(held)).await
     }
 
-    /// Writes `value` if the register has `version`, and returns the new version. Version 0 means
-    /// an unwritten or deleted register.
+    /// Writes `value` if the register is still at `version`, and returns the new version.
+    ///
+    /// Version 0 matches a register that has never been written or has been deleted.
     ///
     /// # Errors
     /// - [`ErrorKind::Conflict`] if the version differs. Nothing was written.
-    /// - [`ErrorKind::Indeterminate`] if the reply was lost, and either the service stays
-    ///   unreachable, or later writes or a deletion have removed the outcome from the header.
-    /// - The errors of [`Register::write`].
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the outcome can't be checked,
+    ///   either because the service is still unreachable or because later writes or a deletion
+    ///   erased this write's ID from the register's header.
+    /// - Any error from [`Register::write`].
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
+    #[doc(alias("compare_and_swap", "trySetValue"))]
     pub async fn compare_and_set(&self, version: u64, value: impl IntoValue<T>) -> Result<u64, Error> {
         self.swap("compare_and_set", version, value.into_value(), None).await
     }
 
-    /// Writes like [`Register::compare_and_set`], but only if `held` is still held.
+    /// Like [`Register::compare_and_set`], but only writes if the lock behind `held` is still held.
     ///
     /// # Errors
-    /// Same as [`Register::compare_and_set`] and [`Register::write_held`]. If both conditions fail,
-    /// the error is [`ErrorKind::Lost`].
+    /// Same as [`Register::compare_and_set`] and [`Register::write_held`]. If the version differs
+    /// and the lock has also been lost, the error is [`ErrorKind::Lost`].
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
@@ -270,15 +287,17 @@ impl<T> Register<T> {
         self.swap("compare_and_set_held", version, value.into_value(), Some(held)).await
     }
 
-    /// Replaces the value with the result of `compute`. A result of `None` keeps the value.
+    /// Replaces the value with the result of `compute`, or leaves it alone if `compute` returns
+    /// `None`.
     ///
-    /// Reads, computes, and writes if the version is unchanged. After a conflict, retries with a
-    /// short, jittered delay. So **`compute` may run any number of times** and should have no side
-    /// effects. Each run gets the latest value, and only the last result is written. An update is
-    /// applied at most once, even if replies are lost.
+    /// This reads the register, calls `compute` and writes the result if the version hasn't
+    /// changed. On a conflict, it retries after a short, jittered delay, so **`compute` may run any
+    /// number of times** and should have no side effects. Each call to `compute` receives the
+    /// latest value, and only the last result is written. An update is applied at most once, even
+    /// if replies are lost.
     ///
-    /// The updates of a coordinator take turns, so they do not conflict with each other. A caller
-    /// that blocks in `compute`, or is no longer polled, delays the others by 250 ms.
+    /// Updates made through the same coordinator take turns to avoid conflicting with each other. A
+    /// caller that blocks in `compute` or stops being polled delays the others by 250 ms.
     ///
     /// Between coordinators, **updates are not fair**: on a busy register, a client with higher
     /// latency can keep losing to the others indefinitely. To prevent starvation, have every writer
@@ -286,7 +305,8 @@ impl<T> Register<T> {
     /// [`Register::update_for`].
     ///
     /// # Errors
-    /// Same as [`Register::read`] and [`Register::compare_and_set`], but never a conflict.
+    /// Same as [`Register::read`] and [`Register::compare_and_set`], except that conflicts are
+    /// retried rather than returned.
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
@@ -297,15 +317,16 @@ impl<T> Register<T> {
         self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
-    /// Updates like [`Register::update`], but stops waiting for its turn and retrying conflicts
-    /// after `timeout`. Every call tries at least once.
+    /// Like [`Register::update`], but gives up waiting for its turn or retrying conflicts once
+    /// `timeout` has elapsed.
     ///
-    /// A started try always finishes, so its requests can exceed `timeout`, each by up to the
-    /// request timeout.
+    /// This method always makes at least one attempt and never abandons one partway through. The
+    /// call can therefore overrun `timeout` by up to one request timeout for each request in its
+    /// last attempt.
     ///
     /// # Errors
-    /// Same as [`Register::update`], and [`ErrorKind::Conflict`] if each try until the timeout
-    /// conflicted with another writer. Nothing was written then.
+    /// Same as [`Register::update`], plus [`ErrorKind::Conflict`] if every attempt before the
+    /// timeout conflicted with another writer. In that case, nothing was written.
     ///
     /// # Cancel safety
     /// Same as [`Register::write`].
@@ -319,39 +340,46 @@ impl<T> Register<T> {
 
     /// Deletes the register, even if its value is damaged. Returns `false` if there was no value.
     ///
-    /// Afterwards, reads and waits return `None`, and a write on condition of an earlier version is
-    /// refused. A later write creates the register again, with a higher version. A call never
-    /// deletes twice. After a lost reply, two concurrent calls may both return `true`.
+    /// Afterwards, reading the register or waiting on it returns `None`, and writes that are
+    /// conditional on an earlier version are rejected. A new write recreates the register with a
+    /// higher version. A single call never deletes the register twice, but if a reply is lost, two
+    /// concurrent calls may both return `true`.
     ///
     /// # Fencing
-    /// **A deletion is not fenced**: a stale holder can delete the value of the next holder. Under
-    /// a lock, use [`Register::compare_and_delete`] with the version of your own guarded write.
-    /// [`Register::write_held`] still refuses a stale holder after a deletion.
+    /// **Deletion is not fenced**, so a stale holder can delete a value that its successor wrote.
+    /// When you hold a lock, use [`Register::compare_and_delete`] with the version returned by your
+    /// own call to `write_held` or `compare_and_set_held`. [`Register::write_held`] still rejects
+    /// stale holders after the register has been deleted.
     ///
-    /// If the value contains a [`Fence`](crate::fencing::Fence) or a token, the deletion gives up
-    /// this mark. The next write is then accepted from any holder, however stale.
+    /// If the value contains a [`Fence`](crate::fencing::Fence) or a fencing token, deleting the
+    /// register erases the record of the highest token seen. The next write is then accepted from
+    /// any holder, however stale.
     ///
     /// # Errors
-    /// - An error of [`Register::read`], except [`ErrorKind::Corrupt`]: nothing was deleted.
-    /// - [`ErrorKind::Indeterminate`] if the reply was lost, and either the service stays
-    ///   unreachable or the register has a value that may be newer than the deletion.
-    /// - [`ErrorKind::DriverGone`] also leaves the outcome unknown.
+    /// - Any error from [`Register::read`] except [`ErrorKind::Corrupt`]. Nothing was deleted.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the outcome can't be checked.
+    ///   Either the service is still unreachable, or the register now has a value that may have
+    ///   been written after the deletion.
+    /// - [`ErrorKind::DriverGone`] if the driver's runtime has shut down. The outcome is unknown in
+    ///   this case too.
     ///
     /// # Cancel safety
-    /// Once polled, the register may be deleted even if the future is dropped. A value written
-    /// after the drop is never deleted.
+    /// If you drop the future after polling it, the register may still be deleted. However, the
+    /// call never deletes a value written after you dropped the future.
     pub async fn delete(&self) -> Result<bool, Error> {
         self.key.delete_record("delete", |_| ready(Ok(()))).await
     }
 
-    /// Deletes the register if its version is `version`. Succeeds only if this call made the
-    /// deletion, so at most once per version. Version 0 never matches.
+    /// Deletes the register if it is still at `version`.
+    ///
+    /// Only the call that actually deleted the register can succeed, so there is at most one
+    /// success per version. Version 0 never matches.
     ///
     /// # Errors
     /// - [`ErrorKind::Conflict`] if the version differs, or the register has no value.
-    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the register is gone, because
-    ///   another caller may have made the deletion.
-    /// - The errors of [`Register::delete`].
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the register is gone. Either this
+    ///   call or another caller may have deleted it.
+    /// - Any error from [`Register::delete`].
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`].
@@ -364,15 +392,16 @@ impl<T> Register<T> {
         Ok(())
     }
 
-    /// Waits until the version differs from `version`, and returns the current value, or `None`
-    /// after a deletion. With 0, waits until the register has a value.
+    /// Waits until the register's version differs from `version`, then returns the current value,
+    /// or `None` if it has been deleted.
     ///
-    /// The wait survives disconnections, service restarts and session loss.
+    /// Pass 0 to wait until the register has a value. The call keeps waiting through
+    /// disconnections, service restarts and session loss.
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidName`] or [`ErrorKind::Corrupt`], as for [`Register::read`].
-    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
-    /// - Any permanent refusal by the service.
+    /// - [`ErrorKind::Closed`] if the coordinator shuts down before or during the call.
+    /// - The service's error if it permanently rejects the request.
     ///
     /// While the service is unreachable, the call keeps waiting.
     ///
@@ -384,24 +413,27 @@ impl<T> Register<T> {
         Ok(value)
     }
 
-    /// Returns a stream of the current value, then the value after each change. A deletion yields
-    /// `None`.
+    /// Returns a stream that yields the current value, followed by the new value after each change.
     ///
-    /// A value or deletion may be skipped if it is overwritten, but the latest is always delivered.
-    /// The streams of a coordinator share their reads, so a change costs a single read, and so does
-    /// a further stream.
+    /// The stream yields `None` as the value when the register is deleted. It may skip a value or
+    /// deletion that has since been overwritten, but it always delivers the latest. Streams on the
+    /// same coordinator share their reads: each change costs one read in total, and opening another
+    /// stream costs one more.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidName`].
+    /// Returns [`ErrorKind::InvalidName`] if the name is invalid.
     ///
-    /// Unlike the items of an election or a group, each item is a `Result`, because a stored value
-    /// can be [`Corrupt`](ErrorKind::Corrupt) or of another type. The stream waits out refusals
-    /// like [`Election::lead`](crate::Election::lead). It yields any further error of
-    /// [`Register::changed`], and then ends. The stream retries only while it is polled, so until
-    /// then the status shows the last refusal.
+    /// Unlike election and group streams, this one yields `Result`s, because a stored value can be
+    /// [`Corrupt`](ErrorKind::Corrupt) or have the wrong type. If the service rejects a request,
+    /// the stream keeps retrying, as [`Election::lead`](crate::Election::lead) does. On any other
+    /// error from [`Register::changed`], it yields the error and ends. The stream retries only
+    /// while you poll it. If you stop polling after a request was rejected, the coordinator's
+    /// status keeps reporting that error until you poll again.
     ///
     /// # Cancel safety
-    /// Dropping the stream, or the future of its next item, has no effect and loses no item.
+    /// Dropping the stream has no side effects, and you can drop the future for its next item
+    /// without losing that item.
+    #[doc(alias = "NodeCache")]
     pub fn watch(&self) -> Result<RegisterStream<T>, Error>
     where
         T: Send + 'static,
@@ -447,7 +479,8 @@ impl<T> Register<T> {
         })
     }
 
-    /// Waits out `error`. Sends plain reads, because a wait does not report that it works again.
+    /// Retries until `error` clears. This uses plain reads, because waiting for a change wouldn't
+    /// reveal that requests are working again.
     async fn wait_until_readable(&self, stall: &mut Stall, error: Error) -> Result<(), Error> {
         let mut failure = Some(error);
         while let Some(error) = failure {
@@ -460,7 +493,7 @@ impl<T> Register<T> {
         Ok(())
     }
 
-    /// Waits until `accepts` the stored content. Returns this content and its decoded value.
+    /// Waits until the stored content satisfies `accepts`, then returns it and its decoded value.
     async fn wait_until(
         &self,
         operation: &'static str,

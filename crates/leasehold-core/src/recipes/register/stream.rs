@@ -25,12 +25,14 @@ impl<T> RegisterStream<T> {
         Self { name, values: values.fuse().boxed() }
     }
 
-    /// Returns the register's name as given.
+    /// Returns the name of the register being watched.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Waits for the next value or deletion. Returns `None` after an item that is an error.
+    /// Waits for the next value or deletion.
+    ///
+    /// Once the stream has yielded an error, this returns `None`.
     ///
     /// # Cancel safety
     /// No item is lost if the future is dropped.

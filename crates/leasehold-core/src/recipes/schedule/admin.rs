@@ -1,4 +1,4 @@
-//! The listing and the steering of schedules. An operator only reads and updates the state.
+//! Listing and controlling schedules. These operator calls only read and update the stored state.
 
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
@@ -16,14 +16,13 @@ use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::error::{Error, ErrorKind};
 
-/// The number of schedules that a listing reads at once.
+/// How many schedules a listing reads concurrently.
 const CONCURRENT_READS: usize = 16;
 
 impl Admin {
-    /// Describes the [schedules](crate::Schedule) with a name that starts with `prefix`, sorted by
-    /// name. Needs only the right to read.
+    /// Lists the [schedules](crate::Schedule) whose names start with `prefix`, sorted by name.
     ///
-    /// The call reads the state and the queue of each schedule.
+    /// This reads each schedule's state and queue, and only requires read permission.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -37,7 +36,8 @@ impl Admin {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Admin::contenders`]. An unreadable state is listed, and is no error.
+    /// Same as [`Admin::contenders`]. A schedule whose state is unreadable is listed as such and
+    /// doesn't cause an error.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -49,8 +49,8 @@ impl Admin {
         Ok(schedules.into_iter().flatten().collect())
     }
 
-    /// Describes the schedule `name`. Returns `None` if no replica has ever led it, or after its
-    /// deletion.
+    /// Describes the schedule `name`, or returns `None` if it has never had a leader or has been
+    /// deleted.
     ///
     /// # Errors
     /// Same as [`Admin::schedules`].
@@ -84,19 +84,22 @@ impl Admin {
         }
     }
 
-    /// Requests a run of the schedule `name`, and returns without waiting for the run.
+    /// Triggers a run of the schedule `name` without waiting for it.
     ///
-    /// The leader starts an extra occurrence at once, also during a pause. If an occurrence waits
-    /// for a retry, this retry starts instead. A run in progress finishes first. The request is
-    /// stored, so it also waits for a replica. Several requests before the start give a single run.
+    /// The leader starts an extra occurrence immediately, even if the schedule is paused. If an
+    /// occurrence is waiting to be retried, the leader starts that retry instead. Any run that is
+    /// already in progress finishes first.
+    ///
+    /// The request is stored, so if no replica is up, it stays pending until a replica starts.
+    /// Multiple requests made before the run starts are merged into one.
     ///
     /// # Errors
-    /// - [`ErrorKind::NotFound`] if no replica has ever led the schedule, or after its deletion.
-    /// - [`ErrorKind::Corrupt`] if the state is damaged, or has a newer format.
-    /// - The errors of [`Register::update`](crate::Register::update).
+    /// - [`ErrorKind::NotFound`] if the schedule has never had a leader or has been deleted.
+    /// - [`ErrorKind::Corrupt`] if the stored state is damaged or in a newer format.
+    /// - Any error from [`Register::update`](crate::Register::update).
     ///
     /// # Cancel safety
-    /// Once polled, the change may be applied even if the future is dropped.
+    /// If you drop the future after polling it, the change may still be applied.
     pub async fn run_now(&self, name: impl AsRef<str>) -> Result<(), Error> {
         self.change_schedule("run_now", name.as_ref(), |state, now| {
             state.requested_at.get_or_insert(now);
@@ -107,9 +110,10 @@ impl Admin {
 
     /// Pauses the schedule `name`.
     ///
-    /// A run in progress finishes. Then no occurrence and no retry starts, except by
-    /// [`Admin::run_now`]. If the run in progress is stopped, it waits for the end of the pause
-    /// too, even if it was requested. The pause outlives all replicas.
+    /// A run in progress is allowed to finish, but no occurrences or retries start after that
+    /// unless you call [`Admin::run_now`]. If the run in progress is stopped, it doesn't restart
+    /// until the schedule is resumed, even if it was triggered manually. The schedule stays paused
+    /// even if every replica restarts.
     ///
     /// # Errors
     /// Same as [`Admin::run_now`].
@@ -124,10 +128,10 @@ impl Admin {
         .await
     }
 
-    /// Ends the pause of the schedule `name`.
+    /// Resumes the paused schedule `name`.
     ///
-    /// The leader then [catches up](crate::Schedule::catch_up), as after an outage.
-    /// [`Admin::resume_skipping`] drops the missed runs instead.
+    /// The leader [catches up](crate::Schedule::catch_up) just as it would after an outage. To skip
+    /// the missed runs instead, use [`Admin::resume_skipping`].
     ///
     /// # Errors
     /// Same as [`Admin::run_now`].
@@ -142,20 +146,22 @@ impl Admin {
         .await
     }
 
-    /// Calls off the waiting runs of the schedule `name`, and ends its pause, if any. Returns the
-    /// range of the skipped due times, or `None` if no run was waiting.
+    /// Cancels the pending runs of the schedule `name` and resumes it if it is paused.
     ///
-    /// The call drops the occurrences that are due by the caller's clock, a waiting retry, and a
-    /// request of [`Admin::run_now`]. The [listing](ScheduleInfo::last_skip) shows the skip. The
-    /// job does not become failing, and no [hook](crate::Schedule::on_skip) is called.
+    /// This discards the occurrences that are already due according to this process's clock, along
+    /// with any pending retry or [`Admin::run_now`] request. It returns the range of due times that
+    /// were skipped, or `None` if nothing was pending. The range also appears in
+    /// [`ScheduleInfo::last_skip`], but the job isn't marked as failing and the [skip
+    /// hook](crate::Schedule::on_skip) isn't called.
     ///
-    /// **A run in progress is not dropped**, and keeps its retries. To call it off, pause the job,
-    /// [ask](Admin::ask_to_release) its runner to stop, and wait until the state is
+    /// **A run in progress is not cancelled** and can still be retried. To cancel it too, first
+    /// pause the job, [ask](Admin::ask_to_release) its runner to stop, and wait until the state is
     /// [`Paused`](crate::schedule::ScheduleState::Paused).
     ///
     /// # Errors
-    /// Same as [`Admin::run_now`]. [`ErrorKind::InvalidConfig`] if the caller cannot read the job's
-    /// timetable, because it lacks the feature `cron` or the time zone. The pause then stays.
+    /// Same as [`Admin::run_now`], plus [`ErrorKind::InvalidConfig`] if this process can't parse
+    /// the job's timetable because the `cron` feature or the time zone is missing. In that case, a
+    /// paused schedule stays paused.
     ///
     /// # Cancel safety
     /// Same as [`Admin::run_now`].
@@ -164,7 +170,7 @@ impl Admin {
         let name = name.as_ref();
         let register = self.schedule_register(name);
 
-        // Only a successor records a lost runner, and there may be none.
+        // A lost runner is normally recorded by its successor, but there may not be one.
         let earlier = read_state(&register, OPERATION).await?;
         let replicas = self.contenders(Recipe::Schedule, name).await?;
         let with_lost_runner = earlier.filter(|state| has_lost_runner(state, &replicas));
@@ -189,14 +195,15 @@ impl Admin {
         .await
     }
 
-    /// Deletes the state of a schedule that is no longer deployed, or an unreadable state. Returns
-    /// `false` if there was no state.
+    /// Deletes the stored state of the schedule `name`, returning `false` if there was none.
     ///
-    /// A replica that runs the job afterwards starts afresh, as in a first deploy.
+    /// Use this to clean up a job that is no longer deployed, or to recover from an unreadable
+    /// state. If a replica runs the job later, it starts from scratch, as if it had just been
+    /// deployed for the first time.
     ///
     /// # Errors
-    /// Same as [`Register::delete`](crate::Register::delete). [`ErrorKind::InUse`] if the state is
-    /// readable, and the job has a living replica.
+    /// Same as [`Register::delete`](crate::Register::delete), plus [`ErrorKind::InUse`] if the
+    /// state is readable and the job still has a live replica.
     ///
     /// # Cancel safety
     /// Same as [`Register::delete`](crate::Register::delete).
@@ -235,7 +242,7 @@ impl Admin {
                 return Ok(Update::Keep(None));
             };
 
-            // An unchanged state is written too: a read on ZooKeeper can miss the latest write.
+            // Write even if nothing changed, because a ZooKeeper read can miss the latest write.
             let output = change(&mut state, WallTime::now(&register))?;
             Ok(Update::Write(state.encode(), Some(output)))
         };

@@ -1,4 +1,4 @@
-//! Cron expressions and time zones. No type of croner or jiff leaves this file.
+//! Cron expressions and time zones. The croner and jiff types are confined to this file.
 
 use std::fmt;
 use std::time::SystemTime;
@@ -46,7 +46,7 @@ impl CronRule {
         self.expression.split(' ').count() == FIELDS.len()
     }
 
-    /// Refuses the forms that the schedulers with six fields read differently.
+    /// Rejects the forms that six-field schedulers interpret differently.
     pub(super) fn check_unambiguous(&self) -> Result<(), Error> {
         let expression = &self.expression;
         let fields: Vec<_> = expression.split(' ').collect();
@@ -99,7 +99,8 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let needs_both_days =
         matches!(fields, [.., day, _, weekday] if day.starts_with('*') || weekday.starts_with('*'));
 
-    // `0/5` is common. But croner would then accept `/5` too, which is `*/5` with a stray space.
+    // We accept `0/5` because it is common, but that makes croner accept `/5` too, which comes from
+    // a stray space in `*/5`.
     let has_bare_step = list_items(fields).any(|item| item.starts_with('/'));
 
     let parser = CronParser::builder()
@@ -109,7 +110,8 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     parser.build().parse(&fields.join(" "))
 }
 
-/// Selects the behaviour of cron(8). No single rule of croner takes `2-23/12` for fixed times.
+/// Picks the daylight saving rule that matches cron(8). No single croner rule does, because
+/// `2-23/12` has to be treated as a list of fixed times.
 fn summer_time_rule(fields: &[&str]) -> FixedTimeRule {
     let is_wildcard = |item: &str| item.starts_with('*') || item.starts_with("0/");
     match fields {
@@ -122,7 +124,7 @@ fn list_items<'a>(fields: &[&'a str]) -> impl Iterator<Item = &'a str> {
     fields.iter().flat_map(|field| field.split(','))
 }
 
-/// The numbers in `SAT#1` and `MON-FRI/2` are no weekdays.
+/// The numbers in `SAT#1` and `MON-FRI/2` aren't weekdays.
 fn has_numbered_weekday(field: &str) -> bool {
     let mut days = field.split(',').filter_map(|item| item.split(['#', '/']).next());
     days.any(|days| days.contains(|character: char| character.is_ascii_digit()))
@@ -154,7 +156,7 @@ fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
     })
 }
 
-/// Returns the name and the text of the first wrong field, because croner's error names no field.
+/// Returns the name and text of the first invalid field, which croner's error doesn't identify.
 fn find_wrong_field<'a>(fields: &[&'a str]) -> Option<(&'static str, &'a str)> {
     let is_wrong = |position: &usize| {
         let mut alone = vec!["*"; fields.len()];
@@ -210,14 +212,14 @@ mod tests {
         due.take_while(|time| *time < midnight + 48 * HOUR).collect()
     }
 
-    /// Returns the local times of the day `date`, with their offsets.
+    /// Returns the local due times on `date`, with their offsets.
     fn on(expression: &str, zone: &str, date: &str) -> Vec<String> {
         let rule = CronRule::new(expression, zone).unwrap();
         let times = around(&rule, date).into_iter().map(|time| rule.format_time(time).unwrap());
         times.filter_map(|time| Some(time.strip_prefix(date)?[1..].to_owned())).collect()
     }
 
-    /// Situation S16.
+    /// Covers situation S16 from the engine's schedule tests.
     #[test]
     fn weekdays_count_as_in_a_crontab() {
         let runs_on = |expression, day| !on(expression, "UTC", &format!("2027-01-{day:02}")).is_empty();
@@ -299,7 +301,7 @@ mod tests {
         }
     }
 
-    /// A replica can take over at any moment.
+    /// This matters because a replica can take over at any moment.
     #[test]
     fn the_next_time_does_not_depend_on_the_start_of_the_search() {
         let changes = [

@@ -1,7 +1,8 @@
 //! The stored format of a schedule's state.
 //!
-//! The first line is `schedule/1`. Each further line has a keyword and its values, separated by
-//! spaces. Times are milliseconds since 1970, and texts are percent-encoded.
+//! The first line is `schedule/1`. Each line after that consists of a keyword and its values,
+//! separated by spaces. Times are in milliseconds since the Unix epoch, and strings are
+//! percent-encoded.
 //!
 //! | Line | Present |
 //! |---|---|
@@ -15,16 +16,16 @@
 //! | `current DUE IS_EXTRA ATTEMPTS` | for an unsettled occurrence |
 //! | `retry TIME` | while this occurrence waits |
 //! | `claim ENTRY HOST START IS_REQUESTED` | while this occurrence runs |
-//! | `paused` | during a pause |
+//! | `paused` | while the schedule is paused |
 //! | `requested TIME` | until a "run now" is served |
-//! | `missed` | from a skip of the latest or of a begun occurrence until a success |
-//! | `lost ENTRY` | from the loss of a runner until the next attempt |
+//! | `missed` | after skipping the latest or an already started occurrence, until a success |
+//! | `lost ENTRY` | after a runner is lost, until the next attempt |
 //! | `success DUE ATTEMPT HOST START END ERROR` | after a success |
 //! | `failure DUE ATTEMPT HOST START END ERROR` | after a failure |
 //! | `skip FIRST LAST` | after a skip |
 //!
-//! The decoder accepts only what the encoder writes. So a build never overwrites a line that it
-//! does not understand.
+//! The decoder only accepts what the encoder would write, so a build never overwrites a line that
+//! it doesn't understand.
 
 use std::fmt::{Display, Write};
 use std::iter::{Peekable, from_fn};
@@ -54,7 +55,7 @@ pub(super) enum DecodeError {
 /// Reads and decodes a schedule's register. Returns `None` if the register has no value.
 ///
 /// # Errors
-/// As [`KeyHandle::read_record`] and [`decode_state`].
+/// Same as [`KeyHandle::read_record`] and [`decode_state`].
 pub(super) async fn read_state(
     register: &KeyHandle,
     operation: &'static str,
@@ -79,7 +80,7 @@ pub(super) fn decode_state(
     }
 }
 
-/// Returns `true` if `error` is about the content of the register, and not a reply of the service.
+/// Returns `true` if `error` is about the register's contents rather than the service's reply.
 pub(super) fn is_unreadable_state(error: &Error) -> bool {
     error.kind() == ErrorKind::Corrupt && error.backend_kind().is_none()
 }
@@ -139,7 +140,7 @@ impl State {
             return Err(DecodeError::Newer(format));
         }
 
-        // The comparison finds every line that was unknown, malformed or out of order.
+        // Comparing with the re-encoded state catches any unknown, malformed or out-of-order line.
         match Reader(lines.peekable()).state() {
             Some(state) if state.encode() == bytes => Ok(state),
             _ => Err(DecodeError::Damaged),
@@ -177,7 +178,7 @@ impl Writer {
     }
 }
 
-/// Reads the lines in the order of the encoder. A malformed line reads as absent.
+/// Reads lines in the order the encoder writes them. A malformed line is treated as absent.
 struct Reader<'a>(Peekable<Lines<'a>>);
 
 struct Values<'a>(Split<'a, char>);
@@ -264,7 +265,7 @@ impl Values<'_> {
     }
 }
 
-/// Checks that a decoded state is stored as it was read.
+/// Checks that re-encoding a decoded state produces the original bytes.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn check_schedule(bytes: &[u8]) -> bool {
     let Ok(state) = State::decode(bytes) else { return false };
@@ -276,7 +277,7 @@ pub(crate) fn check_schedule(bytes: &[u8]) -> bool {
 mod tests {
     use super::*;
 
-    /// The lines of format 1. Later builds must read this text.
+    /// A sample of format 1, which later builds must still be able to read.
     const FULL: &str = "schedule/1\n\
         timetable 30%202%20*%20*%20*%20Europe/Berlin\nnext 9000\nready 5000\nfailures 2\n\
         former every%201s 9500\nformer every%202s 9900\nrewound 70000\nbegun 8000\ncurrent 8000 false 1\n\

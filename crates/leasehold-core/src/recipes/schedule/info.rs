@@ -1,4 +1,4 @@
-//! The description of a schedule for operators.
+//! A schedule's status, as shown to operators.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -10,65 +10,75 @@ use crate::admin::ContenderInfo;
 
 /// A schedule, as listed by [`Admin::schedules`](crate::admin::Admin::schedules).
 ///
-/// All times come from the wall clocks of the runners.
+/// All times are taken from the runners' wall clocks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScheduleInfo {
     /// The name of the job.
     pub name: String,
-    /// The job's current activity.
+    /// What the job is currently doing.
     pub state: ScheduleState,
-    /// The latest leader's [timetable](crate::Timetable) as text. Empty if the state is unreadable.
+    /// The most recent leader's [timetable](crate::Timetable) as text, or an empty string if the
+    /// state is unreadable.
     pub timetable: String,
-    /// The timetables of replicas that differ from [`timetable`](Self::timetable), and so are not
-    /// in force. Replicas of version 0.2 do not show their timetables.
+    /// Timetables that other replicas have configured, but that aren't in effect because they
+    /// differ from the leader's [`timetable`](Self::timetable).
     pub other_timetables: Vec<ReplicaTimetable>,
-    /// The time of the next run, which may have passed. `None` during a pause.
+    /// When the next run is due (possibly in the past), or `None` if the job is paused and no run
+    /// has been requested.
     pub next_run: Option<SystemTime>,
-    /// `true` during a pause, also while the last run is finishing.
+    /// Whether the job has been paused. A paused job may still be finishing its last run.
     pub is_paused: bool,
-    /// `true` if a "run now" waits for its run.
+    /// Whether a "run now" request is pending.
     pub is_requested: bool,
-    /// The living replicas in queue order. The first is the leader, which makes the runs.
+    /// The live replicas in queue order, starting with the leader, which runs the job.
     ///
-    /// An entry stays for up to a TTL after a crash, or after hung work was dropped. In the second
-    /// case, the replica can be listed twice.
+    /// A replica stays in this list for up to one TTL after it crashes or drops a hung run. After
+    /// dropping a hung run, it may be listed twice because it has rejoined the queue.
     pub replicas: Vec<ContenderInfo>,
     /// The run in progress.
     pub running: Option<StartedRun>,
     /// The number of failed attempts since the last success.
     pub failures: u32,
-    /// `true` if the latest due occurrence was skipped for its [delay](crate::Schedule::max_delay),
-    /// or an occurrence was skipped after it had begun. The next success clears the flag.
+    /// Whether an occurrence has been missed since the last success.
+    ///
+    /// This is set when the most recent due occurrence is skipped for being [too
+    /// late](crate::Schedule::max_delay), or when an occurrence that has already been attempted is
+    /// skipped.
     pub has_missed: bool,
-    /// The last run that has succeeded.
+    /// The most recent successful run.
     pub last_success: Option<FinishedRun>,
-    /// The last run that has failed, even if a success has followed.
+    /// The most recent failed run, even if the job has succeeded since.
     pub last_failure: Option<FinishedRun>,
     /// The last range of skipped occurrences.
     pub last_skip: Option<Skipped>,
 }
 
-/// The activity of a schedule. `Display` writes a single word.
+/// What a schedule is currently doing.
+///
+/// The `Display` output is a single word.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ScheduleState {
-    /// The job waits for its next due time, or for a retry.
+    /// The job is waiting for its next due time or for a retry.
     Waiting,
-    /// A run is in progress, and does not seem to hang.
+    /// A run is in progress and doesn't appear to be hung.
     Running,
     /// The job is paused, and no run is in progress.
     Paused,
-    /// A run is due, and the job has no living replica. Or the run has not started for a minute.
+    /// Either a run is more than a minute late, or a run is due and the job has no live replica.
     ///
-    /// A [run in progress](ScheduleInfo::running) excuses this delay until it has lasted a minute
-    /// longer than twice the last success, or a minute if there was no success.
+    /// If the next run is late because an earlier one is [still in
+    /// progress](ScheduleInfo::running), the job isn't overdue until the earlier run looks hung. A
+    /// run looks hung once it has lasted a minute longer than twice the duration of the last
+    /// successful run. If the job has never succeeded, a run looks hung after one minute.
     Overdue,
-    /// The stored state is damaged, or has a newer format. The text has the problem and the remedy.
+    /// The stored state is damaged or in a newer format. The string describes the problem and how
+    /// to fix it.
     Unreadable(String),
 }
 
-/// The timetable with which a replica runs a job.
+/// The timetable that a replica has configured for a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReplicaTimetable {
@@ -84,29 +94,29 @@ pub struct ReplicaTimetable {
 pub struct StartedRun {
     /// The due time of the occurrence.
     pub due: SystemTime,
-    /// The number of the attempt, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
     /// The runner's [host](crate::config::HolderInfo::host).
     pub host: String,
-    /// The start of the attempt.
+    /// When the attempt started.
     pub started_at: SystemTime,
 }
 
-/// A run that has ended.
+/// A run that has finished.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FinishedRun {
     /// The due time of the occurrence.
     pub due: SystemTime,
-    /// The number of the attempt, from 1.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
     /// The runner's [host](crate::config::HolderInfo::host).
     pub host: String,
-    /// The start of the attempt.
+    /// When the attempt started.
     pub started_at: SystemTime,
-    /// The time at which the end was recorded.
+    /// When the outcome was recorded.
     pub ended_at: SystemTime,
-    /// The first 1,000 bytes of the error with its causes. `None` after a success.
+    /// The error and its causes, truncated to 1,000 bytes, or `None` if the run succeeded.
     pub error: Option<String>,
 }
 
@@ -116,14 +126,14 @@ impl ScheduleInfo {
         self.state == ScheduleState::Overdue
     }
 
-    /// Returns `true` if a run has failed or was [missed](Self::has_missed) since the last success,
-    /// or if the state is unreadable.
+    /// Returns `true` if a run has failed or been [missed](Self::has_missed) since the last
+    /// success, or if the state is unreadable.
     pub fn is_failing(&self) -> bool {
         self.failures > 0 || self.has_missed || matches!(self.state, ScheduleState::Unreadable(_))
     }
 
     pub(super) fn new(name: &str, mut state: State, replicas: Vec<ContenderInfo>, now: WallTime) -> Self {
-        // Only a successor records the loss, and there may be none.
+        // A lost runner is normally recorded by its successor, but there may not be one.
         if has_lost_runner(&state, &replicas) {
             state.lose_runner(now, now);
         }
@@ -172,7 +182,7 @@ impl ScheduleInfo {
     }
 }
 
-/// Returns `true` if the state has a running attempt, but its runner does not lead.
+/// Returns `true` if the state shows a running attempt whose runner isn't the leader.
 pub(super) fn has_lost_runner(state: &State, replicas: &[ContenderInfo]) -> bool {
     let leader = replicas.first().map(|leader| leader.entry.attempt());
     state.running().is_some_and(|(_, claim)| Some(claim.entry) != leader)
@@ -204,7 +214,7 @@ fn activity(state: &State, replicas: &[ContenderInfo], now: WallTime) -> Schedul
     }
 }
 
-/// A job may always take longer than its period, so only its own past shows that it hangs.
+/// A job may routinely outlast its period, so only its own history can show that it is hung.
 fn is_unusually_long(state: &State, claim: &Claim, now: WallTime) -> bool {
     let usual = match &state.last_success {
         Some(run) => run.ended_at.since(run.started_at),
@@ -216,7 +226,7 @@ fn is_unusually_long(state: &State, claim: &Claim, now: WallTime) -> bool {
 fn next_run(state: &State, now: WallTime) -> Option<WallTime> {
     let start = state.next_start()?;
 
-    // By default, the next occurrence replaces a later retry.
+    // By default, the next occurrence supersedes a retry that would start after it.
     Some(if state.next > now { start.min(state.next) } else { start })
 }
 

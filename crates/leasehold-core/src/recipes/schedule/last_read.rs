@@ -1,11 +1,11 @@
-//! The warnings that follow from a replica's reads of the state.
+//! Warnings that a replica raises when it reads the stored state.
 //!
 //! # Implementation
 //!
-//! 1. A replica remembers the timetable of the state that it has read last, through all its terms.
-//!    It warns only of a change, so no warning repeats.
-//! 2. A standby reads too, because any replica may lead first after the service has lost its data.
-//!    It does not watch the state, because each run would then wake every replica.
+//! 1. A replica remembers the stored timetable that it last read, even across terms. It only warns
+//!    when that timetable changes, so warnings aren't repeated.
+//! 2. Standbys read the state too, because any replica may be the first to lead after the service
+//!    loses its data. They don't watch it, since every run would then wake every replica.
 //! 3. A dropped read leaves nothing behind.
 
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_FACTOR: u32 = 4;
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
-/// A replica's knowledge of the stored state.
+/// What a replica knows about the stored state.
 pub(super) struct LastRead {
     reporter: Reporter,
     /// `None` before the first read, and while there is no state.
@@ -37,7 +37,7 @@ impl LastRead {
         Self { reporter, timetable: None }
     }
 
-    /// Remembers `state`. Warns if the state is gone, or has a timetable of another replica.
+    /// Remembers `state`, and warns if it is gone or contains another replica's timetable.
     pub(super) fn update(&mut self, schedule: &Schedule, state: Option<&State>) {
         let timetable = state.map(|state| state.timetable.clone());
         if timetable == self.timetable {
@@ -54,14 +54,14 @@ impl LastRead {
         self.reporter.schedule_event(&schedule.engine().alerts, event);
     }
 
-    /// Reads the state now and then, while the replica waits behind a leader.
+    /// Reads the state periodically while the replica is on standby.
     pub(super) async fn keep_reading(&mut self, schedule: &Schedule, is_standby: &AtomicBool) -> Infallible {
         let register = &schedule.register;
         let mut pause = FIRST_PAUSE;
         loop {
             let timer = schedule.engine().driver.spawn(async move { sleep(pause).await });
             let Ok(()) = AbortOnDropHandle::new(timer).await else {
-                // The campaign reports that the driver is gone.
+                // Leave it to the campaign to report that the driver is gone.
                 return pending().await;
             };
 
@@ -70,7 +70,8 @@ impl LastRead {
                 continue;
             }
 
-            // The leader reports an unreadable state, and the session reports an outage.
+            // Ignore errors: the leader reports an unreadable state, and the session reports an
+            // outage.
             let read = read_state(register, OPERATION).await;
             if let Ok(state) = read {
                 self.update(schedule, state.as_ref());

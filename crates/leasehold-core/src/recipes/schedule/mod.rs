@@ -1,10 +1,10 @@
-//! Periodic jobs, of which each occurrence runs on one of many replicas.
+//! Periodic jobs that run each occurrence on one of several replicas.
 //!
 //! # Implementation
 //!
-//! A job has a queue with the mutex's rule, and a register with its [state]. The holder of the
-//! queue is the *leader*, and keeps its entry from run to run. So a run costs two writes, whatever
-//! the number of replicas.
+//! Each job has a queue, which follows the same rule as a mutex, and a register that stores its
+//! [state]. The queue's holder is the *leader*. Because it keeps its entry between runs, a run
+//! costs two writes no matter how many replicas there are.
 //!
 //! ```text
 //! acquire → plan ─ nothing due → wait for the time, or for a change of the state → plan
@@ -12,30 +12,34 @@
 //!    └─────────────── release ←────┴─ failure, stop or loss
 //! ```
 //!
-//! 1. **Every write is a compare-and-set** on the state that the writer has read. So a delayed
-//!    write of the same leader overwrites nothing, and neither the leader nor an operator loses the
-//!    change of the other. [`plan`] has all decisions, as pure functions.
-//! 2. **No overlap.** Only the leader starts work, under its hold, and one run at a time. An
-//!    operator only writes the state. Each run gets a hold of its own, which ends with the work. A
-//!    term also ends if a guarded write of the work is still in flight.
-//! 3. **A claim precedes the work.** It counts the attempt and advances `next`, and its write
-//!    requires the hold. So an occurrence begins once, and only its own attempts repeat it.
-//! 4. **A record needs no hold, only the claim**, which names the leader's entry. So work that has
-//!    finished in an outage is recorded later, unless a successor has already repeated it. The
-//!    leader retries the record until a shutdown, and plans nothing before.
-//! 5. So a leader that finds its own claim has never started that work, and takes the attempt back.
-//!    The claim of any other entry belongs to a lost runner, and counts as a failure.
-//! 6. **A term ends after each run without success.** The next run has a new entry with a higher
-//!    token, and a waiting replica comes first. The pause before a retry is in the state.
-//! 7. **Wake-ups.** The leader waits for the wall clock, for a change of the register, and for its
-//!    hold's token. A standby waits for the entry before its own, and [reads the state](last_read)
-//!    once a minute.
-//! 8. **A state that cannot be read is never written.** The leader releases, so a newer build can
-//!    lead. It campaigns again once the state is readable or deleted.
-//! 9. **A dropped future** drops the work, and then releases in the background. The service may
-//!    still apply a write already sent. A claim that stays counts as a lost runner.
-//! 10. **A future that is not polled** [gives the job up](poll_watch), unless it has a claim within
-//!     its timeout.
+//! 1. **Every write is a compare-and-set** against the state that the writer read. This stops a
+//!    delayed write from the same leader from overwriting anything, and stops the leader and an
+//!    operator from losing each other's changes. All decisions are made by pure functions in
+//!    [`plan`].
+//! 2. **No overlap.** Only the leader starts runs, one at a time and while it holds the lock.
+//!    Operators only write the state. Each run gets its own hold, which ends when the job returns.
+//!    If one of the job's guarded writes is still in flight at that point, the term ends too.
+//! 3. **A run is claimed before it starts.** The claim counts the attempt and advances `next`, and
+//!    can only be written while the lock is held. An occurrence therefore begins once and only runs
+//!    again as a retry.
+//! 4. **Recording the outcome requires the claim, but not the lock.** The claim identifies the
+//!    leader's entry, so a run that finishes during an outage can be recorded later, unless a
+//!    successor has already repeated it. The leader keeps retrying this write until shutdown and
+//!    plans nothing in the meantime.
+//! 5. Consequently, if a leader finds its own claim, it never started that run and refunds the
+//!    attempt. A claim by any other entry belongs to a lost runner and counts as a failure.
+//! 6. **Every unsuccessful run ends the term.** The next run uses a new entry with a higher token,
+//!    and any waiting replica goes first. The retry delay is stored in the state.
+//! 7. **Wake-ups.** The leader is woken by the wall clock, a change to the register, or its hold's
+//!    cancellation token. A standby waits on the entry ahead of its own and [reads the
+//!    state](last_read) once a minute.
+//! 8. **An unreadable state is never overwritten.** The leader steps down so that a newer build can
+//!    take over, and campaigns again once the state is readable or has been deleted.
+//! 9. **Dropping the future** drops the job and then releases the lock in the background. The
+//!    service may still apply a write that was already sent. A claim that is left behind counts as
+//!    a lost runner.
+//! 10. **A future that isn't polled** [gives up the job](poll_watch), unless it has a claim that
+//!     hasn't timed out yet.
 
 mod admin;
 #[cfg(feature = "cron")]
@@ -89,10 +93,13 @@ use crate::rules::FifoRule;
 
 const OPERATION: &str = "schedule";
 
-/// The pause between the reads of a state that cannot be decoded.
+/// How long to wait before rereading a state that cannot be decoded.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A periodic job. Each of its occurrences runs on one of the replicas that call [`Schedule::run`].
+/// A periodic job that runs on one of your replicas each time it is due.
+///
+/// Think of it as a distributed cron job. Every replica calls [`Schedule::run`], and one of them,
+/// the *leader*, runs the job while the others stand by to take over.
 ///
 /// ```
 /// # use std::time::{Duration, SystemTime};
@@ -108,29 +115,35 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 /// # Ok(()) }
 /// ```
 ///
-/// An *occurrence* is a due time of the [`Timetable`], and a *run* is one attempt of an occurrence.
-/// An operator lists and steers schedules through [`Admin`](crate::admin::Admin::schedules).
+/// Each due time in the [`Timetable`] is an *occurrence*, and each attempt at an occurrence is a
+/// *run*. You can list, pause and trigger schedules through
+/// [`Admin`](crate::admin::Admin::schedules).
 ///
 /// # Guarantees
 ///
-/// - **Runs never overlap**, within the limits of a [`Mutex`](crate::Mutex). Each run has a fencing
-///   token. After a failure, a timeout or a stop, the next run's token is higher. After a success,
-///   the token may stay the same.
+/// - **Runs never overlap**, with the same caveats as for a [`Mutex`](crate::Mutex): a paused
+///   process, for example, can resume after losing its lock. Each run has a fencing token. If a run
+///   fails, times out or is stopped, the next one gets a higher token. After a successful run, the
+///   next one may get the same token.
 /// - **Each occurrence succeeds, uses up its [attempts](Schedule::attempts), or is
-///   [skipped](Schedule::on_skip).** An outage or a takeover only delays a run.
-/// - **A recorded occurrence never starts again**, if the replicas' wall clocks agree within
-///   [five minutes](Schedule::CLOCK_TOLERANCE), and the service keeps its writes. Beyond this, the
-///   schedule follows the leader's clock: it may repeat occurrences, but never stops for good.
-/// - **An attempt is counted before the work.** If the runner dies before the success is recorded,
-///   the next attempt repeats the work. With one attempt, an occurrence starts at most once.
-/// - **A first deploy, or a changed timetable, adds no run for the past.** A run that is already
-///   due stays due.
+///   [skipped](Schedule::on_skip).** An outage or a change of leader merely delays a run.
+/// - **An occurrence that has been recorded as finished never starts again**, provided that the
+///   replicas' wall clocks agree to within [five minutes](Schedule::CLOCK_TOLERANCE) and the
+///   service doesn't lose writes. Otherwise, the schedule follows the leader's clock: it may repeat
+///   occurrences, but it never stops for good.
+/// - **An attempt is counted before it starts.** If the runner dies before recording its success,
+///   the next attempt repeats the work. If you allow only one attempt, an occurrence starts at most
+///   once.
+/// - **Deploying a new job or changing its timetable doesn't backfill past runs.** A run that is
+///   already due stays due.
 ///
 /// # Limits
 ///
-/// Only the timetable and the options of the *leader* count: the replica that has waited longest.
-/// So a change applies when a changed replica leads, and all jobs tend to gather on the oldest
-/// replica. Each job costs a queue entry per replica, which does not suit a schedule per customer.
+/// The replica that has been in the job's queue longest is the leader, and only its timetable and
+/// options apply. If you change these settings, the change doesn't take effect until an updated
+/// replica becomes the leader. Over time, the oldest replica tends to end up leading every job.
+///
+/// Each job needs one queue entry per replica, so avoid creating a schedule for every customer.
 #[derive(Clone)]
 #[must_use = "a schedule does nothing until it runs"]
 pub struct Schedule {
@@ -143,8 +156,10 @@ pub struct Schedule {
 }
 
 impl Coordinator {
-    /// Returns a handle to the periodic job `name`. Performs no I/O; an invalid name is reported on
-    /// first use.
+    /// Returns a handle to the periodic job `name`.
+    ///
+    /// This doesn't contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
     pub fn schedule(&self, name: impl AsRef<str>, timetable: Timetable) -> Schedule {
         let policy = Policy {
             timetable,
@@ -168,13 +183,13 @@ impl Schedule {
     /// The default number of attempts per occurrence: 3.
     pub const DEFAULT_ATTEMPTS: u32 = 3;
 
-    /// The default pause before the second attempt: 30 s.
+    /// The default delay before the first retry: 30 s.
     pub const DEFAULT_BACKOFF: Duration = Duration::from_secs(30);
 
-    /// The largest difference between wall clocks that repeats no occurrence: 5 minutes.
+    /// How far wall clocks can disagree without an occurrence being repeated: 5 minutes.
     pub const CLOCK_TOLERANCE: Duration = wall_time::CLOCK_TOLERANCE;
 
-    /// Returns the name as given.
+    /// Returns the name that this schedule was created with.
     pub fn name(&self) -> &str {
         self.queue.name()
     }
@@ -184,118 +199,132 @@ impl Schedule {
         &self.policy.timetable
     }
 
-    /// Sets how often an occurrence is tried, including the first time. The default is 3.
+    /// Sets how many times an occurrence is attempted, including the first run. The default is 3.
     ///
-    /// An error, a panic, a timeout and a lost runner each spend an attempt. Another replica makes
-    /// the next attempt, if there is one. A stopped run spends no attempt, and starts again.
+    /// A run uses up an attempt if it returns an error, panics or times out, or if its replica dies
+    /// or loses the lock. The retry goes to another replica if one is available. A run that stops
+    /// early for a shutdown or a release request is started again without using up an attempt.
     ///
-    /// **With 1, an occurrence starts at most once**, even after a stop. Choose this for work that
-    /// is better lost than repeated.
+    /// **If you set this to 1, an occurrence starts at most once**, even if it is stopped. Choose
+    /// this when you would rather miss a run than repeat it.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.policy.attempts = attempts;
         self
     }
 
-    /// Sets the pause before the second attempt. The default is 30 s. Each further pause is twice
-    /// as long, until an hour is reached.
+    /// Sets the delay before the first retry.
+    ///
+    /// The default is 30 s. The delay doubles with each retry until it reaches an hour.
     pub fn backoff(mut self, pause: Duration) -> Self {
         self.policy.backoff = pause;
         self
     }
 
-    /// Sets the longest time of an attempt. The default is unlimited, so **hung work blocks all
-    /// later occurrences**. The listing then shows the job as [overdue](ScheduleState::Overdue).
+    /// Sets a time limit for each attempt.
     ///
-    /// The timeout is a stop request that spends the attempt, unless the work still returns `Ok`.
-    /// After the [grace period](Schedule::grace), or 20 s if this is unlimited, the work is
-    /// dropped. The next run then starts at least a TTL later.
+    /// There is no limit by default, which means that **a hung run blocks all later occurrences**.
+    /// When that happens, the job is listed as [overdue](ScheduleState::Overdue).
+    ///
+    /// A run that times out is asked to stop, and uses up its attempt unless it returns `Ok`
+    /// anyway. It has until the end of the [grace period](Schedule::grace) to return, or 20 s if
+    /// the grace period is unlimited. If it doesn't return in time, it is dropped and the next run
+    /// starts at least one TTL later.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Sets the time that the work gets to return after a stop request.
+    /// Sets how long a run may take to return after it is asked to stop.
     ///
-    /// The default is unlimited, so a release request does not kill a long job. The grace period of
-    /// [`Coordinator::shutdown`] applies in any case. Work that outlasts a grace period is lost,
-    /// which spends its attempt.
+    /// There is no limit by default, so that a release request doesn't kill a long job. The grace
+    /// period of [`Coordinator::shutdown`] applies regardless of this setting. A run that exceeds
+    /// either grace period loses the lock and uses up its attempt.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.grace = grace;
         self
     }
 
-    /// Sets how many due occurrences run after an outage, a pause or a long run. The default is 1.
+    /// Sets how many missed occurrences to run after an outage, a pause or a long run. The default
+    /// is 1.
     ///
-    /// The latest `count` occurrences run, oldest first, and all older occurrences are skipped. An
-    /// occurrence that waits for a retry counts too: by default, the next due time ends its tries.
-    /// To run no late occurrence, set [`Schedule::max_delay`].
+    /// The most recent `count` occurrences run, oldest first, and anything older is skipped. An
+    /// occurrence that is waiting to be retried counts towards this limit. With the default of 1,
+    /// its retries therefore stop as soon as the next occurrence is due. If you don't want late
+    /// occurrences to run at all, set [`Schedule::max_delay`].
     ///
-    /// With [`u32::MAX`], all occurrences run. During a backlog, any other `count` costs a search
-    /// of up to `count` due times per run, so keep it in the thousands.
+    /// Pass [`u32::MAX`] to run every occurrence. With any other value, the leader searches through
+    /// up to `count` due times before each catch-up run, so keep `count` in the thousands at most.
     pub fn catch_up(mut self, count: u32) -> Self {
         self.policy.catch_up = count;
         self
     }
 
-    /// Sets the latest start of an attempt, counted from the due time. The default is unlimited.
+    /// Sets how long after its due time an attempt may still start. There is no limit by default.
     ///
-    /// A later occurrence is skipped. Every start is a little late, and a takeover takes a TTL. So
-    /// allow at least several seconds, and also the pauses between the attempts.
+    /// An occurrence that can't start in time is skipped. Allow at least several seconds, because
+    /// every run starts slightly late and replacing a crashed leader takes one TTL. The limit also
+    /// applies to retries, so leave room for the retry delays too.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.policy.max_delay = delay;
         self
     }
 
-    /// Sets a function that gets each range of occurrences that this replica skips.
+    /// Sets a hook to call with each range of occurrences that this replica skips.
     ///
-    /// The function is called by [`Schedule::run`] after the skip is stored, and must not block. If
-    /// the replica dies or is cut off between these steps, only the
-    /// [listing](ScheduleInfo::last_skip) has the range. A skip is also an
-    /// [event](crate::observability#spans-and-events).
+    /// The hook must not block. [`Schedule::run`] stores the skipped range first and then calls the
+    /// hook. If the replica dies or is disconnected between those two steps, the hook isn't called
+    /// and the range appears only in [`ScheduleInfo::last_skip`]. Skipped occurrences are also
+    /// reported as an [event](crate::observability#spans-and-events).
     pub fn on_skip(mut self, hook: impl Fn(Skipped) + Send + Sync + 'static) -> Self {
         self.on_skip = Some(Arc::new(hook));
         self
     }
 
-    /// Takes part in the schedule, until `shutdown` resolves or the coordinator shuts down.
+    /// Takes part in the schedule as a replica until `shutdown` resolves or the coordinator shuts
+    /// down.
     ///
     /// Each run calls a fresh clone of `work`, so **changes to variables captured by value do not
     /// carry over to the next run**. Keep state such as a cursor in your database or a
     /// [`Register`](crate::Register), where the other replicas can see it too.
     ///
-    /// | The work | The occurrence |
+    /// | If `work` | The occurrence |
     /// |---|---|
-    /// | returns `Ok`, also after a stop request | has succeeded |
-    /// | returns an error, or panics | has spent an [attempt](Schedule::attempts) |
-    /// | loses its hold, and is dropped at its current await point | has spent an attempt |
+    /// | returns `Ok`, even after a stop request | succeeds |
+    /// | returns an error or panics | uses up an [attempt](Schedule::attempts) |
+    /// | loses the lock and is dropped at its current await point | uses up an attempt |
     /// | returns an error after a stop request | starts again, unless it has only one attempt |
     ///
-    /// **`Ok` means done.** A shutdown, a [release request](crate::Held::asked_to_release) and the
-    /// [timeout](Schedule::timeout) cancel the work's [token](crate::Held::cancellation_token).
-    /// Work that then stops early must return an error, which
-    /// [`check_stop`](crate::Held::check_stop) gives. After a shutdown, the call waits for the
-    /// work, records its end, and returns `Ok`.
+    /// **`Ok` means done.** The run's [cancellation token](crate::Held::cancellation_token) fires
+    /// on shutdown, on a [release request](crate::Held::asked_to_release) and on
+    /// [timeout](Schedule::timeout). If your closure stops early in response, it must return an
+    /// error, such as the one from [`check_stop`](crate::Held::check_stop). On shutdown, this
+    /// method waits for the current run, records its outcome and returns `Ok`.
     ///
-    /// **Keep polling the future.** If the application does not poll it for a minute, after the
-    /// grant or while a run is due, the hold is [lost](crate::LossReason::NotPolled) and a standby
-    /// takes over. Only the [timeout](Schedule::timeout) ends a run that has been claimed.
+    /// **Keep polling the future.** If it goes unpolled for a minute when it has something to do,
+    /// the lock is [lost](crate::LossReason::NotPolled) and a standby takes over. This rule applies
+    /// just after this replica becomes the leader, and whenever a run is due. Once this replica has
+    /// recorded the start of a run, however, it keeps the lock even if you stop polling, unless the
+    /// run's [timeout](Schedule::timeout) expires.
     ///
-    /// No failure of the work ends the call. It waits out faults of the service like
-    /// [`Election::lead`](crate::Election::lead). It also waits while the stored state is damaged
-    /// or has a newer format, until an operator [deletes](crate::admin::Admin::delete_schedule) the
-    /// state. Meanwhile the [status](crate::observability::Status::stalled_loops) is not healthy.
+    /// A failure in `work` never causes this method to return. Like
+    /// [`Election::lead`](crate::Election::lead), it also keeps retrying through service faults. If
+    /// the stored state is damaged or in a newer format, this method waits for an operator to
+    /// [delete](crate::admin::Admin::delete_schedule) the state. The coordinator's
+    /// [status](crate::observability::Status::stalled_loops) is unhealthy in the meantime.
     ///
     /// # Errors
-    /// Only faults of the configuration:
+    /// Only configuration errors are returned:
     ///
-    /// - [`ErrorKind::InvalidName`].
+    /// - [`ErrorKind::InvalidName`] if the name is invalid.
     /// - [`ErrorKind::InvalidArgument`] if `attempts`, `catch_up`, `timeout` or `max_delay` is 0.
-    /// - A refusal of the coordinator's first session, or [`ErrorKind::ReadOnly`].
-    /// - [`ErrorKind::DriverGone`] if a custom runtime has shut down.
+    /// - [`ErrorKind::ReadOnly`] if the coordinator is read-only.
+    /// - The service's error if it refuses to open the coordinator's first session.
+    /// - [`ErrorKind::DriverGone`] if you gave the coordinator your own runtime and that runtime
+    ///   has shut down.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and leaves the queue in the background. A dropped run
-    /// spends its attempt.
+    /// Dropping the future drops `work` and leaves the queue in the background. A run that is
+    /// dropped this way uses up its attempt.
     pub async fn run<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
         F: FnOnce(Run) -> W + Clone,
@@ -305,8 +334,8 @@ impl Schedule {
         stop_on(shutdown, &stop, pin!(running)).await
     }
 
-    /// Returns the loop of [`Schedule::run`], and the token that shuts the loop down. For callers
-    /// that do not poll the loop during the work.
+    /// Returns the loop behind [`Schedule::run`] and a token that shuts it down, for callers that
+    /// don't poll the loop while the job is running.
     #[doc(hidden)]
     pub fn run_with_token<F, W>(
         &self,
@@ -346,7 +375,7 @@ impl Schedule {
         Ok(())
     }
 
-    /// Campaigns, leads, and releases.
+    /// Campaigns, leads for one term and then releases the lock.
     async fn run_term<F, W>(
         &self,
         stop: &CancellationToken,

@@ -1,4 +1,4 @@
-//! All decisions of a schedule, as pure changes of its state.
+//! All scheduling decisions, expressed as pure state transitions.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use super::timetable::Timetable;
 use super::wall_time::{CLOCK_TOLERANCE, WallTime};
 use crate::contract::contenders::AttemptId;
 
-/// The limit of the growing pauses between attempts.
+/// The cap on the exponential backoff between attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(60 * 60);
 
-/// The number of former timetables, and of rewound times, that a state keeps.
+/// The maximum length of the stored lists of former timetables and rewound times.
 const MAX_HISTORY: usize = 8;
 
 /// The options that decide which occurrence runs, and when.
@@ -25,43 +25,43 @@ pub(super) struct Policy {
 }
 
 impl Policy {
-    /// Returns the pause after this number of failed attempts.
+    /// Returns the backoff delay after the given number of failed attempts.
     fn pause_after(&self, attempts: u32) -> Duration {
         let factor = 2_u32.saturating_pow(attempts.saturating_sub(1));
         self.backoff.saturating_mul(factor).min(MAX_BACKOFF.max(self.backoff))
     }
 }
 
-/// The end of a claim.
+/// The outcome of a claimed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Outcome {
     Succeeded,
-    /// An error, a panic, a timeout or a loss.
+    /// The job returned an error, panicked, timed out or lost the lock.
     Failed(String),
-    /// The work has returned an error after a stop request.
+    /// The job returned an error after a stop request.
     Stopped,
     /// The work was never called.
     NotStarted,
 }
 
-/// A fact to report once the changed state is stored.
+/// An event to report once the updated state has been stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Report {
     Succeeded {
         due: WallTime,
         attempt: u32,
     },
-    /// An occurrence that has begun gets no further attempt. Stopped attempts do not count.
+    /// A started occurrence won't be attempted again. Stopped attempts aren't counted.
     Failed {
         due: WallTime,
         attempts: u32,
     },
     Skipped(SkippedRange),
-    /// The error of an earlier leader's attempt.
+    /// The error recorded for an earlier leader's attempt.
     RunnerLost(String),
 }
 
-/// A leader's change of the state at a given time.
+/// A change that the leader makes to the state at a given time.
 pub(super) struct Plan<'a> {
     policy: &'a Policy,
     /// The leader's queue entry.
@@ -72,7 +72,7 @@ pub(super) struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    /// Starts from the `stored` state. A first deploy owes nothing for the past.
+    /// Starts from the `stored` state. A newly deployed job has no past runs to catch up on.
     pub(super) fn new(policy: &'a Policy, entry: AttemptId, stored: Option<State>, now: WallTime) -> Self {
         let first = || State::new(policy.timetable.to_string(), policy.timetable.after(now), now);
         Self { policy, entry, now, state: stored.unwrap_or_else(first), reports: Vec::new() }
@@ -95,7 +95,7 @@ impl<'a> Plan<'a> {
         self.state.former.retain(|former| next <= former.until);
     }
 
-    /// Records the end of this leader's claim. Does nothing if the state has no such claim.
+    /// Records the outcome of this leader's claim, if the state contains one.
     pub(super) fn record(&mut self, outcome: &Outcome) {
         if self.state.lost_runner == Some(self.entry) && *outcome == Outcome::Succeeded {
             return self.succeed_after_loss();
@@ -131,7 +131,7 @@ impl<'a> Plan<'a> {
         Timeline::new(&self.policy.timetable, &self.state.former)
     }
 
-    /// Returns the time of the retry if the current attempt fails now.
+    /// Returns when to retry if the current attempt fails now.
     fn retry_time(&self) -> WallTime {
         let attempts = self.state.current.as_ref().map_or(0, |current| current.attempts);
         self.now + self.policy.pause_after(attempts)
@@ -145,7 +145,7 @@ impl<'a> Plan<'a> {
         self.state.current = None;
     }
 
-    /// Records the success of the attempt that a successor has counted as lost.
+    /// Records that an attempt succeeded after a successor had already counted it as lost.
     fn succeed_after_loss(&mut self) {
         self.state.lost_runner = None;
         if let Some(lost) = self.state.last_failure.clone() {
@@ -158,7 +158,7 @@ impl<'a> Plan<'a> {
         self.give_up_if_exhausted();
     }
 
-    /// Takes the running attempt back, together with a "run now" that it has served.
+    /// Refunds the running attempt and restores any "run now" request that it was serving.
     fn return_attempt(&mut self) {
         if self.state.running().is_some_and(|(_, claim)| claim.is_requested) {
             self.state.requested_at.get_or_insert(self.now);
@@ -169,11 +169,11 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Settles a claim that no running work belongs to.
+    /// Settles a leftover claim that has no run in progress.
     fn settle_old_claim(&mut self) {
         let Some((_, claim)) = self.state.running() else { return };
 
-        // A leader records each run before it plans again. So the reply to this claim was lost.
+        // A leader records each run before planning again, so the reply to this claim was lost.
         if claim.entry == self.entry {
             return self.return_attempt();
         }
@@ -190,7 +190,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Settles the current occurrence without a success.
+    /// Gives up on the current occurrence.
     fn give_up(&mut self) {
         if let Some(Occurrence { due, attempts, .. }) = self.state.current.take() {
             self.reports.push(Report::Failed { due, attempts });
@@ -220,8 +220,8 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Corrects the times that a wrong clock has left, which could stop the job for years. The
-    /// wrong clock may also be this leader's, so a correction can be undone.
+    /// Corrects times written by a bad clock, which could otherwise stall the job for years. The
+    /// correction is reversible, because the bad clock might be this leader's.
     fn correct_future_times(&mut self) {
         let horizon = self.now + CLOCK_TOLERANCE;
 
@@ -239,7 +239,7 @@ impl<'a> Plan<'a> {
         self.pass_settled(horizon);
     }
 
-    /// Makes the current occurrence the next one again.
+    /// Puts the current occurrence back so that it is next in line again.
     fn put_back(&mut self) {
         match &self.state.current {
             Some(current) if !current.is_extra => {
@@ -252,7 +252,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Sets the next occurrence back to this leader's time.
+    /// Rewinds the next occurrence to match this leader's clock.
     fn rewind(&mut self) {
         let corrected = self.timeline().after(self.now);
         let former_next = std::mem::replace(&mut self.state.next, corrected);
@@ -266,8 +266,9 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Moves `next` past the occurrences that were settled before a rewind, or before a change of
-    /// the timetable on a late clock. So a day in 1970 is not followed by decades of catching up.
+    /// Moves `next` past occurrences that were settled before a rewind, or before a leader with a
+    /// slow clock changed the timetable. Otherwise, a day with the clock set to 1970 would be
+    /// followed by decades of catching up.
     fn pass_settled(&mut self, horizon: WallTime) {
         let timeline = self.timeline();
         let upcoming = timeline.after(self.now);
@@ -286,7 +287,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Skips the occurrences that are too many, or too late.
+    /// Skips occurrences that exceed the catch-up limit or are too late.
     fn skip_missed(&mut self) {
         let timeline = self.timeline();
         let oldest_in_time = self.now - self.policy.max_delay;
@@ -298,7 +299,7 @@ impl<'a> Plan<'a> {
         }
         let mut skipped = self.skip_before(kept);
 
-        // An occurrence that waits for a retry counts as the oldest of the missed occurrences.
+        // An occurrence that is waiting to be retried counts as the oldest missed one.
         if let Some(current) = &self.state.current
             && (oldest_to_catch_up.is_some() || current.due < oldest_in_time)
         {
@@ -308,7 +309,7 @@ impl<'a> Plan<'a> {
             }
             self.give_up();
 
-            // Stops count as no failures, so a job that is stopped each time would look healthy.
+            // Stopped runs aren't failures, so a job that is always stopped would look healthy.
             self.state.has_missed = true;
         }
 
@@ -318,7 +319,7 @@ impl<'a> Plan<'a> {
         self.report_skip(skipped);
     }
 
-    /// Makes the due time `kept` the next occurrence, and returns the occurrences before it.
+    /// Skips ahead to the occurrence that is due at `kept` and returns the skipped range.
     fn skip_before(&mut self, kept: WallTime) -> Option<SkippedRange> {
         let first = self.state.next;
         if kept <= first {
@@ -336,7 +337,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Counts an attempt before its work, so a job that kills its process ends too.
+    /// Counts the attempt up front, so that a job that kills its process isn't retried forever.
     fn claim_if_due(&mut self, host: &str) {
         let is_requested = self.state.requested_at.take().is_some();
         if !is_requested && self.state.next_start().is_none_or(|start| start > self.now) {

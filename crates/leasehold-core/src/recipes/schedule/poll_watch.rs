@@ -1,21 +1,23 @@
-//! The end of a term that the application does not poll.
+//! Ends a term when the application stops polling it.
 //!
-//! The driver renews the session even if the application's runtime is stuck. So a stuck leader
-//! would keep its job for ever.
+//! The driver keeps renewing the session even if the application's runtime is stuck. Without this
+//! watchdog, a stuck leader would keep its job forever.
 //!
 //! # Implementation
 //!
-//! 1. **A term is *stuck* if it was woken a minute ago, and has not been polled since.** The grant,
-//!    the due time, a change of the state and each reply wake the term, all from the driver. A wait
-//!    for the service wakes nothing, and so does not count.
-//! 2. **A task on the driver watches the term**, and ends with the [`PollWatch`]. The task sends
-//!    requests only while the term is stuck. Each poll restarts the task's wait.
-//! 3. **A stuck candidate gives up at once**, because it has missed its grant. A stuck leader gives
-//!    up once the stored state has a run that is late, and no claim of this leader. Its own claim
-//!    ends only by the job's timeout, which has no further timer before and after the work.
-//! 4. **Work and giving up exclude each other.** Both change the [`Role`] under its lock, and
-//!    `GivenUp` is final. So no work runs under the ended hold, and the entry can go at once.
-//! 5. A term that is polled again sees an ordinary loss, and the replica campaigns again.
+//! 1. **A term is *stuck* if it was woken a minute ago and hasn't been polled since.** The driver
+//!    wakes it for the grant, the due time, a state change and every reply. Time spent waiting for
+//!    the service doesn't count, because nothing has woken the term.
+//! 2. **A task on the driver watches the term** until the [`PollWatch`] is dropped. It only sends
+//!    requests while the term is stuck, and starts waiting afresh after every poll.
+//! 3. **A stuck candidate gives up immediately**, because it has missed its grant. A stuck leader
+//!    gives up once the stored state shows a late run and no claim by this leader. Its own claim
+//!    can only be ended by the job's timeout, which no other timer enforces before the job starts
+//!    or after it returns.
+//! 4. **Running the job and giving up are mutually exclusive.** Both change the [`Role`] under its
+//!    lock, and `GivenUp` is final. The job therefore never runs under the ended hold, and the
+//!    entry can be removed immediately.
+//! 5. If the term is polled again, it sees an ordinary lost lock and the replica campaigns again.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -40,10 +42,10 @@ use crate::contract::session::VersionedValue;
 use crate::engine::register_view::Freshness;
 use crate::error::Error;
 
-/// The pause after the service has refused a read of the state.
+/// How long to wait after the service rejects a read of the state.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(5);
 
-/// The watch over the polls of a campaign and its term.
+/// A watchdog that checks that a campaign and its term are being polled.
 pub(super) struct PollWatch {
     shared: Arc<Shared>,
     _task: AbortOnDropHandle<()>,
@@ -65,17 +67,18 @@ struct Progress {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Candidate,
-    /// The replica leads with this entry, and runs no work.
+    /// The replica is leading with this entry but isn't running the job.
     Leader(AttemptId),
     Runner,
     GivenUp,
 }
 
-/// The refusal of work in a term that was given up.
+/// The error for trying to start a run in a term that was given up.
 pub(super) struct GivenUp;
 
 impl PollWatch {
-    /// Starts to watch a candidate for a job with this `timeout`. Cancels `end_hold` to give up.
+    /// Starts watching a candidate for a job with the given `timeout`. The watchdog gives up the
+    /// term by cancelling `end_hold`.
     pub(super) fn start(register: &KeyHandle, timeout: Duration, end_hold: CancellationToken) -> Self {
         let progress = watch::Sender::new(Progress { role: Role::Candidate, is_woken: false });
         let shared = Arc::new(Shared { progress, application: AtomicWaker::new() });
@@ -85,7 +88,7 @@ impl PollWatch {
         Self { shared, _task: AbortOnDropHandle::new(task) }
     }
 
-    /// Runs `term`, and records its wake-ups and its polls.
+    /// Runs `term`, recording each time it is woken or polled.
     pub(super) async fn observe<T>(&self, mut term: Pin<&mut impl Future<Output = T>>) -> T {
         let waker = Waker::from(self.shared.clone());
         poll_fn(|context| {
@@ -94,7 +97,8 @@ impl PollWatch {
 
             let polled = term.as_mut().poll(&mut Context::from_waker(&waker));
 
-            // Tokio would leave this wake-up to the runtime, which may get stuck first.
+            // When the task's budget is exhausted, Tokio defers the wake-up to the runtime, which
+            // may get stuck before delivering it.
             if !has_budget_remaining() && self.shared.progress.borrow().role != Role::Runner {
                 waker.wake_by_ref();
             }
@@ -103,7 +107,7 @@ impl PollWatch {
         .await
     }
 
-    /// Records that the replica leads with `entry`, and runs no work.
+    /// Records that the replica is leading with `entry` but isn't running the job.
     pub(super) fn mark_idle(&self, entry: AttemptId) {
         self.shared.update(|progress| progress.role = Role::Leader(entry));
     }
@@ -163,7 +167,7 @@ async fn give_up_when_stuck(
     }
 }
 
-/// Waits until a term that has just been woken must give up.
+/// Waits until it is time to give up on a term that has just been woken.
 async fn wait_until_in_the_way(register: &KeyHandle, role: Role, timeout: Duration) {
     sleep(LATE).await;
 
@@ -176,7 +180,7 @@ async fn wait_until_in_the_way(register: &KeyHandle, role: Role, timeout: Durati
     }
 }
 
-/// Follows the stored state until its [`time_to_give_up`] has come.
+/// Watches the stored state until its [`time_to_give_up`] is reached.
 async fn wait_until_late(register: &KeyHandle, entry: AttemptId, timeout: Duration) -> Result<(), Error> {
     let path = register.path(OPERATION)?;
     let clock = &register.coordinator().engine().options.clock;

@@ -1,4 +1,4 @@
-//! The arguments of a schedule's closures.
+//! The arguments passed to a schedule's closures.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -8,7 +8,9 @@ use std::time::SystemTime;
 use super::state::SkippedRange;
 use crate::engine::held::Held;
 
-/// An attempt of an occurrence, passed to the work. Dereferences to its [`Held`].
+/// One attempt at an occurrence, as passed to your closure.
+///
+/// This type dereferences to [`Held`].
 #[derive(Debug, Clone)]
 pub struct Run {
     pub(super) due: SystemTime,
@@ -19,31 +21,37 @@ pub struct Run {
 }
 
 impl Run {
-    /// Returns the due time, which names the occurrence: it is the same in all attempts.
+    /// Returns the due time, which identifies the occurrence and is the same for every attempt.
     ///
-    /// Select the run's data by this time, because the run may be late. The due time of an extra
-    /// occurrence from [`Admin::run_now`](crate::admin::Admin::run_now) is its first start.
+    /// Since a run can start late, use this rather than the current time to decide which data to
+    /// process. For an extra occurrence triggered by
+    /// [`Admin::run_now`](crate::admin::Admin::run_now), the due time is when the first attempt
+    /// started.
     pub fn due(&self) -> SystemTime {
         self.due
     }
 
-    /// Returns the number of the attempt, from 1. After a stop, the same number starts again.
+    /// Returns the attempt number, starting at 1.
+    ///
+    /// If a run is stopped, it keeps the same number when it restarts.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
 
-    /// Returns `true` if [`Admin::run_now`](crate::admin::Admin::run_now) has started this attempt.
+    /// Returns `true` if this attempt was triggered by
+    /// [`Admin::run_now`](crate::admin::Admin::run_now).
     pub fn is_requested(&self) -> bool {
         self.is_requested
     }
 
-    /// Returns the hold, with its fencing token. The hold ends when the work returns.
+    /// Returns this run's [`Held`], which carries the fencing token and stops being valid when your
+    /// closure returns.
     pub fn held(&self) -> &Held {
         &self.held
     }
 
-    /// Makes the work's error spend the attempt even after a stop request. For the `leasehold`
-    /// command, which knows whether the request has reached its job.
+    /// Ensures that returning an error uses up the attempt, even after a stop request. This is for
+    /// the CLI, which knows whether the request actually reached its job.
     #[doc(hidden)]
     pub fn mark_failed(&self) {
         self.has_failed.store(true, Ordering::SeqCst);
@@ -60,13 +68,14 @@ impl Deref for Run {
 
 /// A range of occurrences that a schedule has skipped.
 ///
-/// The first occurrence may have had attempts before a newer occurrence replaced it.
+/// The first occurrence in the range may already have been attempted before a newer occurrence
+/// superseded it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Skipped {
     /// The due time of the first skipped occurrence.
     pub first: SystemTime,
-    /// The due time of the last skipped occurrence. Equals `first` for a single occurrence.
+    /// The due time of the last skipped occurrence, which equals `first` if only one was skipped.
     pub last: SystemTime,
 }
 

@@ -1,11 +1,11 @@
-//! The stored state of a schedule. [`super::encoding`] has its format.
+//! The stored state of a schedule. See [`super::encoding`] for the format.
 
 use super::timeline::Timeline;
 use super::timetable::Timetable;
 use super::wall_time::{CLOCK_TOLERANCE, LATE, WallTime};
 use crate::contract::contenders::AttemptId;
 
-/// The longest stored error, in bytes.
+/// The maximum length of a stored error, in bytes.
 const MAX_ERROR_BYTES: usize = 1000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,27 +14,27 @@ pub(super) struct State {
     pub(super) timetable: String,
     /// The earlier timetables that still have due occurrences, oldest first.
     pub(super) former: Vec<FormerTimetable>,
-    /// The oldest occurrence of the timetable that has neither begun nor been skipped. So a monitor
-    /// needs no cron parser to see that the job is late.
+    /// The oldest regular occurrence that has been neither started nor skipped. Storing it lets a
+    /// monitor see that the job is late without parsing cron expressions.
     pub(super) next: WallTime,
-    /// The values of `next` that a leader has set back, because they lay in its future. Sorted.
+    /// Sorted values of `next` that a leader rewound because they were ahead of its clock.
     pub(super) rewound: Vec<WallTime>,
-    /// The occurrence of the timetable that has begun last.
+    /// The most recently started regular occurrence.
     pub(super) last_begun: Option<WallTime>,
-    /// The occurrence that has begun, and is not settled.
+    /// The occurrence that has started but isn't settled yet.
     pub(super) current: Option<Occurrence>,
     pub(super) is_paused: bool,
-    /// The time of a "run now" that no run has served yet.
+    /// When the pending "run now" request was made, if there is one.
     pub(super) requested_at: Option<WallTime>,
-    /// The end of the last run or pause. No start is late for the time before.
+    /// When the last run or pause ended. Time before this doesn't count towards being late.
     pub(super) ready_since: WallTime,
     /// The number of failed attempts since the last success.
     pub(super) failures: u32,
-    /// `true` from a skip of the latest due occurrence, or of an occurrence that has begun, until
-    /// the next success.
+    /// Set when the latest due occurrence or an already started one is skipped, and cleared by the
+    /// next success.
     pub(super) has_missed: bool,
-    /// The entry of the last failure's runner, if it was lost and no attempt has followed. This
-    /// runner may still record a success.
+    /// The entry of the runner whose loss caused the last failure, until the next attempt starts.
+    /// That runner may still record a success.
     pub(super) lost_runner: Option<AttemptId>,
     pub(super) last_success: Option<RunRecord>,
     pub(super) last_failure: Option<RunRecord>,
@@ -50,9 +50,9 @@ pub(super) struct FormerTimetable {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Occurrence {
     pub(super) due: WallTime,
-    /// `true` if a "run now" has added the occurrence.
+    /// `true` if the occurrence was added by a "run now" request.
     pub(super) is_extra: bool,
-    /// The number of spent attempts, including a running attempt.
+    /// The number of attempts used so far, including one in progress.
     pub(super) attempts: u32,
     pub(super) phase: Phase,
 }
@@ -73,7 +73,8 @@ pub(super) struct Claim {
     pub(super) entry: AttemptId,
     pub(super) host: String,
     pub(super) started_at: WallTime,
-    /// `true` if the attempt serves a "run now", and no pause has followed.
+    /// `true` if the attempt is serving a "run now" request and the schedule hasn't been paused
+    /// since.
     pub(super) is_requested: bool,
 }
 
@@ -134,7 +135,8 @@ impl State {
         }
     }
 
-    /// Returns the time at which the next run should start. `None` during a pause.
+    /// Returns when the next run should start, or `None` if the schedule is paused and no run has
+    /// been requested.
     pub(super) fn next_start(&self) -> Option<WallTime> {
         if self.is_paused {
             return self.requested_at;
@@ -147,7 +149,7 @@ impl State {
         }
     }
 
-    /// Returns the time after which a run is late that should start at `start`.
+    /// Returns the time after which a run that should start at `start` counts as late.
     pub(super) fn late_after(&self, start: WallTime, now: WallTime) -> WallTime {
         let is_from_wrong_clock = self.ready_since > now + CLOCK_TOLERANCE;
         if is_from_wrong_clock { start + LATE } else { start.max(self.ready_since) + LATE }
@@ -156,13 +158,13 @@ impl State {
     pub(super) fn pause(&mut self) {
         self.is_paused = true;
 
-        // A stop would restore the request, so an operator could never call this run off.
+        // Otherwise, stopping the run would restore the request and it could never be cancelled.
         if let Some(Occurrence { phase: Phase::Running(claim), .. }) = &mut self.current {
             claim.is_requested = false;
         }
     }
 
-    /// Ends a pause.
+    /// Resumes the schedule if it is paused.
     pub(super) fn resume(&mut self, now: WallTime) {
         if self.is_paused {
             self.is_paused = false;
@@ -170,8 +172,8 @@ impl State {
         }
     }
 
-    /// Drops all that waits for a run: a retry, the due occurrences, and a "run now". Returns the
-    /// range of their times.
+    /// Discards everything that is waiting to run: a retry, the due occurrences and a "run now"
+    /// request. Returns the range of their times.
     pub(super) fn call_off(&mut self, timetable: &Timetable, now: WallTime) -> Option<SkippedRange> {
         let mut times = Vec::new();
         if self.retry_at().is_some() {
@@ -185,7 +187,8 @@ impl State {
             self.next = timeline.after(now);
         }
 
-        // A request has no due time. Its own time only shows that something was dropped.
+        // A request has no due time. We only use its timestamp to show that something was
+        // discarded.
         let request = self.requested_at.take();
         if times.is_empty() {
             times.extend(request);
@@ -196,7 +199,7 @@ impl State {
         Some(skipped)
     }
 
-    /// Records the end of the running attempt as a failure. The next attempt starts at `retry_at`.
+    /// Records the running attempt as failed. The next attempt starts at `retry_at`.
     pub(super) fn fail(&mut self, error: &str, now: WallTime, retry_at: WallTime) {
         let Some((current, claim)) = self.running() else { return };
         let record = RunRecord { error: shorten(error), ..RunRecord::new(current, claim, now) };

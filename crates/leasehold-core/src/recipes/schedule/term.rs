@@ -1,4 +1,4 @@
-//! A leader's term: from the grant of its entry to the release. [`super`] has the argument.
+//! A leader's term, from grant to release. See [`super`] for the correctness argument.
 
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,7 +30,8 @@ use crate::observability::ScheduleEvent;
 
 pub(super) struct Term<'a> {
     schedule: &'a Schedule,
-    /// The hold of the entry. Each run gets [a hold of its own](Term::new_run_hold) within it.
+    /// The hold on the leader's entry. Each run gets [its own hold](Term::new_run_hold) nested
+    /// inside this one.
     held: &'a Held,
     stop_policy: &'a StopPolicy,
     poll_watch: &'a PollWatch,
@@ -46,7 +47,7 @@ struct Write {
     reports: Vec<Report>,
 }
 
-/// A state as it is stored, after a plan.
+/// The stored state after a plan has been applied.
 struct Planned {
     state: State,
     value: Bytes,
@@ -75,10 +76,11 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Runs the due occurrences, until a stop, a loss, or a run without success.
+    /// Runs due occurrences until a stop request arrives, the lock is lost or a run is
+    /// unsuccessful.
     ///
     /// # Errors
-    /// An error that a loop does not wait out, such as a state that cannot be read.
+    /// Returns the errors that loops don't retry, such as an unreadable state.
     pub(super) async fn lead<F, W>(&mut self, work: F) -> Result<(), Error>
     where
         F: FnOnce(Run) -> W + Clone,
@@ -106,7 +108,7 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Plans, and then makes an attempt or waits.
+    /// Makes a plan, then either starts an attempt or waits.
     async fn step<F, W>(&mut self, work: F) -> Result<ControlFlow<()>, Error>
     where
         F: FnOnce(Run) -> W,
@@ -145,12 +147,12 @@ impl<'a> Term<'a> {
         Ok(planned)
     }
 
-    /// Waits until the plan's time has come, the state changes, or the term should end.
+    /// Waits until the planned wake-up time, or until the state changes or the term should end.
     async fn wait(&self, planned: Planned) -> Result<(), Error> {
         let register = &self.schedule.register;
         let path = register.path(OPERATION)?;
 
-        // After a restore, a version can name another state. So compare the content.
+        // Compare contents, because after a restore the same version can refer to another state.
         let Planned { value, planned_at, wake_time, .. } = planned;
         let differs = move |stored: Option<&VersionedValue>| {
             let is_unchanged = stored.is_some_and(|stored| stored.value.ends_with(&value));
@@ -178,14 +180,14 @@ impl<'a> Term<'a> {
     }
 
     /// Returns a hold for a single run. It has the leader's entry and fencing token, and ends with
-    /// the leader's hold, but can also be ended alone.
+    /// the leader's hold, but can also be ended independently.
     fn new_run_hold(&self) -> Held {
-        // A sub-order would deny the token's short form to resources with 64-bit columns.
+        // A sub-order would rule out the token's short form, which 64-bit columns need.
         const NO_SUB_ORDER: u32 = 0;
         self.held.new_turn(NO_SUB_ORDER)
     }
 
-    /// Runs the work under its timeout, and reports how it has ended.
+    /// Runs the job under its timeout and reports the outcome.
     async fn attempt<F, W>(&self, run: Run, work: F) -> Outcome
     where
         F: FnOnce(Run) -> W,
@@ -201,7 +203,7 @@ impl<'a> Term<'a> {
         let timeout =
             Timeout::start(self.schedule.engine(), self.held, self.stop_policy, self.schedule.timeout);
 
-        // The error's methods are code of the application, so they count as part of the work.
+        // The error's methods are application code, so they count as part of the job.
         let work = async move |_| work(run).await.map_err(|error| describe_chain(&*error));
         let ending = match run_work(&run_hold, work).await {
             Ending::Stopped(result) if has_failed.load(Ordering::SeqCst) => Ending::Returned(result),
@@ -241,8 +243,8 @@ impl<'a> Term<'a> {
         Outcome::Failed(error)
     }
 
-    /// Records the end of the claim, even after the end of the hold. Returns `false` if a shutdown
-    /// has ended the tries.
+    /// Records the claim's outcome, even if the lock is no longer held. Returns `false` if a
+    /// shutdown cut the retries short.
     async fn record(&mut self, outcome: &Outcome) -> Result<bool, Error> {
         let begun = Instant::now();
         let shutdown = &self.stop_policy.request;
@@ -254,7 +256,7 @@ impl<'a> Term<'a> {
             };
             let pause = self.stall.pause_after(error)?;
 
-            // The session can outlive a refusal, such as a full service.
+            // The session can stay alive while writes are rejected, as when the service is full.
             let is_patient = self.held.is_held() && begun.elapsed() < self.schedule.engine().options.ttl;
             if shutdown.is_cancelled() && !is_patient {
                 return Ok(false);
@@ -263,9 +265,9 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Applies `change` to the stored state by compare-and-set, and then makes the plan's reports.
+    /// Applies `change` to the stored state by compare-and-set, then emits the plan's reports.
     ///
-    /// A write requires `held`, if given. Only such a write creates a state.
+    /// If `held` is given, the write is conditional on it. Only such a write can create the state.
     async fn update(
         &mut self,
         held: Option<&Held>,
@@ -294,7 +296,7 @@ impl<'a> Term<'a> {
                 Planned { state: plan.state, value: value.clone(), planned_at: plan.now, wake_time };
             if !may_write || stored.value.as_ref() == Some(&value) {
                 self.unconfirmed = None;
-                // The read shows the leader's own writes, and its wait notices all further writes.
+                // The read reflects the leader's own writes, and `wait` notices any others.
                 return Ok(Update::KeepUnconfirmed(planned));
             }
 
@@ -338,7 +340,8 @@ impl<'a> Term<'a> {
                 Report::Skipped(range) => {
                     self.emit(ScheduleEvent::Skipped { first: range.first.into(), last: range.last.into() });
                     if let Some(hook) = &self.schedule.on_skip {
-                        // The panic hook has printed the panic, and the schedule must go on.
+                        // The panic hook has already printed any panic, and the schedule must keep
+                        // running.
                         let _ = catch_unwind(AssertUnwindSafe(|| hook(range.into())));
                     }
                 }

@@ -1,4 +1,4 @@
-//! Searches among due times, which never enumerate the missed occurrences.
+//! Searching for due times without enumerating the missed occurrences.
 
 use std::time::Duration;
 
@@ -6,7 +6,8 @@ use super::state::FormerTimetable;
 use super::timetable::Timetable;
 use super::wall_time::WallTime;
 
-/// The due times of a job: by each former timetable until its change, and then by the current one.
+/// A job's due times, which follow each former timetable until it was replaced, and the current one
+/// after that.
 pub(super) struct Timeline<'a> {
     current: &'a Timetable,
     changes: Vec<Change>,
@@ -65,7 +66,7 @@ impl<'a> Timeline<'a> {
     /// Returns the oldest of the last `count` due times in `first..=end`, or `None` if there are
     /// fewer. `first` must be a due time.
     pub(super) fn oldest_of_last(&self, count: u32, first: WallTime, end: WallTime) -> Option<WallTime> {
-        // Only the gap at a change of the timetable can be shorter than the minimum.
+        // A gap can only be shorter than the minimum where the timetable changes.
         let full_gaps = count.saturating_sub(1 + self.changes.len() as u32);
         let shortest_span = self.min_gap().saturating_mul(full_gaps);
         if first > end || end.since(first) < shortest_span {
@@ -121,7 +122,7 @@ mod tests {
         }
     }
 
-    /// An enumeration would not end.
+    /// Enumerating these due times would take forever.
     #[test]
     fn thousands_of_years_of_milliseconds_are_not_enumerated() {
         let timetable = every(1);
@@ -133,7 +134,8 @@ mod tests {
         assert_eq!(timeline.oldest_of_last(u32::MAX, first, first + Duration::from_secs(4_000_000)), None);
     }
 
-    /// Each second of January, seen from December, for thousands of years.
+    /// Searches back from December when the job has been due every second of January for thousands
+    /// of years.
     #[cfg(feature = "cron")]
     #[test]
     fn a_dense_burst_before_a_long_gap_is_not_enumerated() {

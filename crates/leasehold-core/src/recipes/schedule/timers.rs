@@ -1,12 +1,13 @@
-//! The timers of a leader. They run on the driver, so they fire even if the work blocks.
+//! The leader's timers. They run on the driver, so they fire even if the job blocks.
 //!
 //! # Implementation
 //!
-//! 1. Each timer is a task that ends when its handle is dropped.
-//! 2. A timeout is recorded before it cancels the hold's token. So work that returns for the
-//!    timeout never counts as stopped.
-//! 3. The leader does not follow the state during a run, and so misses a pause or a skip. The timer
-//!    of a late run therefore reads the state itself, once a minute.
+//! 1. Each timer is a task that is aborted when its handle is dropped.
+//! 2. A timeout is recorded before it cancels the hold's token, so a job that returns because of
+//!    the timeout never counts as stopped.
+//! 3. The leader doesn't watch the state during a run, so it won't notice an operator pausing the
+//!    job or skipping occurrences. The late-run timer therefore reads the state itself, once a
+//!    minute.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::engine::hold_task::StopPolicy;
 use crate::observability::ScheduleEvent;
 use crate::util::environment::{deadline_after, sleep_until_deadline};
 
-/// Waits like [`WallTime::wait`], in a task of the driver. If the driver is gone, returns at once,
+/// Runs [`WallTime::wait`] in a task on the driver. If the driver is gone, this returns immediately
 /// and the next request reports the error.
 pub(super) async fn sleep_until(engine: &Engine, time: WallTime, start: WallTime) {
     let task = engine.driver.spawn(time.wait(engine.options.clock.clone(), start));
@@ -66,7 +67,7 @@ impl Timeout {
     }
 }
 
-/// The report of a run that does not start in time.
+/// Reports a run that doesn't start on time.
 #[derive(Default)]
 pub(super) struct LateTimer {
     start: Option<WallTime>,
@@ -74,7 +75,7 @@ pub(super) struct LateTimer {
 }
 
 impl LateTimer {
-    /// Sets the time at which the next run should start. A change ends the current report.
+    /// Sets when the next run should start. Changing the time clears the current report.
     pub(super) fn expect(&mut self, register: &KeyHandle, held: &Held, start: Option<WallTime>) {
         if start == self.start {
             return;
@@ -98,7 +99,7 @@ async fn report_when_late(register: KeyHandle, held: Held, mut start: WallTime) 
 
     let mut report = None;
     loop {
-        // In an outage, the last known start counts.
+        // During an outage, fall back on the last known start time.
         let read = read_state(&register, OPERATION).await;
         if let Ok(Some(state)) = read {
             start = state.next_start().unwrap_or(WallTime::NEVER);

@@ -13,9 +13,10 @@ use crate::url::duration::parse_duration;
 
 const MAX_PERIOD: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// The due times of a [`Schedule`](crate::Schedule): a fixed period, or a cron expression.
+/// The times when a [`Schedule`](crate::Schedule) is due, given as a fixed period or a cron
+/// expression.
 ///
-/// `Display` writes `every 10m` or `30 2 * * * Europe/Berlin`.
+/// The `Display` output looks like `every 10m` or `30 2 * * * Europe/Berlin`.
 #[derive(Clone)]
 pub struct Timetable(Rule);
 
@@ -29,10 +30,11 @@ enum Rule {
 }
 
 impl Timetable {
-    /// Returns the multiples of `period` since 1970-01-01 00:00 UTC.
+    /// Creates a timetable that is due once every `period`.
     ///
-    /// So the start of a process does not matter: a period of an hour is due at each full hour, and
-    /// a period of a day at midnight UTC.
+    /// Due times are multiples of `period` since 1970-01-01 00:00 UTC, regardless of when your
+    /// process started. An hourly job is due on the hour, for example, and a daily job at midnight
+    /// UTC.
     ///
     /// ```
     /// # use std::time::{Duration, UNIX_EPOCH};
@@ -44,8 +46,8 @@ impl Timetable {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] unless `period` is a whole number of milliseconds, above zero
-    /// and up to 100 years.
+    /// Returns [`ErrorKind::InvalidArgument`] if `period` is zero, is longer than 100 years or
+    /// isn't a whole number of milliseconds.
     pub fn every(period: Duration) -> Result<Self, Error> {
         let refuse = |problem| Err(Error::new(ErrorKind::InvalidArgument, "timetable", problem));
         if period.is_zero() {
@@ -61,45 +63,49 @@ impl Timetable {
         Ok(Self(Rule::Every { millis: period.as_millis() as u64 }))
     }
 
-    /// Returns the times of a cron expression in a time zone. Needs the feature `cron`.
+    /// Creates a timetable from a cron expression and a time zone.
     ///
-    /// `expression` has the fields of a crontab: minute, hour, day of the month, month and weekday.
-    /// `zone` is a name from the IANA database, such as
-    /// `Europe/Berlin` or `UTC`.
+    /// `expression` uses the usual crontab fields: minute, hour, day of the month, month and
+    /// weekday. `zone` is an IANA name such as `Europe/Berlin` or `UTC`. This function requires the
+    /// `cron` feature.
     ///
     /// | Expression | Due |
     /// |---|---|
     /// | `30 2 * * *` | daily at 02:30 |
-    /// | `*/15 9-17 * * 1-5` | each quarter of an hour from 09:00 to 17:45, Monday to Friday |
+    /// | `*/15 9-17 * * 1-5` | every 15 minutes from 09:00 to 17:45, Monday to Friday |
     /// | `0 0 1 * *` or `@monthly` | at the start of each month |
     /// | `0 18 L * *` | at 18:00 on the last day of each month |
-    /// | `0 0 13 * FRI` | on each 13th, and on each Friday |
+    /// | `0 0 13 * FRI` | on the 13th of every month, and every Friday |
     ///
-    /// Sunday is 0 or 7. In the time of day, `0/5` means `*/5`. The crate
-    /// [croner](https://docs.rs/croner) has the whole syntax.
+    /// Sunday is 0 or 7, and in the time fields `0/5` is equivalent to `*/5`. See the
+    /// [croner](https://docs.rs/croner) crate for the full syntax.
     ///
     /// # Six fields
     ///
-    /// A further first field counts seconds, as in Quartz and Spring. These schedulers read two
-    /// forms differently than a crontab, so both forms are refused with six fields:
+    /// You can add a leading field for seconds, as in Quartz and Spring. Those schedulers interpret
+    /// the following two forms differently from crontab, so both forms are rejected in six-field
+    /// expressions:
     ///
-    /// - A weekday as a number, because Sunday is 1 in Quartz. Write its name.
-    /// - A day of the month together with a weekday, because Spring requires both to match. Write
-    ///   `SAT#1` for the first Saturday, or `+SAT` to require both.
+    /// - A numeric weekday, because 1 means Sunday in Quartz but Monday in crontab. Use the day's
+    ///   name instead.
+    /// - A day of the month together with a weekday, because Spring requires both to match while
+    ///   crontab requires only one. Write `SAT#1` for the first Saturday of the month, or `+SAT` to
+    ///   require both fields to match.
     ///
     /// # Summer time
     ///
-    /// The rules are those of cron(8). A job without `*` or `0/n` in its time of day, such as
-    /// `30 2-23/12 * * *`, runs once on the day of a change: directly after a skipped hour, and in
-    /// the first pass of a repeated hour. Any other job follows the clock, so an hourly job runs 23
-    /// or 25 times on that day.
+    /// Daylight saving time is handled as in cron(8). A job with no `*` or `0/n` in its time
+    /// fields, such as `30 2-23/12 * * *`, is neither skipped nor repeated when the clocks change.
+    /// If its time falls in a skipped hour, it runs right after that hour. If its time falls in a
+    /// repeated hour, it runs only the first time round. All other jobs run whenever the local time
+    /// matches, so an hourly job runs 23 or 25 times on the day the clocks change.
     ///
-    /// The zone's rules come from the system's database, and are read once, by this call.
+    /// The time zone's rules are read from the system database once, when you call this function.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidArgument`] for a wrong or ambiguous expression, a date that never comes,
-    /// or an unknown zone. [`ErrorKind::InvalidConfig`] if the system has no zone database. The
-    /// message names the field.
+    /// - [`ErrorKind::InvalidArgument`] if the expression is invalid, is ambiguous or never matches
+    ///   any date, or if the time zone is unknown. The message identifies the offending field.
+    /// - [`ErrorKind::InvalidConfig`] if the system has no time zone database.
     #[cfg(feature = "cron")]
     pub fn cron(expression: impl AsRef<str>, zone: impl AsRef<str>) -> Result<Self, Error> {
         let rule = CronRule::new(expression.as_ref(), zone.as_ref())?;
@@ -107,9 +113,11 @@ impl Timetable {
         Ok(Self(Rule::Cron(Arc::new(rule))))
     }
 
-    /// Returns `true` for a cron expression with six fields, of which the first counts seconds.
+    /// Returns `true` if this is a six-field cron expression, whose first field is seconds.
     ///
-    /// A schedule says so at its start, because a surplus `*` makes a daily job hourly.
+    /// A schedule that uses a six-field expression logs that fact when it starts, in case the sixth
+    /// field is a typo. One stray `*` shifts the meaning of every field and can turn a daily job
+    /// into an hourly one.
     pub fn counts_seconds(&self) -> bool {
         match &self.0 {
             Rule::Every { .. } => false,
@@ -118,16 +126,19 @@ impl Timetable {
         }
     }
 
-    /// Returns the first due time after `time`. Returns `None` only thousands of years from now.
+    /// Returns the first due time after `time`.
+    ///
+    /// The result is never `None`, except for dates thousands of years in the future.
     pub fn next_after(&self, time: SystemTime) -> Option<SystemTime> {
         let next = self.after(time.into());
         if next == WallTime::NEVER { None } else { Some(next.into()) }
     }
 
-    /// Writes `time` by RFC 3339 in the timetable's zone, such as `2027-03-28T03:00:00+02:00`. The
-    /// zone of a fixed period is UTC.
+    /// Formats `time` as RFC 3339 in the timetable's time zone, for example
+    /// `2027-03-28T03:00:00+02:00`.
     ///
-    /// The first ten characters are the local date, for example for the name of a daily report.
+    /// The first ten characters are the local date, which is handy for naming a daily report.
+    /// Timetables with a fixed period use UTC.
     pub fn format_time(&self, time: SystemTime) -> String {
         let time = WallTime::from(time);
         #[cfg(feature = "cron")]
@@ -143,7 +154,7 @@ impl Timetable {
         }
     }
 
-    /// Reverses `Display`. Returns `None` if this build or this host cannot read `text`.
+    /// Parses the `Display` output. Returns `None` if this build or host cannot interpret `text`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         if let Some(period) = text.strip_prefix("every ") {
             return Self::every(parse_duration(period).ok()?).ok();
@@ -151,7 +162,7 @@ impl Timetable {
 
         #[cfg(feature = "cron")]
         if let Some((expression, zone)) = text.rsplit_once(' ') {
-            // Version 0.2 has stored ambiguous expressions too.
+            // Skip the ambiguity check, because version 0.2 stored ambiguous expressions.
             let rule = CronRule::new(expression, zone).ok()?;
             return Some(Self(Rule::Cron(Arc::new(rule))));
         }
@@ -167,7 +178,7 @@ impl Timetable {
         }
     }
 
-    /// Returns a lower bound of the time between two due times.
+    /// Returns a lower bound on the gap between due times.
     pub(super) fn min_gap(&self) -> Duration {
         match &self.0 {
             Rule::Every { millis } => Duration::from_millis(*millis),
@@ -182,7 +193,7 @@ impl fmt::Display for Timetable {
         const DAY_MILLIS: u64 = 24 * 60 * 60 * 1000;
         let duration = |millis| humantime::format_duration(Duration::from_millis(millis));
         match &self.0 {
-            // `humantime` would write months of 30.44 days.
+            // Format days ourselves, because `humantime` would convert them into 30.44-day months.
             Rule::Every { millis } => match (millis / DAY_MILLIS, millis % DAY_MILLIS) {
                 (0, rest) => write!(f, "every {}", duration(rest)),
                 (days, 0) => write!(f, "every {days}d"),

@@ -1,4 +1,4 @@
-//! The times of a schedule.
+//! Wall-clock times for schedules.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -10,13 +10,14 @@ use tokio::time::timeout;
 use crate::client::key_handle::KeyHandle;
 use crate::util::environment::Clock;
 
-/// The delay from which a run counts as late. It covers a takeover, and small clock differences.
+/// The delay after which a run counts as late. It allows for a takeover and minor clock skew.
 pub(super) const LATE: Duration = Duration::from_secs(60);
 
-/// A stored time that is further ahead comes from a wrong clock, here or at an earlier leader.
+/// If a stored time is further ahead than this, either our clock or an earlier leader's is wrong.
 pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5 * 60);
 
-/// The longest sleep without a look at the wall clock, which can jump or outlast a suspend.
+/// The longest we sleep without checking the wall clock, which can jump and keeps running while the
+/// machine is suspended.
 const MAX_SLEEP: Duration = Duration::from_secs(10);
 
 /// A time on a wall clock, in whole milliseconds since 1970.
@@ -29,7 +30,7 @@ impl WallTime {
     /// The start of 1970.
     pub(super) const EPOCH: Self = Self(0);
 
-    /// The last millisecond of the year 9999, with which RFC 3339 ends.
+    /// The last millisecond of the year 9999, the latest that RFC 3339 can represent.
     pub(super) const NEVER: Self = Self(253_402_300_799_999);
 
     /// The resolution.
@@ -48,12 +49,12 @@ impl WallTime {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 
-    /// Returns the time on the wall clock of the coordinator of `key`.
+    /// Returns the wall-clock time of the coordinator that `key` belongs to.
     pub(super) fn now(key: &KeyHandle) -> Self {
         key.coordinator().engine().options.clock.wall_time().into()
     }
 
-    /// Waits until `clock` has reached this time, or shows a time before `start`. Must run on the
+    /// Waits until `clock` reaches this time or goes back to before `start`. Must run on the
     /// driver, because the caller may have no timers.
     pub(super) async fn wait(self, clock: Clock, start: Self) {
         loop {

@@ -1,4 +1,4 @@
-//! Acquisition of a permit under a gate lock, for semaphores shared with a foreign client.
+//! Acquires a permit under a gate lock, for semaphores that are shared with a foreign client.
 //!
 //! # Implementation
 //!
@@ -7,31 +7,33 @@
 //! hold consists only of the permit entry.
 //!
 //! 1. **Our permit entries never wait.** A foreign contender creates its entry as soon as it has
-//!    the gate lock. It then waits until all entries fit the limit, *including later entries*. If
-//!    our entry waited behind it, both would wait forever with a permit free. This order of entries
-//!    can occur only if a contender continues without noticing that it has lost the gate lock, for
-//!    example after a pause longer than its TTL. So our entry is created with `only_if_free`, and
-//!    withdrawn if it would still have to wait.
+//!    the gate lock, and then waits until all entries fit within the limit, *including later ones*.
+//!    If our entry waited behind it, both would wait forever even though a permit was free. Entries
+//!    can only end up in this order if a contender carries on without noticing that it has lost the
+//!    gate lock, for example after being paused for longer than its TTL. To avoid the deadlock, we
+//!    create our entry with `only_if_free` and withdraw it if it would still have to wait.
 //! 2. **The limit** does not depend on the gate lock. Our rule counts all predecessors, and the
-//!    foreign client counts all entries. Among concurrent holders, take the last in queue order.
-//!    All earlier holders existed at its grant and were counted. Entries store no limit, so the
-//!    holders are only known to be within the limit of this last holder.
+//!    foreign client counts all entries. Of any set of concurrent holders, consider the last in
+//!    queue order. All the others already existed when it was granted, so they were counted. Since
+//!    entries do not store a limit, we only know that the holders fit within this last holder's
+//!    limit.
 //! 3. **Order.** The gate lock is FIFO for both clients, and only its holder creates a permit
-//!    entry. So tokens, which come from permit entries, rise in gate order. A try fails if the gate
-//!    lock is busy, because the gate's holder comes first.
-//! 4. **Wake-ups.** The gate lock uses the mutex's rule. Among our contenders, changes of the
-//!    permits wake only the gate's holder.
+//!    entry. Tokens come from permit entries and therefore increase in gate order. A non-blocking
+//!    attempt fails if the gate lock is busy, because the gate's holder comes first.
+//! 4. **Wake-ups.** The gate lock uses the mutex's rule. A change to the permits wakes none of our
+//!    contenders except the one holding the gate lock.
 //! 5. **Ownership.** A driver task runs the steps, so an unpolled caller cannot block the gate
 //!    lock. The task owns the gate's guard and the current acquisition or permit. Dropping the
 //!    caller's future aborts the task.
 //! 6. **Cancellation.** Dropping the task drops its guards and acquisition, which withdraw their
 //!    entries from both queues. A crash leaves at most two entries, which expire with the session.
-//! 7. **Loss.** If a waiter for the gate lock loses its session, the engine enqueues it again. If
-//!    the held gate lock is lost, with the session or by removal, the task drops the permit
-//!    acquisition. It restarts at the end of the gate's queue, within the caller's timeout. The
-//!    engine may already have created a permit entry in a new session; this entry is withdrawn.
-//! 8. The permit is checked last, after releasing the gate lock, so the task never returns an
-//!    already lost permit.
+//! 7. **Loss.** If a contender loses its session while waiting for the gate lock, the engine
+//!    enqueues it again. If it loses the gate lock after acquiring it, because the session ended or
+//!    the entry was removed, the task drops the permit acquisition. It then starts over at the back
+//!    of the gate's queue, still subject to the caller's timeout. Any permit entry that the engine
+//!    has already created in a new session is withdrawn.
+//! 8. The permit is checked last, after the gate lock has been released, so the task never returns
+//!    a permit that is already lost.
 
 use async_trait::async_trait;
 use tokio::time::Instant;
@@ -71,7 +73,7 @@ pub(crate) async fn acquire(
     let gate_lock = gate_lock.clone();
     let deadline = Deadline::new(timeout);
 
-    // Created here, so a cancellation before the task starts is also counted.
+    // Created here so that a cancellation is counted even if the task has not started yet.
     let recorder = OutcomeRecorder::new(permits, &permits.path(operation)?);
     let gated = GatedAcquire {
         gate_lock,
@@ -125,7 +127,7 @@ impl GatedAcquire {
             let options = AcquireOptions::new(self.operation, &FifoRule, Mode::Exclusive, remaining);
             let Some(gate_lock) = self.gate_lock.acquire_internal(options).await? else { return Ok(None) };
 
-            // If the gate lock is lost meanwhile, rejoin the end of its queue.
+            // If the gate lock is lost in the meantime, go to the back of its queue.
             let Ok(permit) = gate_lock.held().run_ignoring_stop(self.acquire_permit()).await else {
                 continue;
             };
@@ -163,8 +165,8 @@ impl GatedAcquire {
         }
     }
 
-    /// Releases the gate lock and waits for confirmation, so the next try does not find this entry.
-    /// After the deadline, the release continues in the background.
+    /// Releases the gate lock and waits for confirmation, so that the next `try_acquire` does not
+    /// run into this entry. If the deadline passes first, the release continues in the background.
     async fn release_gate(&self, gate_lock: HeldGuard) {
         tokio::select! {
             biased;
@@ -174,7 +176,7 @@ impl GatedAcquire {
     }
 }
 
-/// The condition that an entry with `mode` would be granted immediately.
+/// A condition that is met when an entry with `mode` would be granted immediately.
 struct WaitForPermit {
     permits: KeyPath,
     mode: Mode,
@@ -204,7 +206,8 @@ impl Condition for WaitForPermit {
     }
 }
 
-/// A guard that records an acquisition's outcome on drop. The default outcome is cancelled.
+/// A guard that records an acquisition's outcome on drop. Unless an outcome is set, the acquisition
+/// counts as cancelled.
 struct OutcomeRecorder {
     reporter: Reporter,
     since: Instant,

@@ -1,6 +1,7 @@
 //! The semaphore.
 //!
-//! [`SemaphoreRule`] decides which entries hold. Its module explains safety and wake-ups.
+//! [`SemaphoreRule`] decides which entries hold permits. Its module explains why this is safe and
+//! how waiters are woken.
 
 mod gated;
 
@@ -21,18 +22,10 @@ use crate::error::{Error, ErrorKind};
 use crate::rules::SemaphoreRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// A fair distributed semaphore: `limit` permits, of which each acquisition takes one or more.
+/// A fair distributed counting semaphore.
 ///
-/// Contenders of all processes are granted in the order in which the service received their
-/// requests. Smaller requests never overtake a large request, so large requests do not starve. A
-/// try never overtakes a waiter in the queue.
-///
-/// Any number of tasks can wait. As with a [`Mutex`](crate::Mutex), the first 128 of a coordinator
-/// wait in the queue, and the rest in the process.
-///
-/// A `Semaphore` is a name, a limit and a [`Coordinator`]. Creating it performs no I/O. There is no
-/// stored permit counter: the permits in use are the entries in the queue. So a crashed process's
-/// permits become free, and no permit is released twice.
+/// Use a semaphore to limit concurrency across processes. It has `limit` permits, and each
+/// acquisition takes one or more of them.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error, ErrorKind};
@@ -46,24 +39,38 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
+/// Permits are handed out in the order in which the service received the requests, no matter which
+/// process they came from. Large requests do not starve, because smaller ones never overtake them.
+/// Even `try_acquire` never overtakes a waiter in the queue.
+///
+/// Any number of tasks can wait. As with a [`Mutex`](crate::Mutex), the first 128 on each
+/// coordinator wait in the queue, and the rest wait inside the process.
+///
+/// A `Semaphore` is just a name, a limit and a [`Coordinator`], so creating one involves no I/O.
+/// The permits in use are represented by entries in the queue rather than by a stored counter. As a
+/// result, a crashed process's permits become free again, and a permit can't be released twice.
+///
 /// # Guarantees and limits
 ///
-/// The held permits of a name never exceed the `limit` of any holder. Permits count as held until
-/// their local deadlines ([`Held::is_held`]), subject to the backend's
-/// [`Capabilities`](crate::backend::Capabilities). A release grants all waiters that fit,
-/// within about a round trip, or two on ZooKeeper.
+/// The number of permits held under a name never exceeds any holder's `limit`. A permit counts as
+/// held until its local deadline ([`Held::is_held`]), and the guarantee is subject to the backend's
+/// [`Capabilities`](crate::backend::Capabilities). When permits are released, every waiter that can
+/// now be served gets its permits within about one round trip (two on ZooKeeper).
 ///
-/// No lease-based lock can enforce the limit on *code*: a process may be paused right after
-/// checking its permit. See [`SemaphorePermit`] for the uses of its token.
+/// No lease-based lock can enforce the limit on your *code*, because a process may be paused right
+/// after checking its permit and resume after losing it. See [`SemaphorePermit`] for what you can
+/// do with a permit's token.
 ///
 /// # Changing the limit
 ///
-/// Users of a name may have different limits, so a rolling deploy can change the limit. A request
-/// is granted under the smallest limit among itself, the holders and the waiters ahead.
+/// Clients may use different limits for the same name, which lets you change the limit in a rolling
+/// deploy. The limit that applies to a request is the smallest one used by the request itself, any
+/// current holder or any waiter ahead of it.
 ///
 /// - A **larger** limit takes effect when the last contender with the old limit has left the queue.
-/// - A **smaller** limit applies to its first request and to all requests behind it. Holders keep
-///   their permits, so the request waits until enough of them have released.
+/// - A **smaller** limit applies to the first request that uses it and to every request behind that
+///   one. Existing holders keep their permits, so the request waits until enough have been
+///   released.
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error, ErrorKind};
@@ -78,15 +85,17 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// A limit is stored only in its contender's entry, so an idle process restricts no other process.
-/// A wrong limit causes no error: `leasehold who NAME` shows the limit of each contender.
-/// [Curator's layout](ForeignPath::semaphore) has a weaker guarantee.
+/// Because the limit is stored only in each contender's entry, a process's limit has no effect
+/// unless that process is holding or waiting for permits. Using the wrong limit is not reported as
+/// an error, but you can see each contender's limit with `leasehold who NAME`. The guarantee is
+/// weaker with [Curator's layout](ForeignPath::semaphore).
 ///
 /// # Losing permits
 ///
-/// As with a [`Mutex`](crate::Mutex), a holder loses its permits if its session is not renewed for
-/// a TTL, or if an administrator removes its entry. If a *waiter* loses its session, it rejoins the
-/// end of the queue with a new session.
+/// As with a [`Mutex`](crate::Mutex), a holder loses its permits if its session is not renewed
+/// within the TTL, or if an administrator removes its entry. A *waiter* that loses its session
+/// rejoins at the back of the queue under a new session.
+#[doc(alias = "InterProcessSemaphoreV2")]
 #[derive(Clone)]
 pub struct Semaphore {
     key: KeyHandle,
@@ -96,10 +105,13 @@ pub struct Semaphore {
 }
 
 impl Coordinator {
-    /// Returns a handle to the semaphore `name` with `limit` permits. Performs no I/O; an invalid
-    /// name or limit is reported on first use.
+    /// Returns a handle to the semaphore called `name`, with `limit` permits.
     ///
-    /// A mutex or a read/write lock of the same name is a separate lock, and takes no permit.
+    /// This does not contact the service. If the name or limit is invalid, you get an error when
+    /// you first use the handle.
+    ///
+    /// A mutex or read/write lock with the same name is a separate lock and does not use up a
+    /// permit.
     pub fn semaphore(&self, name: impl AsRef<str>, limit: u32) -> Semaphore {
         Semaphore::from_key(KeyHandle::new(self.clone(), KeyKind::Semaphore, name.as_ref()), None, limit)
     }
@@ -108,12 +120,14 @@ impl Coordinator {
 impl ForeignPath {
     /// Returns the semaphore at this path, with `limit` permits.
     ///
-    /// Each foreign contender counts as one permit. The layout stores no limit, so each contender
-    /// applies only its own limit. While limits differ, only the **largest** limit is guaranteed.
+    /// Each holder or waiter that uses the other client library counts as one permit. That
+    /// library's layout does not store the limit, so each client checks only the limit that it was
+    /// configured with. If the limits differ, only the **largest** limit is guaranteed.
     ///
-    /// Both clients acquire single permits under a gate lock, so a request for several permits
-    /// fails with [`ErrorKind::Unsupported`]. Waiters queue at the gate lock in FIFO order. A try
-    /// fails while the gate lock is busy, even if several permits are free.
+    /// Both leasehold and the other library acquire permits one at a time while holding an internal
+    /// *gate lock*, so requesting several permits fails with [`ErrorKind::Unsupported`]. Waiters
+    /// queue for the gate lock in FIFO order. While that lock is busy, `try_acquire` fails even if
+    /// several permits are free.
     ///
     /// # Errors
     /// Same as [`ForeignPath::mutex`].
@@ -128,20 +142,20 @@ impl Semaphore {
         Self { key, gate_lock, limit }
     }
 
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.key.name()
     }
 
-    /// Returns the limit of this handle.
+    /// Returns the limit that this handle was created with.
     pub fn limit(&self) -> u32 {
         self.limit
     }
 
-    /// Acquires a permit, runs `work` while the permit is held, and releases.
+    /// Acquires a permit, runs `work` while holding it, and then releases it.
     ///
-    /// `work` receives the [`Held`] and may pass clones to other tasks. If the permit is lost
-    /// first, `work` is dropped at its current await point.
+    /// `work` receives a [`Held`], which it can clone and pass to other tasks. If the permit is
+    /// lost before `work` finishes, `work` is dropped at its current await point.
     ///
     /// ```
     /// # use leasehold_core::{Coordinator, Error};
@@ -152,13 +166,13 @@ impl Semaphore {
     /// ```
     ///
     /// # Errors
-    /// Same as [`Semaphore::acquire`], and [`Lost`](ErrorKind::Lost) if the permit was lost during
-    /// `work` or before the release. A release that is not confirmed in time is not an error, and
-    /// continues in the background.
+    /// Returns the same errors as [`Semaphore::acquire`], plus [`Lost`](ErrorKind::Lost) if the
+    /// permit was lost while `work` was running or before it could be released. If the release is
+    /// not confirmed in time, it continues in the background and no error is returned.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and releases the permit or leaves the queue as in
-    /// [`Semaphore::acquire`].
+    /// Dropping the future drops `work` and either releases the permit or leaves the queue, as
+    /// described for [`Semaphore::acquire`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(Held) -> W,
@@ -167,33 +181,33 @@ impl Semaphore {
         self.acquire().await?.with(work).await
     }
 
-    /// Acquires a permit, waiting without a timeout.
+    /// Acquires a permit, waiting as long as necessary.
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidArgument`] if the limit is 0.
-    /// - [`ErrorKind::InvalidName`].
-    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait.
-    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`],
-    ///   … if the service refuses permanently.
+    /// - [`ErrorKind::InvalidName`] if the name is invalid.
+    /// - [`ErrorKind::Closed`] if the coordinator is shut down before or during the call.
+    /// - [`ErrorKind::Unauthenticated`], [`ErrorKind::PermissionDenied`], [`ErrorKind::TooLarge`]
+    ///   or a similar error if the service rejects the request permanently.
     ///
-    /// While the service is unreachable, the call keeps waiting.
+    /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Dropping the future gives up the position in the queue, and no permit stays held. The entry
-    /// is withdrawn in the background within about a round trip, at the latest when the session
-    /// ends. This includes an entry created later by a request in flight.
+    /// If you drop the future, you lose your place in the queue and no permit is leaked. Your queue
+    /// entry is removed in the background within about one round trip, or at the latest when the
+    /// session ends. The entry is removed even if the request that creates it is still in flight.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
         self.acquire_within("acquire", 1, AcquireTimeout::Never).await
     }
 
-    /// Acquires `count` permits atomically, waiting without a timeout.
+    /// Acquires `count` permits atomically, waiting as long as necessary.
     ///
     /// # Errors
-    /// Same as [`Semaphore::acquire`], and:
+    /// Returns the same errors as [`Semaphore::acquire`], plus:
     ///
     /// - [`ErrorKind::InvalidArgument`] if `count` is 0 or exceeds the limit.
-    /// - [`ErrorKind::Unsupported`] if `count` exceeds 1 in [another client's
-    ///   layout](crate::interop::ForeignPath::semaphore).
+    /// - [`ErrorKind::Unsupported`] if `count` is greater than 1 and the semaphore uses [another
+    ///   client's layout](crate::interop::ForeignPath::semaphore).
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
@@ -201,15 +215,15 @@ impl Semaphore {
         self.acquire_within("acquire_many", count, AcquireTimeout::Never).await
     }
 
-    /// Acquires a permit if one is free and there is no waiter.
+    /// Acquires a permit if one is free and nobody is waiting.
     ///
-    /// Never overtakes a waiter in the queue. Waits only for the service's reply, at most for the
-    /// request timeout.
+    /// This method never overtakes a waiter in the queue. It waits only for the service to reply,
+    /// up to the request timeout.
     ///
     /// # Errors
-    /// - [`ErrorKind::Busy`] if too few permits are free, or there is a waiter.
+    /// - [`ErrorKind::Busy`] if there are not enough free permits or someone is already waiting.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout.
-    /// - The errors of [`Semaphore::acquire`].
+    /// - Any error from [`Semaphore::acquire`].
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
@@ -217,7 +231,7 @@ impl Semaphore {
         self.acquire_within("try_acquire", 1, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires `count` permits if enough are free and there is no waiter.
+    /// Acquires `count` permits if enough are free and nobody is waiting.
     ///
     /// # Errors
     /// Same as [`Semaphore::try_acquire`] and [`Semaphore::acquire_many`].
@@ -228,13 +242,15 @@ impl Semaphore {
         self.acquire_within("try_acquire_many", count, AcquireTimeout::Immediate).await
     }
 
-    /// Acquires a permit, waiting at most `timeout`, including the time for requests. A zero
-    /// timeout acts like [`Semaphore::try_acquire`].
+    /// Acquires a permit, giving up after `timeout`.
+    ///
+    /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
+    /// behaves like [`Semaphore::try_acquire`].
     ///
     /// # Errors
     /// - [`ErrorKind::Busy`] if too few permits became free in time.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.
-    /// - The errors of [`Semaphore::acquire`].
+    /// - Any error from [`Semaphore::acquire`].
     ///
     /// # Cancel safety
     /// Same as [`Semaphore::acquire`].
@@ -307,24 +323,26 @@ impl fmt::Debug for Semaphore {
     }
 }
 
-/// One or more permits of a [`Semaphore`]. The guard is owned and can move between tasks.
+/// An owned guard for one or more permits from a [`Semaphore`].
 ///
-/// Dropping the guard releases the permits in the background, ignores errors and needs no runtime.
-/// [`SemaphorePermit::release`] waits and reports errors. The TTL is the fallback for both. The
-/// guard dereferences to [`Held`].
+/// The guard dereferences to [`Held`] and can be moved between tasks. Dropping it releases the
+/// permits in the background, even if you drop it outside a runtime, and any errors are ignored. To
+/// wait for the release and see whether it succeeded, call [`SemaphorePermit::release`]. In both
+/// cases, if the release never reaches the service, the permits are freed when the session expires.
 ///
 /// # Uses of the token
 ///
-/// The [fencing token](Held::fencing_token) is unique among the acquisitions of the name, and rises
-/// in queue order. With a limit of 1, the token fences like a mutex's token.
+/// Every acquisition of a semaphore gets a unique [fencing token](Held::fencing_token), and the
+/// tokens increase in queue order. If the limit is 1, you can use the token for fencing just as you
+/// would with a mutex.
 ///
-/// With a higher limit, the token is **not a fence**. Holders with different tokens work
-/// concurrently, so a resource cannot distinguish a stale holder from a valid holder with a lower
-/// token. Use the token to identify the acquisition: in logs, as an idempotency key, or to resume a
-/// holder's unfinished work.
+/// With a higher limit, the token **cannot be used for fencing**. Holders with different tokens run
+/// concurrently, so a resource cannot tell a stale holder from a valid one that has a lower token.
+/// You can still use the token to identify the acquisition, for example in logs, in an idempotency
+/// key or when resuming a holder's unfinished work.
 ///
-/// To prevent overload by stale holders, the resource must count its users itself. A resource that
-/// allows only a single writer needs a [`Mutex`](crate::Mutex).
+/// To avoid being overloaded by stale holders, a resource has to keep its own count of concurrent
+/// users. If the resource allows only one writer, use a [`Mutex`](crate::Mutex) instead.
 #[must_use = "dropping the permit releases it immediately"]
 pub struct SemaphorePermit {
     inner: HeldGuard,

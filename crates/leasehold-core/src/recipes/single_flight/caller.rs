@@ -1,4 +1,4 @@
-//! The waits of a caller between its lookups. The [parent module](super) has the argument.
+//! How a caller waits between lookups. See the [parent module](super) for the correctness argument.
 
 use std::future::pending;
 use std::pin::pin;
@@ -16,22 +16,23 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 /// The number of failed loads after which a waiter gives up.
 const MAX_FAILED_LOADS: u64 = 2;
 
-/// The number of retries after which a caller ignores the ends of holds.
+/// The number of retries after which a caller no longer reacts when a hold ends.
 const MAX_RETRIES: u64 = 3;
 
-/// The number of retries after which a caller is overdue, and ignores the hits too.
+/// The number of retries after which a caller is overdue and ignores cache hits too.
 const MAX_RETRIES_AMONG_HITS: u64 = 6;
 
-/// The age until which a reply counts for a new caller. Limits the rate of probes.
+/// How old the service's last reply can be before a new caller has to probe. This limits the probe
+/// rate.
 const MAX_REPLY_AGE: Duration = Duration::from_millis(100);
 
-/// The next action of a caller.
+/// What a caller should do next.
 pub(super) enum Step {
-    /// Reads the cache, and continues after a miss.
+    /// Reads the cache and carries on if it misses.
     LookUp,
-    /// Reads the cache under the lock, and loads after a miss.
+    /// Reads the cache under the lock and loads the value on a miss.
     Load(HeldGuard),
-    /// Reads the cache a last time, because the timeout has expired. Also ends a dropped call.
+    /// Reads the cache one last time because the timeout has expired. Also ends a dropped call.
     GiveUp,
 }
 
@@ -46,7 +47,8 @@ pub(super) struct Caller<'a> {
     has_recent_reply: bool,
     at_start: Events,
     at_last_lookup: Events,
-    /// The number of lookups with the end of a hold since the previous lookup.
+    /// The number of retries so far. A lookup is a retry if a hold has ended since the previous
+    /// lookup.
     retries: u64,
     is_loader: bool,
 }
@@ -143,7 +145,7 @@ impl<'a> Caller<'a> {
             tokio::select! {
                 biased;
                 () = engine.draining.cancelled() => {}
-                // A stopped driver has dropped the flight's tasks, and closed this channel.
+                // If this channel is closed, the driver has stopped and dropped the flight's tasks.
                 changed = sessions.changed() => if changed.is_err() { break },
                 _ = self.patience.wait(), if !is_dropped => {}
                 () = &mut timer => is_expired = true,
@@ -218,7 +220,7 @@ impl<'a> Caller<'a> {
         self.has_recent_reply || flight.events.replies > self.at_start.replies
     }
 
-    /// Leaves an offered grant to the next waiter, or releases the grant.
+    /// Leaves an offered grant to the next waiter, or releases it if there is none.
     fn stop_waiting(&self) {
         let mut unwanted_grant = None;
         self.seat.flight.send_if_modified(|flight| {
@@ -231,7 +233,7 @@ impl<'a> Caller<'a> {
         });
     }
 
-    /// Returns how long the flight has waited for its last grant.
+    /// Returns how long the flight waited for its last grant.
     pub(super) fn waited(&self) -> Duration {
         self.seat.flight.borrow().waited
     }

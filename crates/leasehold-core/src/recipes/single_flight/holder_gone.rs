@@ -1,14 +1,14 @@
-//! The wait for the end of the current hold, without an entry in the queue.
+//! Waiting for the current holder to leave, without joining the queue.
 //!
 //! # Implementation
 //!
-//! 1. The service names the holder, and confirms the end of the hold. The session's view of the
-//!    queue can lag, so a missing entry in the view proves nothing.
-//! 2. The view is read first, and only selects the watch. A view with the entry waits for the
-//!    removal. A view without the entry is behind, and waits for its next change. So no change is
-//!    missed, and a lagging view causes no polling.
-//! 3. The only state is the holder's attempt, which is valid in every session. Nothing is written,
-//!    so a drop has no effect.
+//! 1. We ask the service both who the holder is and whether it has gone. The session's view of the
+//!    queue can lag, so an entry's absence from the view proves nothing.
+//! 2. The view is read first and is only used to choose what to watch. If it contains the entry, we
+//!    wait for the entry to be removed. Otherwise the view is behind, and we wait for its next
+//!    change. This way no change is missed, and a lagging view doesn't lead to polling.
+//! 3. The only state is the holder's attempt, which is valid across sessions. Nothing is written,
+//!    so dropping the future has no effect.
 
 use async_trait::async_trait;
 
@@ -19,7 +19,7 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::queue::{QueueScope, WatchTarget};
 use crate::engine::LiveSession;
 
-/// The condition that the first entry at the start of the wait is gone.
+/// A condition that is met once the entry that initially headed the queue is gone.
 pub(super) struct HolderGone {
     path: KeyPath,
     holder: Option<AttemptId>,

@@ -1,10 +1,11 @@
-//! Cache updates: concurrent misses of all processes share a load.
+//! Cache stampede protection: concurrent misses share one load across all processes.
 //!
 //! # Implementation
 //!
-//! A load runs under the mutex of the same name. The callers of a coordinator share a
-//! [flight](crate::client::flights). Only the flight uses the service, in [`requests`] on the
-//! driver. A *round* is a try and the hold that the try finds or starts.
+//! A load runs under the mutex of the same name. Callers on the same coordinator share a
+//! [flight](crate::client::flights), and only the flight talks to the service, through [`requests`]
+//! on the driver. A *round* consists of a non-blocking attempt to take the lock, plus the hold that
+//! the attempt finds or starts.
 //!
 //! ```text
 //! caller: look up → wait ─ oldest waiter at a grant → look up → load → release
@@ -14,50 +15,54 @@
 //!             └─ busy ─────────────────────┘
 //! ```
 //!
-//! 1. **A single load.** A loader stores the value before its release, and every holder looks up
-//!    before loading. So a miss that races with the end of a load causes no second load.
-//! 2. **No grants in turn.** A waiter has no entry, except as in steps 5 and 10. After the end of a
-//!    hold, a waiter looks up before starting a round. So a stored value ends all waits without a
-//!    write. Only a new caller with an outdated miss, or a caller after its retries (step 5),
-//!    causes a needless try.
-//! 3. **No caller delays the flight, except under the lock.** Any waiter starts a round if none is
-//!    running. The round has no deadline, and lasts while the flight has a caller. A caller in a
-//!    lookup is not a waiter. The oldest waiter takes a grant even after its deadline, and a grant
-//!    without a waiter is released.
-//! 4. **No missed wake-up.** A single lock protects the flight. A caller reads the counts of events
-//!    before each lookup, and compares them afterwards. A new caller starts a round, or waits for
-//!    the end of the running round. Between processes, see [`holder_gone`].
-//! 5. **Progress.** A call loads at most once, and then returns. A *retry* is a lookup with the end
-//!    of a hold since the previous lookup. After three retries, a caller ignores the ends of holds.
-//!    After six retries, the caller is *overdue*: the caller ignores hits too, and so remains a
-//!    waiter until its grant. After three busy tries, the flight joins the FIFO queue of the mutex.
-//!    A hit restarts this count, unless a waiter is overdue. So every call ends, even if its lookup
-//!    never finds a value while the remaining callers have hits.
-//! 6. **Failures do not add up.** A loader counts its failure before the release, and a request
-//!    counts its error as the request ends. A caller reads both counts before taking a grant or
-//!    starting a round. So a caller outlasts at most two failed loads, or a single error, of its
+//! 1. **A single load.** A loader stores the value before releasing the lock, and every holder
+//!    checks the cache before loading. A miss that races with the end of a load therefore doesn't
+//!    cause a second one.
+//! 2. **Waiters don't take the lock in turn.** A waiter has no queue entry, except as described in
+//!    steps 5 and 10. When a hold ends, it checks the cache before starting a round, so a stored
+//!    value satisfies every waiter without a write. Needless lock attempts only come from a new
+//!    caller whose miss is out of date, or from one that has used up its retries (step 5).
+//! 3. **A caller can only delay the flight while it holds the lock.** Any waiter starts a round if
+//!    none is running. The round has no deadline and carries on as long as the flight has a caller.
+//!    A caller that is busy with a lookup doesn't count as a waiter. The oldest waiter accepts a
+//!    grant even after its deadline, and a grant that nobody is waiting for is released.
+//! 4. **No missed wake-ups.** A single lock protects the flight. A caller reads the event counters
+//!    before each lookup and compares them afterwards. A new caller either starts a round or waits
+//!    for the current one to finish. For wake-ups between processes, see [`holder_gone`].
+//! 5. **Progress.** A call loads at most once and then returns. A lookup is a *retry* if a hold has
+//!    ended since the previous one. After three retries, a caller no longer reacts when a hold
+//!    ends. After six, it is *overdue*: it ignores hits as well, and so keeps waiting until it gets
+//!    the lock. Once the flight has found the lock busy three times, it joins the mutex's FIFO
+//!    queue. A hit resets that count unless a waiter is overdue. Every call therefore finishes,
+//!    even if its own lookup keeps missing while other callers get hits.
+//! 6. **Failures don't pile up.** A loader counts its failure before releasing the lock, and a
+//!    request counts its error as it finishes. A caller checks both counters before it accepts a
+//!    grant or starts a round, so it waits through at most two failed loads or one error on its
 //!    coordinator.
-//! 7. **A new caller notices an outage.** A wait at the service is silent in an outage. So a caller
-//!    without a recent reply starts a *probe*, which is a single read for the whole flight. A
-//!    timeout without any such reply is an error.
-//! 8. **A load has as much time as without the lock.** The oldest waiter has the least time left,
-//!    so under request timeouts every load would die with its caller. Therefore a dropped call
-//!    moves to a task ([`patience`]). Its *patience* is the time from its start to the drop. The
-//!    last lookup and the load get this time again, counted from the grant. A more patient caller
-//!    may time out in the queue, behind processes with loads that die. But then each flight waits
-//!    longer than that caller. So a load also gets the time of its flight's wait, up to a TTL.
-//! 9. **Cancellation.** A dropped call without the lock ends at once, but the oldest waiter first
-//!    awaits the reply to a running try. A loader releases at the end of its patience, which ends
-//!    the round. The end of the last call ends the requests, and withdraws their entry as in the
-//!    mutex. The timeout applies only to the waits. If the caller's runtime does not poll a
-//!    dropped call, the driver drops the call after the longest time that it can need.
-//! 10. **A long wait is a wait like any other.** After 3 s behind a single hold, the round also
-//!     joins the queue. So the wait is reported and listed, and removes a dead holder. The end of
-//!     the hold still ends the round, which withdraws the entry. So the waiting processes look up
-//!     side by side, and not in turn.
-//! 11. **A waiter that is not polled keeps no grant.** After 250 ms, the round offers an untaken
-//!     grant to all waiters, and after as long again, releases the grant. The second time doubles
-//!     with each untaken grant, so the waiters of an overloaded runtime get a grant at last.
+//! 7. **A new caller notices an outage.** Waiting on the service doesn't produce an error during an
+//!    outage, so a caller that hasn't seen a recent reply starts a *probe*: one read on behalf of
+//!    the whole flight. Timing out without any such reply is an error.
+//! 8. **A load gets as much time as it would without the lock.** The oldest waiter has the least
+//!    time left, so if callers have timeouts, every load would be cancelled along with its caller.
+//!    To avoid that, a dropped call moves to a task ([`patience`]). Its *patience* is how long it
+//!    ran before being dropped, and the final lookup and the load get that much time again,
+//!    starting from the grant. A more patient caller may time out in the queue behind processes
+//!    whose loads are cancelled, but in that case every flight waits longer than that caller did.
+//!    This is why a load also gets as much time as its flight spent waiting, up to one TTL.
+//! 9. **Cancellation.** A dropped call that doesn't hold the lock stops immediately, except that
+//!    the oldest waiter first awaits the reply to a non-blocking attempt in flight. A loader
+//!    releases the lock when its patience runs out, which ends the round. When the last call
+//!    finishes, the requests are cancelled and their entry is withdrawn, as with a mutex. The
+//!    timeout only applies to waiting. If the caller's runtime doesn't poll a dropped call, the
+//!    driver drops it after the longest time it could need.
+//! 10. **A long wait is treated like any other lock wait.** After 3 s behind the same hold, the
+//!     round also joins the queue, so that it is reported and listed and can remove a dead holder.
+//!     The round still finishes and withdraws its entry when that hold ends, which lets the waiting
+//!     processes check the cache in parallel rather than in turn.
+//! 11. **A waiter that isn't polled can't sit on a grant.** If a grant hasn't been taken after
+//!     250 ms, the round offers it to all waiters, and releases it after another 250 ms. The second
+//!     interval doubles with each untaken grant, so that waiters on an overloaded runtime
+//!     eventually get the lock.
 //! 12. **A loaded value doesn't wait for the service.** The hold ends locally as soon as the
 //!     release starts, which wakes the flight's waiters. The loader waits [`MAX_RELEASE_WAIT`] at
 //!     most, and then leaves the withdrawal to the hold's task, just as a dropped guard would.
@@ -86,9 +91,13 @@ use patience::{Patience, detach_on_drop};
 /// How long a loader waits for the service to confirm its release.
 const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 
-/// A single load for the concurrent cache misses of all processes.
+/// Protects against cache stampedes by letting callers in all processes share a single load of a
+/// missing value.
 ///
-/// The values and their expiry stay in the application's cache. The service sees only a lock.
+/// When a popular cache entry expires, every request tries to recompute it at the same time (a
+/// thundering herd). With `SingleFlight`, one caller loads the value while the others wait and then
+/// read it from the cache. Your own cache still stores and expires the values, and the service only
+/// sees a lock.
 ///
 /// ```
 /// # use std::io;
@@ -110,80 +119,95 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 ///
 /// # Guarantees and limits
 ///
-/// - A hit sends no request, and works without the service.
-/// - A load holds the [`Mutex`](crate::Mutex) of the same name, with the same guarantees. The
-///   remaining callers do not queue for the lock. They wait for the end of the load, and read the
-///   cache again. All handles of a coordinator share a single wait at the service.
-/// - The loading caller runs a last lookup under the lock. If this lookup or the load hangs, the
-///   remaining callers wait. The same applies if the application stops polling the loading call, as
-///   `buffered` can. An earlier lookup delays only its own caller. A waiter that is not polled
-///   delays the rest by about half a second.
+/// - A cache hit doesn't contact the service, so it works even when the service is down. If new
+///   callers keep missing the cache while a load is running, each coordinator sends the service up
+///   to ten reads per second to check that it is still reachable.
+/// - A load runs while holding the [`Mutex`](crate::Mutex) of the same name, so the mutex's
+///   guarantees apply. Instead of queueing for the lock, the other callers wait for the load to
+///   finish and then read the cache again. A coordinator waits on behalf of all its handles, so
+///   they don't each contact the service.
+/// - The caller that gets the lock checks the cache one last time before loading. If that lookup or
+///   the load hangs, the other callers are held up. They are also held up if that caller's future
+///   stops being polled, for example in a `buffered` stream. A slow lookup by a caller that doesn't
+///   hold the lock delays only that caller. If a waiting caller's future stops being polled, the
+///   others are delayed by about half a second.
 /// - After loading, the call waits up to 250 ms for the lock to be released. If the service is slow
 ///   or down, it returns the value anyway and the release continues in the background.
-/// - After 3 s, a wait shows in the queue of the mutex. It is then
-///   [reported](crate::observability#spans-and-events) and
-///   [recovers](crate::CoordinatorBuilder::recovery_dir) like any other wait.
-/// - Callers get values only through the cache. If a value is not stored, or expires immediately,
-///   the callers load in turn. With a cache per process, the processes load in turn.
-/// - A load can use a single flight with a different name. With its own name, or in a cycle of
-///   names, the call deadlocks like a mutex.
+/// - After waiting for 3 s, a caller shows up in the mutex's queue. From then on, it is
+///   [reported as waiting](crate::observability#spans-and-events) and can [recover the
+///   lock](crate::CoordinatorBuilder::recovery_dir) from a dead holder, like any other waiter.
+/// - Values are only shared through the cache. If a value expires immediately or isn't stored at
+///   all, the callers load it one after another. Likewise, if each process has its own cache, every
+///   process loads the value, one at a time.
+/// - A load can itself use a `SingleFlight` with a different name. As with a mutex, you get a
+///   deadlock if a load uses its own name, or if several loads wait for each other in a cycle.
 ///
 /// # Callers that give up
 ///
-/// A request timeout may drop a call just after its wait has ended. Its load then continues in a
-/// task of the caller's runtime. **The load gets as much time as the caller has spent in the
-/// call**, counted from the grant, and is then dropped. So a load that fits into the request
-/// timeout fills the cache, and a first load that hangs keeps the lock for a request timeout.
+/// If your request handler has a timeout, it may be cancelled just after its call gets the lock.
+/// The load then carries on in a task on your runtime, without the caller's task-local values or
+/// span. **The load may run for as long as the caller had spent in the call before being
+/// cancelled.** That time limit is counted from when the lock was acquired, and the load is dropped
+/// if it runs over. A load that takes less time than your timeout therefore still fills the cache.
+/// If the first caller's load hangs, it keeps the lock for the length of your timeout.
 ///
-/// If the coordinator has waited longer for the lock, the load gets this time instead, up to a TTL.
-/// So many impatient processes do not keep the cache empty by taking turns. A load that exceeds
-/// both the TTL and the usual request timeout needs a caller without a timeout.
+/// A coordinator that was already waiting for the lock on behalf of earlier callers may have waited
+/// longer than the cancelled caller did. In that case, the load's time limit is raised to the time
+/// that the coordinator waited, up to one TTL. Without this extension, many processes with short
+/// timeouts could take turns at the lock without ever filling the cache. If a load takes longer
+/// than both the TTL and your usual timeout, run it from a caller that has no timeout.
 ///
-/// A runtime that is not running, such as a current-thread runtime after `block_on`, cannot
-/// continue a dropped call. The call then blocks its name for a TTL, or for the caller's time in
-/// the call if that is longer, plus twice the coordinator's request timeout.
+/// A dropped call can't continue in the background if its runtime isn't running, as is the case for
+/// a current-thread runtime after `block_on` returns. The call then blocks other loads of the same
+/// name until leasehold discards it. That takes `max(TTL, time the caller spent in the call)` plus
+/// twice the coordinator's request timeout.
 ///
 /// # Failed loads
 ///
-/// If a load ends without a value, a single waiter takes over with its own `load`. The causes are
-/// an error, a panic, a dropped load, a lost lock and a dead process.
+/// If a load doesn't produce a value, one waiter takes over with its own `load` closure. It makes
+/// no difference whether the load failed, panicked, was dropped or lost the lock, or whether its
+/// process died.
 ///
-/// An error or a panic reaches only the caller of the load. A waiter gives up with
-/// [`ErrorKind::LoadFailed`] after two such failures in its coordinator. So any number of
-/// concurrent callers causes at most two failing loads per coordinator. Failures are not
-/// remembered: a later call loads again.
+/// Only the caller that ran the load sees its error or panic. A waiter gives up with
+/// [`ErrorKind::LoadFailed`] once two loads on its coordinator have returned an error or panicked.
+/// No matter how many concurrent callers there are, they cause at most two failing loads per
+/// coordinator. Failures aren't cached, and a later call will try again.
 #[derive(Clone)]
 pub struct SingleFlight {
     lock: KeyHandle,
 }
 
 impl Coordinator {
-    /// Returns a handle to the single flight `name`, which uses the lock of
-    /// [`mutex(name)`](Coordinator::mutex). Performs no I/O; an invalid name is reported on first
-    /// use.
+    /// Returns a handle to the [`SingleFlight`] called `name`, which uses the same lock as
+    /// [`mutex(name)`](Coordinator::mutex).
     ///
-    /// Names are limited to 255 bytes, so hash cache keys such as URLs and queries. Use a hash that
-    /// is the same in every process, such as SHA-256.
+    /// This doesn't contact the service. If the name is invalid, you get an error when you first
+    /// use the handle.
+    ///
+    /// Names are limited to 255 bytes, so if your cache keys are URLs, queries or other long
+    /// strings, use a hash of the key as the name. Choose a hash function that gives the same
+    /// result in every process, such as SHA-256.
     pub fn single_flight(&self, name: impl AsRef<str>) -> SingleFlight {
         SingleFlight { lock: KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()) }
     }
 }
 
 impl SingleFlight {
-    /// Returns the name as given.
+    /// Returns the name that this handle was created with.
     pub fn name(&self) -> &str {
         self.lock.name()
     }
 
-    /// Returns the cached value. After a miss, loads the value or waits for a running load.
+    /// Returns the cached value. On a miss, this loads the value or waits for another caller to
+    /// load it.
     ///
-    /// `lookup` reads the cache, and returns `None` for a missing or expired value. It runs several
-    /// times after a miss, each time as a clone. Both closures can [outlive the
-    /// call](SingleFlight#callers-that-give-up), so write them with `async move`.
+    /// `lookup` should read the cache and return `None` if the value is missing or has expired.
+    /// After a miss, `lookup` is cloned and called several times. Both `lookup` and `load` can
+    /// [outlive the call](SingleFlight#callers-that-give-up), so write them with `async move`.
     ///
-    /// `load` computes the value, **stores the value in the cache**, and returns the value. It runs
-    /// at most once, with the [`Held`] of the lock. If the lock is lost, `load` is dropped at its
-    /// current await point. See the [example](SingleFlight).
+    /// `load` should compute the value, **store it in the cache** and return it. It runs at most
+    /// once and receives the lock's [`Held`]. If the lock is lost, `load` is dropped at its current
+    /// await point. See the [example](SingleFlight).
     ///
     /// If `load` cannot store the value, it should return an error. Otherwise, every waiter misses
     /// the cache again and runs its own load, one after another.
@@ -191,20 +215,26 @@ impl SingleFlight {
     /// # Errors
     /// The inner error comes from this call's `lookup` or `load`. The outer errors are:
     ///
-    /// - [`ErrorKind::InvalidName`], even if the value is cached.
+    /// - [`ErrorKind::InvalidName`] if the name is invalid, even when the value is cached.
     /// - [`ErrorKind::LoadFailed`] after [two failed loads](SingleFlight#failed-loads).
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout. A call
-    ///   that is already waiting fails with the next new call, or when the session has ended and no
-    ///   new session can be opened.
-    /// - [`ErrorKind::Closed`] if the coordinator is shut down, even during the wait. A running
-    ///   load has the grace period to finish.
-    /// - [`ErrorKind::PermissionDenied`], … if the service refuses.
-    /// - [`ErrorKind::Lost`] if this call lost the lock. Only in this case may `load` have run.
+    ///   doesn't check for an outage itself if it is already waiting, or if the service replied in
+    ///   the 100 ms before its cache miss. Instead, it fails when a later call misses the cache and
+    ///   discovers the outage. If no later call does so, it fails once the session is lost and a
+    ///   new one can't be opened, which takes about one TTL plus the connect timeout.
+    /// - [`ErrorKind::Closed`] if the coordinator shuts down before the call starts waiting or
+    ///   while it waits. A load that is already running has until the end of the grace period to
+    ///   finish.
+    /// - [`ErrorKind::PermissionDenied`] or a similar error if the service rejects the request.
+    /// - [`ErrorKind::Lost`] if this call lost the lock. This is the only outer error after which
+    ///   `load` may have run.
     ///
     /// # Cancel safety
-    /// If the call has the lock, or gets it from a try in flight, `load` [runs on for a limited
-    /// time](SingleFlight#callers-that-give-up). Otherwise, and outside a Tokio runtime, dropping
-    /// the future drops both closures. A waiter takes over from an unfinished load.
+    /// If you drop the future while it holds the lock, `load` [keeps running for a limited
+    /// time](SingleFlight#callers-that-give-up). `load` also runs if a non-blocking attempt to take
+    /// the lock is already in flight and goes on to succeed. In all other cases, both closures are
+    /// dropped. Outside a Tokio runtime, they are always dropped with the future. If a load is left
+    /// unfinished, a waiter takes over.
     pub async fn get_or_load<T, E, L, R, F, W>(&self, lookup: L, load: F) -> Result<Result<T, E>, Error>
     where
         T: Send + 'static,
@@ -217,12 +247,12 @@ impl SingleFlight {
         self.run("get_or_load", AcquireTimeout::Never, lookup, load).await
     }
 
-    /// Works like [`SingleFlight::get_or_load`], but waits at most `timeout` after the first miss.
+    /// Like [`SingleFlight::get_or_load`], but waits for at most `timeout` after the first miss.
     ///
     /// The timeout never interrupts this call's `lookup` or `load`. To fall back on a stale value,
-    /// use a short but nonzero timeout. A zero timeout doesn't wait for another caller's load, but
-    /// it does wait for the service, so during an outage each miss can take the whole request
-    /// timeout (5 s by default).
+    /// use a short but nonzero timeout. With a zero timeout, the call doesn't wait for another
+    /// caller's load, but it does wait for the service, so during an outage each miss can take the
+    /// whole request timeout (5 s by default).
     ///
     /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
     /// silently discards an error from `lookup` or `load`.
@@ -242,10 +272,10 @@ impl SingleFlight {
     /// ```
     ///
     /// # Errors
-    /// - [`ErrorKind::Busy`] if the load of a different caller has given no value in time.
-    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`. A reply in the
-    ///   100 ms before the miss also counts.
-    /// - The errors of [`SingleFlight::get_or_load`].
+    /// - [`ErrorKind::Busy`] if another caller's load didn't produce a value in time.
+    /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`. If the service
+    ///   replied in the 100 ms before the cache miss, it is considered reachable.
+    /// - Any error from [`SingleFlight::get_or_load`].
     ///
     /// # Cancel safety
     /// Same as [`SingleFlight::get_or_load`].
@@ -297,8 +327,9 @@ impl SingleFlight {
         detach_on_drop(self.lock.coordinator().engine(), Box::pin(call), patience, begun).await
     }
 
-    /// Works like [`SingleFlight::try_get_or_load_for`], but a drop ends both closures, which can
-    /// therefore borrow. For the blocking API, which drops no call.
+    /// Like [`SingleFlight::try_get_or_load_for`], but the closures are dropped with the future and
+    /// can therefore borrow local variables. This is for the blocking API, which never drops a
+    /// call.
     #[doc(hidden)]
     pub async fn get_or_load_in_place<T, E, L, R, F, W>(
         &self,
@@ -369,7 +400,7 @@ impl SingleFlight {
         };
 
         let min_time = caller.waited().min(self.lock.coordinator().engine().options.ttl);
-        // The work owns the caller, so a panic is counted before the release.
+        // The closure owns the caller so that a panic is counted before the lock is released.
         let work = move |held| async move {
             if let Some(value) = lookup().await? {
                 caller.record_hit();

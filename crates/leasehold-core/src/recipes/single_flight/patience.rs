@@ -1,4 +1,4 @@
-//! A call that outlives its caller. The [parent module](super) has the argument.
+//! Lets a call outlive its caller. See the [parent module](super) for the correctness argument.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::engine::Engine;
 use crate::util::sync::Mutex;
 
-/// The time from the start of a call to its drop. Empty while the caller waits.
+/// How long a call ran before it was dropped. Empty while the caller is still waiting.
 pub(super) type Patience = SetOnce<Duration>;
 
 struct DetachOnDrop<'a, T: 'static> {
     engine: &'a Engine,
-    /// `None` during a poll and after the end, so a panic detaches nothing.
+    /// `None` while being polled and after completion, so that a panic detaches nothing.
     call: Option<BoxFuture<'static, T>>,
     patience: Arc<Patience>,
     begun: Instant,
     runtime: Option<Handle>,
 }
 
-/// Polls `call`. A drop sets `patience`, and moves `call` to a task of the caller's runtime.
+/// Polls `call`. If dropped, sets `patience` and moves `call` to a task on the caller's runtime.
 pub(super) async fn detach_on_drop<T: 'static>(
     engine: &Engine,
     call: BoxFuture<'static, T>,

@@ -1,4 +1,5 @@
-//! The tasks that use the service for a flight. The [parent module](super) has the argument.
+//! The tasks that talk to the service on a flight's behalf. See the [parent module](super) for the
+//! correctness argument.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -18,22 +19,22 @@ use crate::observability::CallerSpan;
 use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
-/// The number of busy tries after which a flight joins the queue.
+/// How many times a flight finds the lock busy before it joins the queue.
 const MAX_BUSY_TRIES: u32 = 3;
 
-/// The time of a wait for a single hold after which a flight joins the queue.
+/// How long a flight waits behind a single hold before it joins the queue.
 const LONG_WAIT: Duration = Duration::from_secs(3);
 
-/// The time for which a grant is offered to the oldest waiter, and then to all waiters.
+/// How long a grant is offered to the oldest waiter, and then to all waiters.
 const OFFER_TIME: Duration = Duration::from_millis(250);
 
-/// The limit on the growth of the offer to all waiters.
+/// The maximum number of times to double how long a grant is offered to all waiters.
 const MAX_OFFER_DOUBLINGS: u32 = 5;
 
-/// A task of a flight.
+/// A task that runs on a flight's behalf.
 #[derive(Clone, Copy)]
 pub(super) enum Task {
-    /// Tries the lock, and waits for the end of the hold.
+    /// Tries to take the lock, then waits for the hold to end.
     Round,
     /// Checks that the service replies.
     Probe,
@@ -97,7 +98,8 @@ impl Requests {
         Ok(())
     }
 
-    /// Waits after a busy try. Returns `None` if the hold has ended without a grant for the flight.
+    /// Waits after finding the lock busy. Returns `None` if the hold ended without the flight
+    /// getting the lock.
     async fn wait_behind_holder(&self, parent: CallerSpan) -> Result<Option<HeldGuard>, Error> {
         let now = Instant::now();
         let mut busy_tries = 0;
@@ -115,7 +117,7 @@ impl Requests {
             return parent.apply(self.acquire(AcquireTimeout::Never, None)).await;
         }
 
-        // The wait can outlast the starting caller, and must not keep its span open.
+        // We may still be waiting after the original caller has gone, so don't keep its span open.
         drop(parent);
         let in_queue = async {
             sleep(LONG_WAIT).await;
@@ -128,7 +130,7 @@ impl Requests {
         }
     }
 
-    /// Offers the grant to the waiters, and waits until its hold has ended.
+    /// Offers the grant to the waiters and waits for the hold to end.
     async fn offer(&self, grant: HeldGuard) {
         let mut ended = pin!(grant.held().lost());
         let mut unwanted = Some(grant);
@@ -155,11 +157,12 @@ impl Requests {
         }
     }
 
-    /// Takes the grant from waiters that are not polled: first from the oldest, and then from all.
+    /// Takes the grant away from waiters that aren't being polled: first the oldest, then all of
+    /// them.
     async fn pass_on_untaken_grant(&self) {
         sleep(OFFER_TIME).await;
         let is_untaken = self.flight.send_if_modified(|flight| {
-            // Each waiter that is polled enters again, and the first of them takes the grant.
+            // Waiters that are being polled register again, and the first to do so takes the grant.
             if flight.grant.is_some() {
                 flight.waiters.clear();
             }
@@ -198,7 +201,7 @@ impl Requests {
         self.lock.acquire_internal(AcquireOptions { waiting_since, ..options }).await
     }
 
-    /// Runs `wait` until the coordinator has lost its session and fails to open a new session.
+    /// Runs `wait`, giving up if the coordinator loses its session and can't open a new one.
     async fn unless_unreachable<T>(&self, wait: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let mut sessions = self.lock.coordinator().engine().current_session.clone();
         let refusal =

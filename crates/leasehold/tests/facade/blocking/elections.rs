@@ -153,7 +153,8 @@ fn lead_ends_on_its_signal_or_on_coordinator_shutdown() {
     standing.election("one").lead(ready(()), |_| unreachable!("the shutdown came first")).unwrap();
     assert_eq!(standing.status().borrow().last_failure, None);
 
-    // The coordinator's shutdown notifies the leader's work and ends a candidate's wait.
+    // Shutting down the coordinator notifies the leader's closure and interrupts a waiting
+    // candidate.
     let (working, works) = mpsc::channel();
     let standing_too = thread::spawn({
         let election = standing.election("one");

@@ -11,7 +11,7 @@ const NORMAL: Conditions = Conditions { distrusts_newcomers: false, accepts_offe
 
 #[derive(Debug, Clone)]
 struct Member {
-    /// The state by the member's health, which is never `Full`.
+    /// The state based on the member's health alone. This is never `Full`.
     state: MemberState,
     claims: Claims,
     listed: Vec<ItemKey>,
@@ -68,8 +68,8 @@ fn plan(fleet: &[Member], own: usize, open_for: Duration) -> Plan {
     Fleet { members, own, listed: &member.listed, conditions: member.conditions }.plan(|_| open_for)
 }
 
-/// Lets the live members act, `at_once` of them on the same view, until none has anything to write.
-/// Returns the number of taken items.
+/// Runs the live members until none has anything left to write, with `at_once` of them acting on
+/// the same view. Returns the number of items taken.
 fn converge(fleet: &mut [Member], at_once: usize, open_for: Duration) -> usize {
     let alive: Vec<_> = (0..fleet.len()).filter(|member| fleet[*member].is_alive).collect();
     let mut taken = 0;
