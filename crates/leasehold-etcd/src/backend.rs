@@ -24,14 +24,17 @@ use crate::reader::EtcdReader;
 use crate::session::key::SessionKey;
 use crate::session::{EtcdSession, Lease, SessionContext};
 
-/// The shortest TTL that etcd grants with the default election timeout of 1 s. etcd raises a
-/// shorter TTL instead of rejecting the request.
+/// The shortest TTL that etcd grants with the default election timeout of 1 s. Requests for a
+/// shorter TTL are rounded up rather than rejected.
 const MIN_TTL: Duration = Duration::from_secs(2);
 
 /// The version of the stored data. See [`check_format`].
 const FORMAT: u32 = 4;
 
-/// The etcd backend. Cheap to clone.
+/// A backend that stores locks in an etcd cluster.
+///
+/// Use this type to configure the connection in code rather than with a URL, or to reuse an
+/// existing client. It is cheap to clone.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_etcd as etcd; }
@@ -45,6 +48,22 @@ const FORMAT: u32 = 4;
 /// # guard.release().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Proxies
+///
+/// If a proxy sends a reply of its own instead of forwarding etcd's, the backend treats etcd as
+/// unavailable. Such replies include error pages, redirects and any gRPC status that doesn't carry
+/// one of etcd's messages. The resulting error includes the reply's status. If the request was a
+/// write, it may have been applied despite the error.
+///
+/// There is one exception: opening the backend's first session fails immediately if the proxy
+/// responds with `UNAUTHENTICATED`, `PERMISSION_DENIED`, or an empty HTTP 401 or 403 response.
+///
+/// # Slow renewals
+///
+/// If etcd doesn't answer a renewal request, the session resends it every 500 ms with the default
+/// TTL. With a longer TTL, the interval is 1/30 of the TTL. When a reply is slow to arrive, the
+/// session also sends the renewal to a second endpoint.
 #[derive(Clone)]
 pub struct EtcdBackend {
     source: ClientSource,
@@ -54,8 +73,9 @@ pub struct EtcdBackend {
 }
 
 impl EtcdBackend {
-    /// Creates a backend from a configuration. Performs no I/O. Each session opens its own
-    /// connection.
+    /// Creates a backend from a configuration.
+    ///
+    /// This doesn't connect to etcd, since each session opens its own connection.
     ///
     /// # Errors
     /// Returns [`InvalidConfig`](BackendErrorKind::InvalidConfig) if:
@@ -71,26 +91,27 @@ impl EtcdBackend {
     /// Creates a backend from an existing client.
     ///
     /// All sessions share the client's connections, which run on the runtime that created them. If
-    /// the application blocks this runtime for a TTL, the locks are lost.
+    /// you block that runtime for a whole TTL, you lose your locks.
     ///
-    /// Configure the client with `with_require_leader`, `with_keep_alive` and, if it has a user,
-    /// `with_auto_token_refresh`. A request timeout (`with_timeout`) also applies to renewals, so
-    /// sessions expire if etcd takes longer to reply.
+    /// Configure the client with `with_require_leader` and `with_keep_alive`. If it authenticates
+    /// as a user, add `with_auto_token_refresh`. A request timeout (`with_timeout`) also applies to
+    /// renewals, so sessions expire if etcd's replies take longer than that timeout.
     pub fn from_client(client: Client) -> Self {
         Self { source: ClientSource::from_client(client), root: String::new(), had_session: Arc::default() }
     }
 
-    /// Puts `root` before every key, like the package `namespace` of etcd's Go client.
+    /// Prepends `root` to every key, like the `namespace` package in etcd's Go client.
     ///
-    /// The text is used verbatim, and no slash is added. With the root `/`, the keys of the
-    /// namespace `prod` begin with `/prod/`. The root also precedes the [paths of other
-    /// clients](leasehold_core::Coordinator::at).
+    /// The prefix is used verbatim, without adding a slash. For example, if the root is `/`, keys
+    /// in the `prod` namespace start with `/prod/`. The root also applies to [paths shared with
+    /// other clients](leasehold_core::Coordinator::at).
     #[must_use]
     pub fn root(self, root: impl Into<String>) -> Self {
         Self { root: root.into(), ..self }
     }
 
-    /// Adds the cause or the remedy to the error of an opening that needs `rights`.
+    /// Adds the cause or a suggested fix to an error from opening a session. `rights` describes the
+    /// permissions that the session needs.
     async fn explain(&self, error: BackendError, rights: &str, options: &SessionOptions) -> BackendError {
         let keys = self.keyspace(options).own_key("");
         let endpoints = self.source.known_endpoints();
@@ -182,7 +203,7 @@ impl LockBackend for EtcdBackend {
             let key = match SessionKey::create(&connection, &keyspace, lease.id, limit).await {
                 Ok(key) => key,
                 Err(refused) => {
-                    // The lease has no keys, and expires if the revocation fails.
+                    // If this fails, the lease, which has no keys, simply expires.
                     let _ = timeout(remaining() / 2, lease.revoke(&connection)).await;
                     return Err(refused);
                 }

@@ -6,9 +6,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Endpoints, Host, R
 #[cfg(feature = "tls")]
 use leasehold_tls::Tls;
 
-/// The queue length, per own entry, up to which a session keeps a replica of the queue of a mutex
-/// or election. For each handoff, a replica costs etcd two events per session, and a notification
-/// costs one extra operation.
+/// A session keeps a replica of a mutex or election queue that has at most this many entries for
+/// each of its own. For each handoff, a replica costs etcd two events per session, whereas a
+/// notification costs one extra operation.
 pub(crate) const DEFAULT_REPLICA_LIMIT: usize = 4;
 
 /// The endpoints, credentials and options of an etcd backend.
@@ -36,10 +36,11 @@ pub struct EtcdConfig {
 impl EtcdConfig {
     /// Creates a configuration from the endpoints of the cluster's members.
     ///
-    /// An endpoint is `host:port`, `http://host:port` or, for TLS, `https://host:port`. List
-    /// several, or a name with several addresses. A session uses one address at a time, and fails
-    /// over when the member stops replying, rejects requests or is unreachable. Each failover
-    /// resolves the names again.
+    /// Each endpoint has the form `host:port`, `http://host:port` or, for TLS, `https://host:port`.
+    /// To allow failover, list several endpoints or use a host name that resolves to several
+    /// addresses. A session talks to one member at a time and switches to another if that member
+    /// stops replying, rejects requests or becomes unreachable. Host names are resolved again on
+    /// every failover.
     pub fn new(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
@@ -51,22 +52,24 @@ impl EtcdConfig {
         }
     }
 
-    /// Sets the resolver of the host names.
+    /// Sets the resolver used to look up host names.
     pub fn resolver(mut self, resolver: Resolver) -> Self {
         self.resolver = resolver;
         self
     }
 
-    /// Sets the user name and password for etcd's authentication.
+    /// Sets the user name and password to authenticate with.
     ///
-    /// The user needs read and write access to all keys under `<namespace>/`. The configuration
-    /// also works while authentication is disabled. All sessions of a backend share an auth token.
+    /// The user needs read and write access to all keys under `<namespace>/`. You can set
+    /// credentials even while authentication is disabled in etcd. All of a backend's sessions share
+    /// one auth token.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some((name.into(), password.into()));
         self
     }
 
-    /// Overrides the replica limit, so that a test can force either way of waiting.
+    /// Overrides the threshold above which a session stops keeping a local copy of a queue and
+    /// waits for a notification instead. Tests use this to force either behaviour.
     #[doc(hidden)]
     pub fn with_replica_limit(mut self, entries: usize) -> Self {
         self.replica_limit = entries;
@@ -79,8 +82,8 @@ impl EtcdConfig {
 
     /// Enables TLS for all connections.
     ///
-    /// If the member requires a client certificate, the certificate's common name is the user name,
-    /// unless [`user`](Self::user) is set.
+    /// If etcd requires a client certificate, it uses the certificate's common name as the user
+    /// name unless you also set [`user`](Self::user).
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);

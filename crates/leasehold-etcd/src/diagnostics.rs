@@ -1,4 +1,4 @@
-//! Status reports of the cluster's members.
+//! Status reports for the cluster's members.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::unfit_server::{self, FIRST_WITH_RANGES};
 
 const WHAT: &str = "checking the members";
 
-/// The leader's ID in the status of a member that knows no leader.
+/// The leader ID reported by a member that has no leader.
 const NO_LEADER: u64 = 0;
 
 /// Queries each member separately, or the application's client once.
@@ -90,7 +90,7 @@ async fn server_report(
     (report, cluster)
 }
 
-/// Asks for the status. If the status needs a user, sets `cluster` first.
+/// Requests a member's status. If that requires authentication, `cluster` is set before logging in.
 async fn status(
     source: &ClientSource,
     endpoint: Option<Endpoint>,
@@ -100,7 +100,7 @@ async fn status(
     let settings = Settings::new(limit, limit).for_status();
     let server = source.connect(endpoint, &settings).await?;
 
-    // Log in only on demand: a login is costly, and needs a leader.
+    // Only log in if we have to, since it is expensive and requires a leader.
     match server.status().await.map_err(RequestFailure::from) {
         Err(failed) if failed.class.is_auth_error() => {
             *cluster = match server.ping().await {
@@ -158,7 +158,7 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     report.findings.extend(bugs_of(status.version()));
 }
 
-/// Returns the error with which a session would refuse the server.
+/// Returns the error that opening a session would produce if the server is unsupported.
 fn unfitness(status: &StatusResponse) -> Option<BackendError> {
     let version = status.version();
     if status.header().is_none_or(|header| header.cluster_id() == 0) {

@@ -1,9 +1,9 @@
 //! Classification of client errors.
 //!
-//! The main question is whether a request may have been applied. A status from the server is
-//! recognised by its text, which etcd keeps stable for its own clients. A status from the transport
-//! has a source error. Any other status is a [`ForeignReply`], whatever its code. Every error
-//! except a known rejection counts as unanswered.
+//! The main question is whether a request may have been applied. We recognise a server status by
+//! its message, which etcd keeps stable for its own clients, and a transport status by its source
+//! error. Any other status is a [`ForeignReply`], whatever its code. Unless the error is a known
+//! rejection, the request is treated as unanswered.
 
 use std::error::Error as StdError;
 
@@ -15,25 +15,25 @@ use tonic::{Code, ConnectError, Status};
 use crate::connection::endpoint::RequestFailure;
 use crate::foreign_reply::{self, ForeignReply};
 
-/// The start of nearly all of etcd's error texts.
+/// The prefix of nearly all etcd error messages.
 const ETCD_PREFIX: &str = "etcdserver: ";
 
-/// The meaning of a client error for the request.
+/// What a client error implies about the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ErrorClass {
     /// There was no connection.
     NotSent,
-    /// This member cannot serve the request, for example as a learner or without a leader. Another
-    /// member may.
+    /// This member cannot serve the request, for example because it is a learner or has no leader.
+    /// Another member may be able to.
     WrongServer,
     /// This member has too many committed entries to apply. Another member may have fewer.
     Overloaded,
-    /// The auth token has expired, or predates a change of users or roles. A new token helps. If
-    /// the user is no longer valid, the new authentication fails.
+    /// The auth token has expired or predates a change to users or roles, so a new one is needed.
+    /// If the user is no longer valid, reauthentication fails.
     BadToken,
     /// Authentication is enabled, but the request has no token.
     NoToken,
-    /// The member issues no token, because authentication is disabled.
+    /// The member doesn't issue tokens because authentication is disabled.
     AuthDisabled,
     /// The request was rejected.
     Refused(BackendErrorKind),
@@ -78,7 +78,7 @@ impl ErrorClass {
         Self::of_message(status.message()).unwrap_or_else(|| Self::of_code(status.code()))
     }
 
-    /// Matches the texts in `rpctypes` of etcd 3.4 to 3.6, and those of the limits of gRPC.
+    /// Matches the messages in `rpctypes` from etcd 3.4 to 3.6, and gRPC's size limit errors.
     fn of_message(message: &str) -> Option<Self> {
         use BackendErrorKind as Kind;
 
@@ -86,7 +86,7 @@ impl ErrorClass {
         if message.starts_with("grpc: received message larger than max") {
             return Some(ErrorClass::Refused(Kind::TooLarge));
         }
-        // The client has refused etcd's reply for its size.
+        // The client rejected etcd's reply as too large.
         if message.starts_with("Error, decoded message length too large") {
             return Some(ErrorClass::Refused(Kind::Corrupt));
         }
@@ -99,13 +99,13 @@ impl ErrorClass {
         let class = match message.strip_prefix(ETCD_PREFIX)? {
             "requested lease not found" => ErrorClass::Refused(Kind::SessionLost),
             "request is too large" => ErrorClass::Refused(Kind::TooLarge),
-            // Temporary rejections, before the Raft proposal.
+            // Transient rejections that happen before the request is proposed to Raft.
             "no leader" | "not capable" | "rpc not supported for learner" => ErrorClass::WrongServer,
             // The leader did not renew the lease: it waits only 1 s for its applied index. A
             // follower resends the request to the leader until its own timeout.
             "request timed out, waiting for the applied index took too long" => ErrorClass::WrongServer,
             "too many requests" => ErrorClass::Overloaded,
-            // Also the reply to the transaction that filled the database.
+            // etcd also returns this for the transaction that filled the database.
             "mvcc: database space exceeded" => ErrorClass::NoSpace,
             // From a paged listing, which is then restarted.
             "mvcc: required revision has been compacted" | "mvcc: required revision is a future revision" => {
@@ -125,7 +125,7 @@ impl ErrorClass {
         Some(class)
     }
 
-    /// Classifies a rejection by etcd with an unknown text.
+    /// Classifies an etcd error whose message is not recognised.
     fn of_code(code: Code) -> Self {
         use BackendErrorKind as Kind;
         match code {
@@ -162,7 +162,7 @@ impl ErrorClass {
         )
     }
 
-    /// Returns `true` if a login may help.
+    /// Returns `true` if authenticating may help.
     pub(crate) fn needs_token(self) -> bool {
         matches!(self, ErrorClass::BadToken | ErrorClass::NoToken)
     }
@@ -181,7 +181,7 @@ impl ErrorClass {
     }
 }
 
-/// Returns `true` if the status has a text of etcd, or describes a reply of etcd.
+/// Returns `true` if the status carries an etcd error message or describes a reply from etcd.
 pub(crate) fn is_from_etcd(status: &Status) -> bool {
     status.message().starts_with(ETCD_PREFIX) || ErrorClass::of_message(status.message()).is_some()
 }
@@ -193,7 +193,7 @@ pub(crate) fn classify_watch_refusal(reason: &str) -> ErrorClass {
     ErrorClass::of_message(own_words).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
 }
 
-/// Converts the failure of the operation `what`.
+/// Converts a client error, using `what` as the name of the failed operation.
 pub(crate) fn backend_error(
     what: &str,
     endpoint: &str,

@@ -1,11 +1,12 @@
-//! The replies that etcd has not written, such as the error page of a proxy.
+//! Replies that did not come from etcd, such as a proxy's error page.
 //!
-//! Such a reply says nothing about a key, a lease or the user, and the proxy may have forwarded the
-//! request. So the reply counts as lost. The one exception is a reply that rejects the credentials
-//! before a backend's first session, which most likely means that they are wrong.
+//! Such a reply is treated as a lost reply, because it says nothing about a key, a lease or the
+//! user, and the proxy may have forwarded the request. The one exception is a reply that rejects
+//! the credentials before a backend's first session, which most likely means that they are wrong.
 //!
-//! The application's client has no accessible channel. So a page is recognised by tonic's error,
-//! which names the HTTP status unless the page has only one to four bytes.
+//! We can't access the channel of a client supplied by the application, so we recognise error pages
+//! from tonic's error message. It includes the HTTP status unless the page is only one to four
+//! bytes long.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -19,16 +20,16 @@ use crate::error::is_from_etcd;
 
 pub(crate) const REMEDY: &str = "check that the address points to etcd, and check any proxy in between";
 
-/// The words before the HTTP status in tonic's errors, for a page with a body and an empty page.
+/// The text that precedes the HTTP status in tonic's errors, for pages with and without a body.
 const BEFORE_HTTP_STATUS: [&str; 2] = ["response with status: ", "mapped from HTTP status code "];
 
-/// A reply without any of etcd's texts. `Display` names its HTTP status or its gRPC status.
+/// A reply that matches none of etcd's messages. `Display` shows its HTTP or gRPC status.
 pub(crate) struct ForeignReply<'a> {
     status: &'a Status,
 }
 
 impl<'a> ForeignReply<'a> {
-    /// Returns `None` for an error of etcd, of the transport or of the client.
+    /// Returns `None` if the error came from etcd, the transport or the client.
     pub(crate) fn of(error: &'a Error) -> Option<Self> {
         match error {
             Error::GRpcStatus(status) if status.source().is_none() && !is_from_etcd(status) => {
@@ -61,8 +62,8 @@ impl fmt::Display for ForeignReply<'_> {
     }
 }
 
-/// Makes the error of a first session permanent if a foreign reply rejected the credentials. tonic
-/// gives an empty 401 or 403 the same codes.
+/// Makes a failure to open the first session permanent if a foreign reply rejected the credentials.
+/// This includes an empty 401 or 403, which tonic maps to the same gRPC codes.
 ///
 /// `UNIMPLEMENTED` and 404 stay transient, because proxies send them until they have a route.
 pub(crate) fn refuse_first_session(error: BackendError) -> BackendError {
@@ -92,7 +93,7 @@ mod tests {
         backend_error("request", "a:1", Error::GRpcStatus(status.clone()).into(), idempotency)
     }
 
-    /// Returns the error of tonic's decoder, so a change of its texts fails the tests.
+    /// Returns a real error from tonic's decoder, so the tests fail if its wording changes.
     async fn page(http_status: u16, body: &'static str) -> Status {
         let decoder = ProstCodec::<(), Bytes>::default().decoder();
         let http_status = StatusCode::from_u16(http_status).unwrap();
@@ -129,7 +130,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_reply_above_the_limit_of_the_client_is_not_foreign() {
-        // The header of a message with 5 MiB.
+        // The header of a 5 MiB message.
         let status = page(200, "\0\0\x50\0\0").await;
 
         assert_eq!(convert(&status, Idempotency::ReadOnly).kind(), Kind::Corrupt);

@@ -1,7 +1,8 @@
-//! The etcd backend of leasehold.
+//! The etcd backend for leasehold.
 //!
-//! Applications enable the feature `etcd` of the crate `leasehold`. The page
-//! `leasehold::guide::etcd` has the URL, the rights, the guarantees and the versions.
+//! To use it in an application, enable the `etcd` feature of the `leasehold` crate. See
+//! `leasehold::guide::etcd` for the URL format, required permissions, guarantees and supported
+//! versions. This page describes what the backend stores and which requests it sends.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {
@@ -11,61 +12,74 @@
 //!
 //! # Keys
 //!
-//! All keys except registers are attached to a session's lease. Values are empty unless stated.
-//! A [root](EtcdBackend::root) precedes every key.
+//! Each lock has a *queue*, with an *entry* for every holder and waiter. A *register* is a stored
+//! value that outlives sessions. All keys except registers are attached to a session's lease, and a
+//! key's value is empty unless stated otherwise. If you set a [root](EtcdBackend::root), it is
+//! prepended to every key.
 //!
-//! - `<path>/<class><lease>-<number>`: an entry of the queue `<path>`. The value is the attempt,
-//!   the mode, a line feed and the entry's value. The class is empty for an exclusive entry, `s-`
-//!   for a shared entry, and `p<limit>w<n>-` for at most 2ⁿ permits.
-//! - `<path>!<attempt>`: a tombstone. The attempt was withdrawn while its enqueue request was still
-//!   pending.
-//! - `<path>!notify`: the flag of a long queue, in which a waiter expects a notification.
-//! - `<path>!notify-<nonce>`: the notification key of the session with this nonce at the start of
-//!   its attempt IDs. The value lists the new head of the queue, then its successors. Each line has
-//!   an attempt, the key suffix and the create revision.
+//! - `<path>/<class><lease>-<number>`: an entry in the queue at `<path>`. The key's value consists
+//!   of the ID of the acquisition attempt, the lock mode, a line feed and the value supplied by the
+//!   caller. `<class>` is empty for an exclusive entry, `s-` for a shared entry, and
+//!   `p<limit>w<n>-` for a semaphore entry that requests at most 2ⁿ permits.
+//! - `<path>!<attempt>`: a tombstone, written when an attempt is withdrawn while its request to
+//!   join the queue is still pending. It stops that request from creating an entry later.
+//! - `<path>!notify`: a flag showing that a waiter in a long queue expects to be notified when its
+//!   turn comes.
+//! - `<path>!notify-<nonce>`: the key through which a session receives these notifications.
+//!   `<nonce>` is the prefix shared by all of that session's attempt IDs. The value lists the entry
+//!   that is now first in the queue, followed by its successors. Each line contains an entry's
+//!   attempt ID, key suffix and create revision.
 //! - `<path>`: a register, with its value.
-//! - `<namespace>/once/<hash>!<job>%2F<occurrence>`: the register for a completed occurrence.
+//! - `<namespace>/once/<hash>!<job>%2F<occurrence>`: a register recording that one occurrence of a
+//!   job has completed.
 //! - `<namespace>/!format`: the register for the [format
 //!   version](leasehold_core::backend::check_format).
 //! - `<namespace>/!sessions/<lease>`: the session key, which shows that the session exists.
 //!
 //! Other keys below a queue's path are ignored.
 //!
-//! etcd remembers deleted keys until compaction, and they slow down range reads. So a session
-//! reuses its entry keys: their number depends on the peak number of contenders, not on the number
-//! of acquisitions.
+//! Sessions reuse the keys of their earlier entries, because deleted keys slow down range reads
+//! until etcd compacts them away. The number of distinct keys therefore depends on the peak number
+//! of contenders rather than on the number of acquisitions.
 //!
-//! A session draws a random lease ID, and changes an entry only on a condition. So after a restore
-//! or a loss of all data, a request for a lost entry never affects another entry.
+//! Each session picks a random lease ID, and every change to an entry is a conditional transaction.
+//! Even if entries disappear because etcd is restored from a backup or loses all its data, a
+//! request meant for one of them never affects a different entry.
 //!
-//! In the layout of [etcd's own clients](leasehold_core::interop::ClientLayout::EtcdV3), the keys
-//! are:
+//! Locks shared with [etcd's own clients](leasehold_core::interop::ClientLayout::EtcdV3) use these
+//! keys instead:
 //!
 //! - `<path>/<lease>-<attempt>`: a leasehold entry, attached to the session's lease. The value is
 //!   empty for a mutex, and the candidate's value for an election.
-//! - `<path>/…`: an entry of another client, with any value and lease. These clients create
+//! - `<path>/…`: another client's entry, which can have any value and lease. etcd's clients create
 //!   `<path>/<lease>`.
 //! - `<namespace>/!withdrawn/<attempt>`: an empty tombstone, attached to the session's lease.
 //!
 //! # Requests
 //!
-//! - An uncontended acquisition is one transaction, and so is the release. An exclusive waiter
-//!   needs a second transaction if its session has not waited for the lock in the last seconds.
-//! - A try for permits or for a read lock is a listing and a transaction. Concurrent tries succeed
-//!   together while there is room for all. A try on a busy lock writes nothing.
+//! - An uncontended lock takes one transaction to acquire and one to release. If you have to wait
+//!   for an exclusive lock, joining the queue takes a second transaction, unless your session
+//!   already waited for that lock in the last few seconds.
+//! - A non-blocking attempt to acquire permits or a read lock first lists the queue and then sends
+//!   a transaction. Concurrent attempts all succeed as long as the lock can admit them all. If the
+//!   lock is busy, a non-blocking attempt writes nothing.
 //! - When a session has many pending transactions, it batches transactions on different locks into
 //!   a single request and Raft log entry.
-//! - A session keeps a replica (a local copy) of each queue in which it waits. The first waiter
-//!   opens a watch and lists the keys once. Events then update the replica for all waiters of the
-//!   session. Every waiting session receives every event.
-//! - A queue of a mutex or election with more than four entries per own entry has no replica. Each
-//!   session watches only its notification key, and the release transaction writes to the key of
-//!   the next waiter's session. A crashed holder sends no notification, so after a second a waiter
-//!   also watches its predecessor.
-//! - All watches of a session share a stream, including the watch on the session key.
-//! - A deletion of a register is one transaction, which a full etcd accepts. A page of a listing
-//!   reads only keys, with one request, or with up to three requests for the records of `Once`.
-//! - A renewal is a keep-alive message and a read of the session key, every third of the TTL.
+//! - While a session is waiting for a lock, it keeps a local copy of that lock's queue. The
+//!   session's first waiter opens a watch and lists the keys once. From then on, watch events keep
+//!   the copy up to date for all of the session's waiters. Every change to the queue is sent to
+//!   every waiting session.
+//! - Long mutex and election queues work differently. If a queue's length is more than four times
+//!   the number of entries that a session has in it, the session watches only its notification key
+//!   instead of keeping a copy. The transaction that releases the lock writes to the notification
+//!   key of whichever session is next. Since a crashed holder cannot send a notification, a waiter
+//!   also starts watching the entry ahead of it after one second.
+//! - All of a session's watches share one stream, including the watch on the session key.
+//! - Deleting a register takes one transaction, which etcd accepts even when its database is full.
+//!   When listing registers, the backend reads only their keys. Each page of results takes one
+//!   request, or up to three if you are listing `Once` records.
+//! - A session is renewed three times per TTL by sending a keep-alive message and reading the
+//!   session key.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
@@ -91,6 +105,6 @@ pub use config::EtcdConfig;
 pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::EtcdScheme;
 
-/// The client crate, in the version that `from_client` accepts.
+/// The version of the etcd client crate that `from_client` accepts.
 #[doc(no_inline)]
 pub use etcd_client;

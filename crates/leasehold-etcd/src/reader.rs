@@ -1,4 +1,4 @@
-//! The reads that need no lease.
+//! Reads that don't require a lease.
 
 use std::sync::Arc;
 
@@ -46,7 +46,8 @@ impl Reader for EtcdReader {
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
-        // A read-only connection reads the format version first, and then as its heartbeat.
+        // A read-only connection reads the format version when it opens, and again as its
+        // heartbeat.
         let is_format = *register == KeyPath::format_version(&self.keyspace.namespace);
         let what = if is_format { "connection" } else { "reading a register" };
         register::read(&self.connection, what, &self.keyspace.key(register)).await

@@ -1,18 +1,18 @@
-//! Versioned registers: one key each.
+//! Versioned registers, each stored in a single key.
 //!
 //! # Guarded writes
 //!
-//! 1. The transaction compares the entry's create revision, and the attempt and mode at the start
-//!    of its value. A refused transaction reads the entry instead.
-//! 2. The entry can match although the comparison failed. Its `marked` flag may differ. In a
-//!    foreign layout, its key may contain the lease of another session.
-//! 3. The write is then sent again for the entry that was found. The refusal changed nothing, so
-//!    the write is applied at most once.
+//! 1. The transaction compares the entry's create revision, along with the attempt and mode at the
+//!    start of its value. If the comparison fails, it reads the entry instead of writing.
+//! 2. The entry can still be a match even though the comparison failed: its `marked` flag may
+//!    differ or, in a foreign layout, its key may contain another session's lease.
+//! 3. In that case, the write is resent for the entry that was found. The failed transaction
+//!    changed nothing, so the write is applied at most once.
 //!
 //! # Listings
 //!
-//! etcd counts all keys of a range, also beyond the request's limit. So a listing of records first
-//! asks for a narrow range of hashes, and continues with wider ranges only if keys are missing.
+//! etcd counts every key in a range, even beyond the request's limit. To list records, we therefore
+//! start with a narrow range of hashes and move on to wider ones only if we need more keys.
 
 use etcd_client::{Compare, CompareOp, GetOptions, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{
@@ -121,7 +121,7 @@ async fn write_if_held(
     }
 }
 
-/// Returns the conditions of [`write_if_held`] for an own entry.
+/// Returns the conditions that [`write_if_held`] uses for one of this session's entries.
 pub(crate) fn hold_condition(context: &SessionContext, held: &HeldEntry) -> Option<EtcdCondition> {
     let layout = Layout::of(&context.keyspace, &held.queue);
     let own = own_entry_key(context, &layout, held.attempt)?;
@@ -133,7 +133,7 @@ pub(crate) fn hold_condition(context: &SessionContext, held: &HeldEntry) -> Opti
     Some(EtcdCondition::new(key, create_revision, value_bounds))
 }
 
-/// Sends the write, with further conditions and the operations for a refusal.
+/// Sends the write with extra `conditions`, running `otherwise` if a condition fails.
 async fn send(
     context: &SessionContext,
     register: &KeyPath,
@@ -152,7 +152,7 @@ async fn send(
     context.txn(WRITE, None, conditions, then, otherwise).await
 }
 
-/// Returns the outcome of a write that only its version can have prevented.
+/// Returns the outcome of a write that can only have failed because of a version mismatch.
 fn outcome_of(response: &TxnOutcome) -> Result<RegisterWriteOutcome, BackendError> {
     if !response.succeeded {
         return Ok(RegisterWriteOutcome::VersionDiffers);
@@ -171,7 +171,8 @@ fn exists_with_version(key: &str, version: u64) -> Compare {
     Compare::mod_revision(key, CompareOp::Equal, version)
 }
 
-/// Deletes a register. The transaction stores nothing, so a full etcd accepts the request.
+/// Deletes a register. The transaction stores nothing, so etcd accepts it even when the database is
+/// full.
 pub(crate) async fn delete(
     context: &SessionContext,
     register: &KeyPath,

@@ -1,4 +1,4 @@
-//! The URLs of the backend.
+//! The backend's URL schemes.
 
 use std::sync::Arc;
 
@@ -9,9 +9,10 @@ use crate::config::EtcdConfig;
 
 const DEFAULT_PORT: u16 = 2379;
 
-/// The URL scheme `etcd://USER:PASSWORD@HOST:PORT,HOST:PORT`. The feature `tls` adds `etcds`.
+/// The scheme for URLs of the form `etcd://USER:PASSWORD@HOST:PORT,HOST:PORT`.
 ///
-/// The option `root` sets the [start of all keys](EtcdBackend::root).
+/// With the `tls` feature, it also handles `etcds` URLs. The `root` option sets a [prefix for all
+/// keys](EtcdBackend::root).
 #[derive(Debug, Clone, Copy, Default)]
 pub struct EtcdScheme;
 

@@ -1,15 +1,16 @@
-//! The errors for servers that speak etcd's protocol, but cannot keep a lock.
+//! Errors for servers that speak etcd's protocol but cannot support locks.
 //!
-//! A new session tests the server's behaviour, because a version can be emulated, and needs a
-//! right that the session may lack. `doctor` reports the same errors from a server's status.
+//! A new session tests the server's behaviour rather than its version, because the version can be
+//! emulated and the session may not have permission to read it. `doctor` derives the same errors
+//! from a server's status.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 
-/// The first version that compares a range of keys in a transaction.
+/// The first etcd version that can compare a range of keys in a transaction.
 pub(crate) const FIRST_WITH_RANGES: (u32, u32, u32) = (3, 3, 0);
 
-/// Returns the error for etcd before 3.3. It compares only the first key of a range, and so finds
-/// every queue empty.
+/// Returns the error for etcd versions before 3.3, which compare only the first key of a range and
+/// therefore see every queue as empty.
 pub(crate) fn ignores_ranges(server: &str) -> BackendError {
     let message = format!(
         "{server} ignores ranges in comparisons, as etcd does before 3.3, and would grant a lock \

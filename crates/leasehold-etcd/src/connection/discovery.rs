@@ -1,20 +1,22 @@
-//! The choice of a cluster and an endpoint for a new session.
+//! Chooses a cluster and an endpoint for a new session.
 //!
-//! A member can lose its data and restart as a separate cluster. Such a member knows no sessions,
-//! and would grant locks that are held in the real cluster. Every reply contains the cluster ID.
+//! A member can lose its data and restart as a separate cluster. It then knows nothing about
+//! existing sessions and would grant locks that are held in the real cluster. We detect this split
+//! brain from the cluster ID in every reply.
 //!
-//! 1. [`choose_endpoint`] waits for DNS, asks all endpoints at once, and selects the cluster of the
-//!    majority.
-//! 2. Without a majority, the replies must not name different clusters. Also, the silent endpoints
-//!    must not be able to form the real cluster. One of these conditions suffices:
-//!    - At least half of the endpoints of an address family have replied. The second family may
-//!      have no route.
-//!    - A member with a leader has peers, or has users. A member that lost its data has neither.
+//! 1. [`choose_endpoint`] waits for DNS, queries all endpoints concurrently and selects the cluster
+//!    that the majority report.
+//! 2. If there is no majority, the replies must not report different clusters, and the silent
+//!    endpoints must not be able to form the real cluster. Any one of these conditions is enough:
+//!    - At least half of the endpoints in one address family have replied. The other family may be
+//!      unroutable.
+//!    - A member that has a leader also has peers or users. A member that lost its data has
+//!      neither.
 //!    - All remaining endpoints have failed.
 //! 3. Afterwards, the session rejects every reply from another cluster.
 //!
-//! A login costs much, and its token is valid in a single cluster. So all questions are anonymous.
-//! A question that etcd may deny is asked only if a member is unhealthy.
+//! All of these queries are anonymous, because authentication is expensive and a token is only
+//! valid in one cluster. Queries that etcd may deny are sent only if a member is unhealthy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,14 +52,14 @@ struct EndpointStatus {
     is_serving: bool,
 }
 
-/// Selects the session's cluster, and returns an endpoint in this cluster. A backend's first
-/// session gets a random endpoint, and later sessions prefer the last good endpoint.
+/// Selects the session's cluster and returns one of its endpoints. A backend's first session gets a
+/// random endpoint, while later sessions prefer the one that last worked.
 ///
 /// Returns the first endpoint if none replies, so the session's first request reports the cause.
 ///
 /// # Errors
-/// `InvalidConfig` if there are several clusters and none has the majority. `Unavailable` if no
-/// name has an address, or too few endpoints have replied to decide.
+/// Returns `InvalidConfig` if there are several clusters and none has a majority. Returns
+/// `Unavailable` if no name has an address or too few endpoints have replied to decide.
 pub(crate) async fn choose_endpoint(
     members: &Arc<Members>,
     settings: &Settings,
@@ -130,8 +132,8 @@ pub(crate) async fn choose_endpoint(
     Ok(choose_in_cluster(members, &endpoints, &responses))
 }
 
-/// Chooses among the `responses` of a single cluster. Prefers a serving endpoint, and marks it as
-/// good.
+/// Chooses an endpoint from the `responses` of a single cluster. An endpoint that is serving
+/// requests is preferred and marked as good.
 fn choose_in_cluster(members: &Members, endpoints: &[Endpoint], responses: &[EndpointStatus]) -> Endpoint {
     let serving: Vec<_> =
         responses.iter().filter(|seen| seen.is_serving).map(|seen| &endpoints[seen.index]).collect();
@@ -196,7 +198,7 @@ async fn query_status(
             None => Cluster::Untold,
         },
         Err(class) if class.is_auth_error() => Cluster::Untold,
-        // A member without a leader still knows its cluster. A learner tells only its status.
+        // A member without a leader still knows its cluster. A learner only reports its status.
         Err(ErrorClass::WrongServer) => {
             let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
             let id = match server.ping().await {
@@ -213,7 +215,7 @@ async fn query_status(
     Some((EndpointStatus { index, cluster, is_serving }, server))
 }
 
-/// Returns `true` if the member has peers or users. First gives the other endpoints time to reply.
+/// Gives the other endpoints time to reply, then returns `true` if the member has peers or users.
 async fn is_established(server: ServerConnection) -> bool {
     sleep(ATTEMPT_DELAY).await;
     match server.anonymous().cluster_client().member_list().await {
@@ -224,7 +226,7 @@ async fn is_established(server: ServerConnection) -> bool {
 
 /// Picks at random, to spread the sessions of many processes over the endpoints.
 pub(super) fn pick_random<T>(mut all: Vec<T>) -> Option<T> {
-    // On failure, the first is good enough.
+    // If we can't get a random number, the first item will do.
     let random = RandomSource::system().next_u64().unwrap_or_default() as usize;
     let index = random.checked_rem(all.len())?;
     Some(all.swap_remove(index))

@@ -2,14 +2,16 @@
 //!
 //! # Implementation
 //!
-//! 1. The client connects on the first request, and reconnects after a disconnection.
-//! 2. [`ServerConnection::request`] waits for a [login](super::login) before the first request, and
-//!    again when the member rejects the auth token. A probe has no token, and causes no login.
+//! 1. The client connects on the first request and reconnects if the connection drops.
+//! 2. [`ServerConnection::request`] waits for [authentication](super::login) before the first
+//!    request, and again when the member rejects the auth token. Probes don't carry a token or
+//!    trigger authentication.
 //! 3. A reply from another [cluster](super::discovery) counts as a rejection, which causes a
 //!    failover.
-//! 4. A simple token names a Raft index, and a member holds a request until it has applied this
-//!    index. After a restore this can take for ever (issue 11377). So a token that is
-//!    [overtaken](ServerConnection::replace_stuck_token) by several probes counts as rejected.
+//! 4. A simple token contains a Raft index, and a member holds back a request until it has applied
+//!    that index. After a restore, this can take forever (issue 11377). We therefore treat the
+//!    token as rejected if several probes [overtake](ServerConnection::replace_stuck_token) a
+//!    request that uses it.
 //! 5. A cancelled [`ServerConnection::request`] may have sent the request.
 
 use std::sync::{Arc, OnceLock};
@@ -35,7 +37,8 @@ const MAX_MESSAGE: usize = i32::MAX as usize;
 /// The maximum number of new auth tokens per request. A token can expire before its first use.
 const MAX_TOKEN_REFRESHES: usize = 4;
 
-/// The number of probes that must overtake a read with a stuck token, and the pause before each.
+/// How many probes must overtake a read before its token is considered stuck, and how long to pause
+/// before each.
 const OVERTAKING_PROBES: usize = 3;
 const OVERTAKING_PAUSE: Duration = Duration::from_millis(100);
 
@@ -50,11 +53,11 @@ pub(crate) struct ServerConnection {
 
 struct Shared {
     client: Client,
-    /// A client without the token on the same channel, or the application's client.
+    /// A client on the same channel that doesn't send the token, or the application's client.
     anonymous: Client,
     /// The endpoint and the channel of `client`, or `None` for the application's client.
     route: Option<(Endpoint, Channel)>,
-    /// `None` without a user, or for the user of the TLS certificate.
+    /// `None` if there is no user or the user comes from the TLS certificate.
     login: Option<Login>,
     cluster: ClusterId,
     request_timeout: Duration,
@@ -112,7 +115,8 @@ impl ServerConnection {
         self.shared.route.as_ref().map(|(endpoint, _)| endpoint)
     }
 
-    /// Renews a lease, and returns the granted seconds. An unknown lease gets none.
+    /// Renews a lease and returns the granted TTL in seconds, which is not positive if the lease is
+    /// unknown.
     pub(crate) async fn keep_alive(&self, lease: i64) -> Result<i64, Error> {
         match &self.shared.route {
             Some((_, channel)) => keep_alive::over_channel(channel.clone(), lease).await,
@@ -120,8 +124,8 @@ impl ServerConnection {
         }
     }
 
-    /// Sends an empty transaction, which the member answers alone. Unlike a status request, it
-    /// needs no user in any version of etcd.
+    /// Sends an empty transaction, which the member answers locally. Unlike a status request, it
+    /// doesn't require authentication in any version of etcd.
     pub(crate) fn ping(&self) -> impl Future<Output = Result<Pong, Error>> + use<> {
         let mut kv = self.anonymous().kv_client();
         async move { kv.txn(Txn::new()).await.map(Pong) }
@@ -132,7 +136,7 @@ impl ServerConnection {
         Arc::ptr_eq(&self.shared, &other.shared)
     }
 
-    /// Sends a request, and logs in if necessary.
+    /// Sends a request, logging in if necessary.
     pub(crate) async fn request<T, F>(&self, request: impl Fn(&Self) -> F) -> Result<T, RequestFailure>
     where
         T: HasHeader,
@@ -163,8 +167,8 @@ impl ServerConnection {
         if is_our_cluster { Ok(reply) } else { Err(wrong_cluster_error()) }
     }
 
-    /// Returns `true` if the endpoint serves a read, which requires a majority of the members. An
-    /// auth error counts too, because etcd checks the user after reaching the majority.
+    /// Returns `true` if the endpoint can serve a read, which requires a quorum. An auth error also
+    /// counts as success, because etcd only checks the user after reaching a quorum.
     pub(crate) async fn probe(&self) -> bool {
         let read = read_nothing(self.anonymous().kv_client());
         let Ok(reply) = timeout(self.shared.request_timeout, read).await else { return false };
@@ -175,12 +179,13 @@ impl ServerConnection {
         }
     }
 
-    /// Waits until the member reacts in any way, or for the request timeout.
+    /// Waits until the member responds in any way or the request times out.
     pub(super) async fn wait_for_reaction(&self) {
         let _ = timeout(self.shared.request_timeout, self.ping()).await;
     }
 
-    /// Logs in again if the member serves reads, but holds back the reads with the token.
+    /// Logs in again if the member serves anonymous reads but holds back those that carry the
+    /// token.
     pub(super) async fn replace_stuck_token(&self) {
         let Some(login) = &self.shared.login else { return };
         let Some(generation) = login.token_generation() else { return };

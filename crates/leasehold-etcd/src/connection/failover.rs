@@ -1,29 +1,30 @@
-//! The choice of another endpoint for a living session.
+//! Moves a live session to another endpoint.
 //!
 //! # Implementation
 //!
-//! A session runs one check at a time, under the `checks` lock. Each check resolves the names
-//! again, and probes the endpoints in the core's staggered order. There are two kinds:
+//! A session runs one check at a time, under the `checks` lock. Each check resolves the host names
+//! again and probes the endpoints in the core's staggered order. Two things can trigger a check:
 //!
-//! 1. A request has failed ([`Connection::fail_over_after`]). The check ends when an endpoint
-//!    serves, or all have failed. While a silent endpoint keeps the check running, the active
-//!    endpoint is a candidate too. Requests that failed before a check ended share its result.
-//!    - An unreachable or refusing member is left.
-//!    - After a lost reply, the member is left if a probe fails too. A proxy in front of a dead
-//!      member accepts connections and closes them.
-//!    - An overloaded member is left, but only after a growing pause since the last such failover.
-//!      So sessions do not circle through a cluster in which every member is overloaded.
+//! 1. A request has failed ([`Connection::fail_over_after`]). The check finishes when one endpoint
+//!    passes its probe or all have failed. If a silent endpoint keeps the check running, the active
+//!    endpoint becomes a candidate too. Requests that failed before a check finished share its
+//!    result.
+//!    - The session leaves a member that is unreachable or rejects requests.
+//!    - After a lost reply, it leaves the member if a probe fails too. This covers a proxy in front
+//!      of a dead member, which accepts connections and then closes them.
+//!    - It leaves an overloaded member, but backs off exponentially between such failovers. This
+//!      keeps sessions from cycling through a cluster in which every member is overloaded.
 //! 2. The active endpoint is silent ([`Connection::fail_over_when_silent`]). A request starts this
-//!    check after waiting for [`CHECK_DELAY`]. The active endpoint is probed first, and gets as
-//!    much extra time as the alternative needed. So a slow machine or cluster causes no failover.
-//!    The last alternative is a new connection to the same endpoint. A connection that still
-//!    delivers slow replies is not silent. A new connection would only overtake its backlog, and
-//!    then repeat all of it.
+//!    check after waiting for [`CHECK_DELAY`]. The active endpoint is probed first and gets as much
+//!    extra time as the alternative needed, so a slow machine or cluster doesn't cause a failover.
+//!    The last alternative is a new connection to the same endpoint. A connection that is still
+//!    delivering slow replies doesn't count as silent, because a new one would only overtake its
+//!    backlog and then repeat all of it.
 //!
 //! A client from the application is never replaced. A failover only restarts the requests and
 //! streams, which the client may route to another endpoint.
 //!
-//! A dropped check drops its probes, and unlocks `checks` for the next check.
+//! Dropping a check cancels its probes and unlocks `checks` for the next one.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -39,7 +40,7 @@ use crate::connection::source::ClientSource;
 use crate::connection::{ActiveServer, Connection};
 use crate::error::ErrorClass;
 
-/// The time a request waits before a check, and the pause between two checks.
+/// How long a request waits before starting a check. This is also the interval between checks.
 const CHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// The minimum time the active endpoint gets to reply after another endpoint has replied.
@@ -48,7 +49,7 @@ const FAILOVER_GRACE: Duration = Duration::from_millis(100);
 /// The longest pause between two failovers from overloaded members.
 const MAX_OVERLOAD_PAUSE: Duration = Duration::from_secs(8);
 
-/// The reason to look for another endpoint.
+/// Why we are looking for another endpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Trigger {
     /// A request to the active endpoint has failed.
@@ -60,16 +61,16 @@ enum Trigger {
 /// The results of a session's earlier checks.
 #[derive(Default)]
 pub(super) struct Checks {
-    /// The end of the last check for silence.
+    /// When the last check triggered by silence finished.
     silence_checked: Option<Instant>,
-    /// The end of the last check after a failed request.
+    /// When the last check triggered by a failed request finished.
     failure_checked: Option<Instant>,
-    /// The end of the pause after an overload, and the next pauses.
+    /// When the current pause after an overload ends, and the backoff for later pauses.
     overload_pause: Option<(Instant, Backoff)>,
 }
 
 impl Checks {
-    /// Starts a pause and returns `true`, unless the last pause still lasts.
+    /// Starts a pause and returns `true`, unless the previous pause is still in effect.
     fn may_leave_overloaded(&mut self) -> bool {
         if self.overload_pause.as_ref().is_some_and(|(until, _)| *until > Instant::now()) {
             return false;
@@ -85,7 +86,7 @@ impl Checks {
 }
 
 impl Connection {
-    /// Leaves an endpoint that has refused a stream. See [`Connection::fail_over_after`].
+    /// Fails over from an endpoint that refused a stream. See [`Connection::fail_over_after`].
     pub(crate) async fn fail_over(&self, refused: &ActiveServer) -> bool {
         self.fail_over_after(refused, ErrorClass::WrongServer).await
     }
@@ -147,7 +148,7 @@ impl Connection {
         checks.silence_checked = Some(Instant::now());
     }
 
-    /// Returns a connection that serves, or `None` if `active` serves about as soon.
+    /// Returns a working connection, or `None` if `active` responds about as quickly.
     async fn find_faster(&self, active: &ServerConnection) -> Option<ServerConnection> {
         let mut serves = pin!(active.wait_until_serving());
         let serves_at_once = timeout(FAILOVER_GRACE, &mut serves).await.is_ok();
@@ -186,10 +187,10 @@ impl Connection {
         }
     }
 
-    /// Opens new connections, and returns the first that passes a probe.
+    /// Opens new connections and returns the first one that passes a probe.
     ///
-    /// The endpoint of `active` comes last. After a failure, it must also wait for a later
-    /// round: a leader with a slow disk serves reads but refuses renewals.
+    /// The active endpoint is tried last. After a failure, it also has to wait for a later round,
+    /// because a leader with a slow disk serves reads but refuses renewals.
     async fn first_serving(&self, active: &ServerConnection, trigger: Trigger) -> Option<ServerConnection> {
         let ClientSource::Config(members) = &self.source else { return None };
         members.endpoints.mark_bad(active.endpoint()?);
@@ -221,7 +222,7 @@ impl Connection {
         self.active.borrow().generation == active.generation
     }
 
-    /// Only the owner of `checks` calls this.
+    /// The caller must hold the `checks` lock.
     pub(super) fn set_active(&self, instead_of: &ActiveServer, server: ServerConnection) {
         self.active.send_replace(ActiveServer::new(server, instead_of.generation + 1));
     }

@@ -1,13 +1,15 @@
-//! A single renewal of a lease, on a stream of its own.
+//! Renews a lease once, on a dedicated stream.
 //!
 //! # Implementation
 //!
-//! 1. The client crate hides the TTL in the first reply of a stream. So the request is made here.
-//!    The application's client has no accessible channel, and sends a second message instead.
-//! 2. etcd counts a dropped stream as a failed request, and its proxy gives no reply after the end
-//!    of the requests. So the requests end after the reply, and a task waits for the stream's end.
-//! 3. This task reads a single item. After a body that is not gRPC, such as an error page, tonic
-//!    repeats its error without end and without yielding. A loop would block the thread.
+//! 1. We build the request ourselves, because the client crate hides the TTL in a stream's first
+//!    reply. With a client supplied by the application, we can't access the channel and send a
+//!    second message instead.
+//! 2. etcd counts a dropped stream as a failed request, and its proxy stops replying once the
+//!    request stream is closed. We therefore close the request stream after the reply arrives and
+//!    spawn a task to wait for the response stream to finish.
+//! 3. That task reads a single item, because a loop could block the thread. After a non-gRPC body
+//!    such as an error page, tonic repeats its error forever without yielding.
 //! 4. Dropping the future resets the stream. The renewal may still arrive.
 
 use std::time::Duration;
@@ -24,24 +26,25 @@ use tonic_prost::ProstCodec;
 
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
-/// The longest wait for the end of a stream.
+/// How long to wait for a stream to finish.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `LeaseKeepAliveRequest` of etcd's `rpc.proto`.
+/// `LeaseKeepAliveRequest` from etcd's `rpc.proto`.
 #[derive(prost::Message)]
 struct KeepAliveRequest {
     #[prost(int64, tag = "1")]
     id: i64,
 }
 
-/// A part of `LeaseKeepAliveResponse`.
+/// The part of `LeaseKeepAliveResponse` that we need.
 #[derive(prost::Message)]
 struct KeepAliveResponse {
     #[prost(int64, tag = "3")]
     ttl: i64,
 }
 
-/// Renews a lease, and returns the granted seconds. An unknown lease gets none.
+/// Renews a lease and returns the granted TTL in seconds, which is not positive if the lease is
+/// unknown.
 pub(super) async fn over_channel(channel: Channel, id: i64) -> Result<i64, Error> {
     let (_open, ended) = oneshot::channel::<()>();
     let end = ended.map(|_| stream::empty()).flatten_stream();
@@ -58,7 +61,7 @@ pub(super) async fn over_channel(channel: Channel, id: i64) -> Result<i64, Error
     Ok(reply.ttl)
 }
 
-/// Works like [`over_channel`], in two round trips.
+/// Works like [`over_channel`], but takes two round trips.
 pub(super) async fn over_client(mut client: LeaseClient, id: i64) -> Result<i64, Error> {
     let (mut requests, replies) = match client.keep_alive(id).await {
         // The client returns this error only for an unknown lease.

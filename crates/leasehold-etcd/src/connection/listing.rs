@@ -63,7 +63,7 @@ async fn list_with(
         kvs.append(&mut response.take_kvs());
         match kvs.last() {
             Some(last) if has_more => {
-                // A zero byte gives the smallest key after `last`.
+                // Appending a zero byte gives the smallest key after `last`.
                 from = last.key().to_vec();
                 from.push(0);
             }

@@ -2,21 +2,22 @@
 //!
 //! # Implementation
 //!
-//! A login costs the member a bcrypt hash, some 60 ms of CPU time. So a repeated login makes an
-//! overload worse. Every member accepts the token of any member.
+//! Each login costs the member a bcrypt hash, about 60 ms of CPU time, so repeated logins make an
+//! overload worse. A token issued by one member is accepted by all of them.
 //!
 //! 1. A request remembers the `generation` of its token. After a rejection, the request asks for a
 //!    login only if no newer generation exists.
-//! 2. A login is a task, and continues when its callers time out, fail over or are dropped. Later
-//!    callers wait for the `running` login, even for a new session.
-//! 3. The task probes its member meanwhile. A caller starts a second login only if it uses another
-//!    connection, and the probe has had no success for [`SILENCE_TIMEOUT`]. The first login
-//!    continues, and any success counts.
-//! 4. After a failure, the next login waits for a growing pause. A failure reaches the callers that
-//!    waited for this login. Callers on another connection try there, unless the user was refused.
-//! 5. The task clears `running` when it ends or is dropped. Each change wakes all callers.
-//! 6. If authentication is disabled, the member refuses the login. Requests then carry no token
-//!    until a member demands a token.
+//! 2. A login runs in its own task, which continues even if its callers time out, fail over or are
+//!    dropped. Later callers wait for the `running` login, even if they belong to a new session.
+//! 3. While it waits, the task probes its member. A caller starts a second login only if it uses a
+//!    different connection and no probe has succeeded for [`SILENCE_TIMEOUT`]. The first login
+//!    continues, and it is enough for either to succeed.
+//! 4. After a failure, the next login is delayed with exponential backoff. The failure is reported
+//!    to the callers that were waiting for that login. Callers on another connection retry there,
+//!    unless the user was rejected.
+//! 5. The task clears `running` when it finishes or is dropped. Every change wakes all callers.
+//! 6. If authentication is disabled, the member rejects the login. Requests are then sent without a
+//!    token until a member demands one.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -38,17 +39,18 @@ use crate::error::{ErrorClass, Idempotency};
 
 const TOKEN: HeaderName = HeaderName::from_static("token");
 
-/// The time after which a login has failed.
+/// How long to wait before treating a login as failed.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pause between the probes of a member during a login.
+/// How long to pause between probes while a login is in progress.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time without a successful probe after which another member may get a login. Doubles with
-/// each further login for the same token.
+/// How long probes must go without succeeding before we try to log in to another member. Doubles
+/// with each additional login for the same token.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Likewise for the first token. No lock is at stake yet, and the member has just answered.
+/// The silence timeout for the first token. It can be longer because no lock is at stake yet and
+/// the member has just answered.
 const FIRST_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Cheap to clone.
@@ -63,17 +65,17 @@ struct State {
     token: Option<HeaderValue>,
     /// The number of successful logins.
     generation: u64,
-    /// The number of started logins, which is also the number of the newest.
+    /// How many logins have been started. This also identifies the latest one.
     started: u64,
     running: Option<Running>,
-    /// The outcome of the newest login that has failed, with its number.
+    /// The number and error of the most recent failed login.
     failure: Option<(u64, RequestFailure)>,
     backoff: Backoff,
     paused_until: Option<Instant>,
     silence_timeout: Duration,
 }
 
-/// The newest login, while its task lives.
+/// The latest login, while its task is running.
 struct Running {
     server: ServerConnection,
     is_silent: bool,
@@ -122,21 +124,22 @@ impl Login {
         Channel::Custom(BoxCloneSyncService::new(service))
     }
 
-    /// Returns the generation of the token, if requests carry a token of this login.
+    /// Returns the token's generation if requests carry a token from this login.
     pub(crate) fn token_generation(&self) -> Option<u64> {
         let state = self.state.borrow();
         if state.token.is_some() { Some(state.generation) } else { None }
     }
 
-    /// Returns the generation of the current token. Logs a configured user in for the first time.
+    /// Returns the generation of the current token, first logging in if a user is configured and
+    /// hasn't logged in yet.
     pub(crate) async fn current(&self, server: &ServerConnection) -> Result<u64, RequestFailure> {
         let generation = self.state.borrow().generation;
         if generation > 0 || self.user.is_none() {
             return Ok(generation);
         }
 
-        // A stalled member holds up the ping instead of the login, and the caller fails over. If
-        // the ping fails, the login reports the cause.
+        // Ping first, so that a stalled member blocks the ping rather than the login and the caller
+        // can fail over. If the ping fails, the login reports the cause.
         Box::pin(server.wait_for_reaction()).await;
         self.renew(server, 0).await
     }
@@ -241,7 +244,7 @@ impl State {
         }
     }
 
-    /// Records a new login on `server`, and returns its number.
+    /// Records a new login on `server` and returns its number.
     fn begin_login(&mut self, server: &ServerConnection) -> u64 {
         if self.running.is_some() {
             self.silence_timeout = LOGIN_TIMEOUT.min(self.silence_timeout * 2);

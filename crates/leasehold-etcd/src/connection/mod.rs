@@ -3,7 +3,8 @@
 //! # Implementation
 //!
 //! A [`Connection`] sends a session's requests and streams to a single endpoint, the
-//! [`ActiveServer`]. A [failover] replaces this endpoint when it refuses, fails or is silent.
+//! [`ActiveServer`]. A [failover] replaces that endpoint when it rejects requests, fails or stops
+//! responding.
 //!
 //! `active` has one writer at a time, and each failover increments its generation. A failover
 //! notifies the owners of streams to reopen them. The effect on a pending request depends on its
@@ -15,16 +16,17 @@
 //! - An idempotent write fails with an unknown outcome, and the caller retries.
 //! - Any other write keeps waiting, because failing earlier would not help.
 //!
-//! A [hedged read](Connection::call_hedged) also goes to an inactive endpoint. Its reply causes no
-//! failover.
+//! A [hedged read](Connection::call_hedged) also goes to an inactive endpoint, but a reply from
+//! there doesn't trigger a failover.
 //!
-//! An idle stream looks the same as a stream to a silent member. So while a caller
-//! [listens](Connection::register_listener) for changes, the active endpoint gets a status request
-//! every [`HEALTH_CHECK_INTERVAL`]. Some versions deny this request to a restricted user, so a user
-//! sends a [ping](ServerConnection::ping), which etcd counts among its transactions.
+//! An idle stream looks the same as a stream to an unresponsive member. To tell them apart, we send
+//! the active endpoint a status request every [`HEALTH_CHECK_INTERVAL`] while a caller is
+//! [listening](Connection::register_listener) for changes. Some versions deny that request to
+//! restricted users, so authenticated clients send a [ping](ServerConnection::ping) instead, which
+//! etcd counts as a transaction.
 //!
-//! **Size.** The futures of a failover are boxed. They contain whole clients, and would make the
-//! future of every request several times larger.
+//! **Size.** Failover futures are boxed, because they contain whole clients and would make every
+//! request's future several times larger.
 //!
 //! **Cancellation.** [`Connection::call`] can be dropped at any time, but the request may have been
 //! sent.
@@ -59,17 +61,18 @@ pub(crate) use self::source::ClientSource;
 use self::source::Settings;
 use crate::error::{ErrorClass, Idempotency, backend_error};
 
-/// The interval of status requests while a caller listens.
+/// How often to send a status request while a caller is listening.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest pause between two replies that counts as a backlog instead of silence.
+/// The longest gap between replies that we attribute to a backlog rather than an unresponsive
+/// member.
 const MAX_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The connection currently used for requests.
 pub(crate) struct ActiveServer {
     pub(crate) server: ServerConnection,
     generation: u64,
-    /// The time until which the next reply is not overdue, judged by the latency of the last.
+    /// When the next reply becomes overdue, based on the latency of the previous one.
     patient_until: SyncMutex<Instant>,
 }
 
@@ -85,7 +88,7 @@ pub(crate) struct Connection {
     endpoint: String,
     settings: Settings,
     active: watch::Sender<Arc<ActiveServer>>,
-    /// The connections for [hedged reads](Self::call_hedged), opened at their first use.
+    /// The connections for [hedged reads](Self::call_hedged), opened on first use.
     hedge_servers: Mutex<Vec<ServerConnection>>,
     checks: Mutex<Checks>,
     listeners: AtomicUsize,
@@ -100,16 +103,16 @@ impl Drop for ListenerGuard<'_> {
     }
 }
 
-/// The reason why a request has no reply.
+/// Why a request got no reply.
 enum NoReply {
-    /// The last try has failed.
+    /// The last attempt failed.
     Failed(RequestFailure),
-    /// A failover has abandoned the pending request.
+    /// The request was abandoned because of a failover.
     Abandoned,
 }
 
 impl Connection {
-    /// Creates a connection. With several endpoints, selects a responsive endpoint.
+    /// Creates a connection, choosing a responsive endpoint if there are several.
     pub(crate) async fn open(
         source: ClientSource,
         connect_timeout: Duration,
@@ -155,13 +158,13 @@ impl Connection {
         self.active.subscribe()
     }
 
-    /// Enables health checks until the guard is dropped. For callers that wait for watch events.
+    /// Enables health checks until the guard is dropped. Use this while waiting for watch events.
     pub(crate) fn register_listener(&self) -> ListenerGuard<'_> {
         self.listeners.fetch_add(1, Ordering::Relaxed);
         ListenerGuard(self)
     }
 
-    /// Detects a silent endpoint while callers listen.
+    /// Checks that the endpoint is responsive for as long as callers are listening.
     pub(crate) async fn run_health_checks(&self) -> Infallible {
         loop {
             sleep(HEALTH_CHECK_INTERVAL).await;
@@ -192,11 +195,11 @@ impl Connection {
         self.exchange(self.settings.request_timeout, None, what, idempotency, request).await
     }
 
-    /// Sends a read with the timeout `limit`.
+    /// Sends a read that times out after `limit`.
     ///
-    /// Resends the read after each request timeout or third of `limit`, whichever is shorter. A
-    /// reply can be lost, and a member that forwarded the read to a dead leader waits longer than a
-    /// leader election takes.
+    /// The read is resent after every request timeout or every third of `limit`, whichever is
+    /// shorter. This helps if the reply was lost, or if the member forwarded the read to a dead
+    /// leader and would keep waiting even after a new one is elected.
     pub(crate) async fn call_within<T, F>(
         &self,
         limit: Duration,
@@ -211,8 +214,8 @@ impl Connection {
         self.exchange(limit, Some(resend_after), what, Idempotency::ReadOnly, request).await
     }
 
-    /// Sends a read with the timeout `limit`. Without a reply after `hedge_after`, also sends the
-    /// read to a second, random endpoint.
+    /// Sends a read that times out after `limit`. If there is no reply within `hedge_after`, the
+    /// read is also sent to a second, randomly chosen endpoint.
     ///
     /// The first reply wins. An error from the second endpoint is ignored.
     pub(crate) async fn call_hedged<T, F>(
@@ -282,7 +285,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request, and repeats it after a failover as far as `idempotency` allows.
+    /// Sends a request, resending it after a failover if `idempotency` allows.
     async fn request_with_failover<T, F>(
         &self,
         idempotency: Idempotency,
@@ -335,19 +338,20 @@ impl Connection {
                 }
             };
 
-            // The failover check is dropped by now. It may have held the lock `fail_over` needs.
+            // The failover check has been dropped by now, so it can't be holding the lock that
+            // `fail_over` needs.
             let Some(failed) = failed else { continue };
             tries += 1;
             let endpoints = self.source.known_endpoints().len();
             let may_be_repeated = match failed.class {
-                // A name can have a new address.
+                // The host name may resolve to a new address.
                 ErrorClass::NotSent | ErrorClass::WrongServer | ErrorClass::Overloaded
                     if tries < endpoints.max(2) =>
                 {
                     Box::pin(self.fail_over_after(&active, failed.class)).await
                 }
                 ErrorClass::Unanswered => {
-                    // The caller needs the error even if the check takes long.
+                    // The caller needs the error even if the check takes a long time.
                     let check = Box::pin(self.fail_over_after(&active, failed.class));
                     let _ = timeout(self.request_timeout() / 4, check).await;
                     tries < endpoints && idempotency == Idempotency::ReadOnly

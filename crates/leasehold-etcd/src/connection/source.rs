@@ -18,8 +18,8 @@ use crate::config::EtcdConfig;
 use crate::connection::endpoint::{ClusterId, ServerConnection};
 use crate::connection::login::Login;
 
-/// The interval of the HTTP/2 pings that detect a dead connection. etcd disconnects clients that
-/// ping more often than every 5 s.
+/// How often to send HTTP/2 pings to detect a dead connection. etcd disconnects clients that ping
+/// more often than every 5 s.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -43,14 +43,15 @@ pub(crate) struct Members {
     tls: Option<TlsClient>,
 }
 
-/// The settings of a connection that depend on its use.
+/// The settings that depend on what a connection is used for.
 #[derive(Clone)]
 pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     pub(crate) request_timeout: Duration,
     pub(crate) cluster: ClusterId,
-    /// `true` if the member may lack a leader, and may belong to any cluster. Such a connection has
-    /// its own login, because a member can hold a request with another cluster's token for ever.
+    /// `true` if the member doesn't need to have a leader or belong to a particular cluster. Such a
+    /// connection logs in separately, because a request that carries another cluster's token can
+    /// hang forever.
     pub(crate) is_for_status: bool,
 }
 
@@ -67,7 +68,7 @@ impl Settings {
 
 impl ClientSource {
     /// # Errors
-    /// `InvalidConfig` if the configuration cannot work.
+    /// Returns `InvalidConfig` if the configuration is invalid.
     pub(crate) fn new(config: EtcdConfig) -> Result<Self, BackendError> {
         let endpoints = config.validate()?;
         let login = new_login(&config);
@@ -116,7 +117,7 @@ impl ClientSource {
         }
     }
 
-    /// Replaces a connection error with its TLS cause, if there is any.
+    /// Replaces a connection error with the underlying TLS error, if there is one.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, unused_variables, reason = "only TLS"))]
     pub(crate) async fn diagnose_tls(
         &self,
@@ -139,7 +140,7 @@ impl ClientSource {
         error
     }
 
-    /// Returns `true` if neither a password nor a certificate can name a user.
+    /// Returns `true` if there is no password or certificate that could identify a user.
     pub(crate) fn is_anonymous(&self) -> bool {
         let Self::Config(members) = self else { return false };
         #[cfg(feature = "tls")]

@@ -10,25 +10,25 @@
 //!    Otherwise it waits until a request completes.
 //! 2. The waiting transactions are then nested in a single request, which becomes a single Raft log
 //!    entry. Each keeps its own conditions and gets its own reply.
-//! 3. A batch has at most one transaction per queue. etcd evaluates all conditions before any
-//!    write, and gives all writes the same revision. So two transactions on the same queue would
+//! 3. A batch has at most one transaction per queue, because etcd evaluates all conditions before
+//!    any write and gives all writes the same revision. Two transactions on the same queue would
 //!    not see each other, and two entries would get the same order.
 //! 4. A second transaction on the same queue is sent immediately, so a contended lock never delays
 //!    itself.
 //! 5. A transaction depends only on its own queue, so batching has the same outcome as sequential
 //!    execution. Register writes can depend on a queue, and are never batched.
 //! 6. Dropping an [`InFlight`] spawns a task that sends the next batch. A transaction waits only if
-//!    requests are pending, which is checked under the same mutex. So every waiting transaction is
-//!    eventually sent.
+//!    requests are pending, which is checked under the same mutex. This ensures that every waiting
+//!    transaction is eventually sent.
 //!
 //! **Cancellation.** A transaction cancelled before its batch is formed is not sent. If cancelled
-//! later, it may be applied, like any cancelled request. No caller can cancel the task of a batch.
+//! later, it may be applied, like any cancelled request. No caller can cancel a batch's task.
 //! If the runtime shuts down, the reply channels close and the outcome is unknown.
 //!
-//! **Errors.** A single transaction can cause the rejection of a batch, so each is then resent
-//! separately. Any other error applies to the whole batch. etcd checks permissions only for the
-//! keys of the outer transaction. If the user loses its permissions, the session still ends,
-//! because its renewals fail.
+//! **Errors.** If etcd rejects a batch, each transaction is resent separately, since just one of
+//! them may be at fault. Any other error applies to the whole batch. etcd checks permissions only
+//! for the keys of the outer transaction. If the user loses its permissions, the session still
+//! ends, because its renewals fail.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -52,7 +52,7 @@ const MAX_BATCH_SIZE: usize = 64;
 
 const WHAT: &str = "batched transactions";
 
-/// The transactions of a session.
+/// Sends a session's transactions, batching them under load.
 pub(crate) struct TxnBatcher {
     connection: Arc<Connection>,
     runtime: Handle,
@@ -124,7 +124,7 @@ impl TxnBatcher {
         Dispatch::Immediate(txn, InFlight { batcher: self.clone() })
     }
 
-    /// Records the end of a request and returns the next batch.
+    /// Records that a request has completed and returns the next batch.
     fn on_complete(&self) -> Vec<QueuedTxn> {
         let mut state = self.state.lock();
         let mut next = Vec::new();
@@ -153,7 +153,8 @@ impl TxnBatcher {
         join_all(sent).await;
     }
 
-    /// Returns the batch if a single transaction may have caused its rejection.
+    /// Sends the batch, handing it back if it was rejected and a single transaction may be at
+    /// fault.
     async fn send_as_one_txn(&self, batch: Vec<QueuedTxn>) -> Vec<QueuedTxn> {
         let nested: Vec<_> = batch.iter().map(|one| TxnOp::txn(one.txn.clone())).collect();
         let txn = Txn::new().and_then(nested);

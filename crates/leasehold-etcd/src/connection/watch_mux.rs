@@ -8,26 +8,28 @@
 //!
 //! A watch is first *queued*, then *pending*, then *open*.
 //!
-//! 1. Up to [`MAX_PENDING`] creations are pending at a time. Their watch IDs count from zero on
-//!    each stream, and match the replies to the requests. etcd's gRPC proxy reorders the replies
-//!    and ignores the requested IDs, but counts in the same way until it refuses a watch.
-//! 2. A watch starts at the current revision, because etcd serves lagging watches only every 100
-//!    ms. So the subscriber must read the current state after each [`WatchEvent::Resync`].
+//! 1. Up to [`MAX_PENDING`] create requests are pending at a time. Their watch IDs start from zero
+//!    on each stream and are used to match replies to requests. etcd's gRPC proxy reorders the
+//!    replies and ignores the requested IDs, but numbers watches the same way until it rejects one.
+//! 2. A watch starts at the current revision, because etcd serves lagging watches only every
+//!    100 ms. The subscriber must therefore read the current state after each
+//!    [`WatchEvent::Resync`].
 //! 3. If the stream fails or ends, or after a failover, the pending watches are queued again. The
 //!    open watches end with [`WatchEvent::Interrupted`], and their owners subscribe again,
 //!    [waiters first](leasehold_core::backend::replica::WatchPacer). A compaction interrupts only
 //!    the affected watch. The backoff grows while streams are short-lived, and is reset by a
 //!    failover. The session always watches its key, so a new stream also reports each reconnection
 //!    to the engine.
-//! 4. A silent member does not break the stream. The [`Connection`] detects this and fails over.
-//! 5. The auth token is fixed in the stream's headers, and may have expired when a watch is
-//!    created. So after an auth error, the task reads the watched keys. A read needs the same
-//!    permission, and refreshes the token. If the read is denied too, the subscriber gets
-//!    [`WatchEvent::Denied`]. Otherwise the next stream has the fresh token. The backoff is reset
-//!    if the previously refused watch has opened since, because new tokens then help.
-//! 6. A refusal has no watch ID, and ends the stream. The oldest pending watch is the suspect. It
-//!    is the first watch of the next stream, and a first watch is pending alone. So each stream
-//!    either opens the suspect or proves its refusal.
+//! 4. The stream stays open if the member stops responding. It is up to the [`Connection`] to
+//!    detect that and fail over.
+//! 5. The auth token is fixed in the stream's headers and may have expired by the time a watch is
+//!    created. After an auth error, the task therefore reads the watched keys, which requires the
+//!    same permission and refreshes the token. If the read is denied too, the subscriber gets
+//!    [`WatchEvent::Denied`]. Otherwise the next stream uses the fresh token. The backoff is reset
+//!    if the previously rejected watch has since opened, because that shows that new tokens help.
+//! 6. A rejection carries no watch ID and ends the stream. We suspect the oldest pending watch and
+//!    send it first on the next stream. Since nothing else is pending alongside a stream's first
+//!    watch, each stream either opens the suspect or proves that it is rejected.
 //!
 //! Dropping a subscription cancels its watch. Dropping the task, or the last handle of the
 //! multiplexer, ends all subscriptions. The stream opens with the first watch and stays open.
@@ -48,17 +50,18 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::connection::{ActiveServer, Connection};
 use crate::error::{ErrorClass, Idempotency, classify_watch_refusal};
 
-/// The stream lifetime after which the backoff is reset.
+/// How long a stream must stay open for the backoff to be reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
-/// The maximum number of creations without a reply. Leaves room for urgent watches beside the turns
-/// of the pacer. The client buffers 100 requests, so sending seldom delays the reading of replies.
+/// The maximum number of unanswered create requests. This leaves room for urgent watches on top of
+/// those that the pacer admits. The client buffers 100 requests, so sending rarely delays reading
+/// replies.
 const MAX_PENDING: usize = 96;
 
 /// The watch ID of the first watch on each stream.
 const FIRST_SERVER_ID: i64 = 0;
 
-/// The keys of a watch.
+/// The range of keys that a watch covers.
 #[derive(Debug, Clone)]
 pub(crate) struct KeyRange {
     pub(crate) from: String,
@@ -68,7 +71,7 @@ pub(crate) struct KeyRange {
     pub(crate) with_previous: bool,
 }
 
-/// An event of a watch. Changes arrive in revision order.
+/// A watch event. Changes arrive in revision order.
 type WatchEvent = leasehold_core::backend::replica::WatchEvent<WatchResponse>;
 
 /// The event stream of a watch.
@@ -90,7 +93,7 @@ impl Stream for WatchSubscription {
 
 impl Drop for WatchSubscription {
     fn drop(&mut self) {
-        // Without a multiplexer there is no watch.
+        // If the multiplexer has stopped, there is no watch to cancel.
         let _ = self.commands.send(Command::Unsubscribe(self.id));
     }
 }
@@ -101,7 +104,7 @@ enum Command {
     Unsubscribe(u64),
 }
 
-/// The handle of the multiplexer.
+/// A handle to the multiplexer.
 #[derive(Debug, Clone)]
 pub(crate) struct WatchMux {
     commands: mpsc::UnboundedSender<Command>,
@@ -141,14 +144,14 @@ struct Watch {
     server_id: Option<i64>,
 }
 
-/// A watch creation awaiting its reply.
+/// A create request that is awaiting its reply.
 struct PendingWatch {
     id: u64,
     /// `None` if the deadline overflows the clock.
     deadline: Option<Instant>,
 }
 
-/// The reason to abandon a stream.
+/// Why a stream was abandoned.
 enum StreamEnd {
     /// A new stream is needed.
     Reopen,
@@ -175,10 +178,10 @@ pub(crate) struct WatchTask {
     watches: HashMap<u64, Watch>,
     by_server_id: HashMap<i64, u64>,
     to_create: VecDeque<u64>,
-    /// The creations by their watch ID at etcd.
+    /// The pending create requests, by etcd watch ID.
     pending: BTreeMap<i64, PendingWatch>,
     next_server_id: i64,
-    /// The watch with the last auth error, until it opens.
+    /// The watch that most recently got an auth error. Cleared when that watch opens.
     last_refused: Option<u64>,
 }
 
@@ -207,7 +210,7 @@ impl WatchTask {
         let connection = self.connection.clone();
         let mut failovers = connection.watch_active();
         let mut backoff = new_backoff();
-        // `None` for the first stream, which is no reconnection.
+        // `None` for the first stream, which is not a reconnection.
         let mut reconnected = None;
 
         loop {
@@ -406,7 +409,7 @@ impl WatchTask {
                 command = self.commands.recv() => match command {
                     Some(Command::Unsubscribe(id)) => {
                         let server_id = self.watches.remove(&id).and_then(|watch| watch.server_id);
-                        // A pending watch is cancelled after its creation.
+                        // If the watch is still pending, we cancel it once it has been created.
                         let Some(server_id) = server_id else { continue };
 
                         let cancelled = self.cancel(server_id, requests).await;
@@ -458,7 +461,7 @@ impl WatchTask {
         Ok(())
     }
 
-    /// Handles the reply to a pending creation.
+    /// Handles the reply to a pending create request.
     async fn handle_created(
         &mut self,
         response: WatchResponse,
@@ -515,7 +518,7 @@ mod tests {
     use crate::EtcdConfig;
     use crate::connection::ClientSource;
 
-    /// The connection sends no request, so the paused clock is exact.
+    /// The connection never sends a request, so timings on the paused clock are exact.
     #[tokio::test(start_paused = true)]
     async fn a_failover_ends_the_delay_and_resets_the_backoff() {
         let hour = Duration::from_secs(3_600);

@@ -1,4 +1,4 @@
-//! Deletion of an entry, with notification of its successor.
+//! Deletes an entry and notifies its successor.
 //!
 //! 1. In a flagged queue, waiters expect a notification
 //!    ([`head_notify`](crate::queue::head_notify)). The transaction that deletes the head also
@@ -6,15 +6,15 @@
 //!    queue.
 //! 2. In an unflagged queue, a deletion is a single transaction, and waiters see the result in
 //!    their replicas.
-//! 3. A new waiter that expects a notification sets the flag before reading the queue. So either
-//!    the waiter sees the deletion, or the deletion sees the flag.
+//! 3. A new waiter that expects a notification sets the flag before reading the queue, so either
+//!    the waiter sees the deletion or the deletion sees the flag.
 //! 4. The flag is cleared when no listed waiter expects a notification.
 //! 5. If the queue changes too often between the listing and the transaction, no notification is
 //!    sent. The waiters then detect the deletion themselves.
-//! 6. Each transaction requires the entry ([`EntryKey`]). Without the entry, it deletes nothing and
-//!    sends no notification, but still writes the tombstone.
-//! 7. A missing entry is reported as `SessionLost` if the session's key is missing too. After an
-//!    unanswered try, the engine would otherwise assume that this try had removed the entry.
+//! 6. Each transaction is conditional on the entry's existence ([`EntryKey`]). If the entry is
+//!    gone, the transaction neither deletes nor notifies, but still writes the tombstone.
+//! 7. A missing entry is reported as `SessionLost` if the session key is missing too. Otherwise,
+//!    the engine would assume that an earlier, unanswered request had removed the entry.
 
 use etcd_client::{Compare, CompareOp, GetOptions, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse};
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
@@ -26,7 +26,7 @@ use crate::queue::{EntryKey, EtcdQueue, keys};
 
 pub(crate) const WHAT: &str = "removing an entry";
 
-/// The maximum number of tries if the queue changes between the listing and the transaction.
+/// How many times to try if the queue keeps changing between the listing and the transaction.
 const MAX_ROUNDS: usize = 3;
 
 /// The maximum number of listed entries, including the entry to delete.
@@ -41,7 +41,7 @@ pub(crate) enum Removal {
     NotFound,
 }
 
-/// The result of a single transaction with further conditions.
+/// The result of a single transaction with additional conditions.
 enum TryOutcome {
     /// The entry is gone.
     Done {
@@ -53,7 +53,7 @@ enum TryOutcome {
     ConditionFailed,
 }
 
-/// Deletes an entry at any position, and applies `extra_ops` in the same transaction.
+/// Deletes an entry at any position and applies `extra_ops` in the same transaction.
 pub(crate) async fn delete_entry(
     queue: &EtcdQueue,
     attempt: AttemptId,
@@ -65,8 +65,8 @@ pub(crate) async fn delete_entry(
         return deletion.delete().await;
     }
 
-    // A full database rejects notifications and tombstones, but accepts deletions. So after a
-    // failure, only delete the entry. The caller retries for `extra_ops`.
+    // A full database rejects notifications and tombstones but accepts deletions, so after a
+    // failure we only delete the entry. The caller retries to apply `extra_ops`.
     let has_last_failed = queue.head_waiters.take_delete_failed();
     if has_last_failed {
         deletion.extra_ops = &[];
@@ -97,7 +97,7 @@ struct EntryDeletion<'a> {
 struct HeadListing {
     entries: Vec<EntryRef>,
     revision: i64,
-    /// `true` if the queue has no further entries.
+    /// `true` if the queue has no other entries.
     is_complete: bool,
 }
 
@@ -141,7 +141,8 @@ impl EntryDeletion<'_> {
         self.transact(vec![unflagged], Vec::new()).await
     }
 
-    /// Requires that `next` still exists. With a complete listing, may also clear the flag.
+    /// Deletes the entry and notifies `next`, provided that `next` still exists. If the listing is
+    /// complete, this may also clear the flag.
     async fn delete_and_notify(
         &self,
         next: EntryRef,
@@ -187,7 +188,8 @@ impl EntryDeletion<'_> {
         self.delete().await
     }
 
-    /// Deletes the only entry and the flag. Requires that no entry was added since the listing.
+    /// Deletes the only entry and the flag, provided that no entry has been added since the
+    /// listing.
     async fn delete_and_clear_flag(&self, listing: &HeadListing) -> Result<TryOutcome, BackendError> {
         let then = vec![TxnOp::delete(self.queue.layout().notify_flag_key(), None)];
         let outcome = self.transact(vec![self.no_new_entries(listing)], then).await?;

@@ -1,28 +1,29 @@
-//! Creation of an entry.
+//! Adds an entry to a queue.
 //!
-//! A single transaction creates the entry only if the attempt has neither an entry nor a tombstone.
-//! An existing entry means a retry, which returns the same order. A tombstone means that the
-//! attempt was withdrawn. The transaction also counts the queue's keys: if the new entry is alone,
-//! no further read is needed.
+//! A single transaction creates the entry, provided that the attempt has neither an entry nor a
+//! tombstone. If the entry already exists, the request is a retry and returns the same order. A
+//! tombstone means that the attempt was withdrawn. The transaction also counts the queue's keys,
+//! which saves a read when the new entry is the only one.
 //!
 //! With `only_if_free`, an exclusive contender also requires an empty queue. For other modes, or if
 //! the queue has keys not created by leasehold, the contender lists the queue first. The
-//! transaction then requires that the queue [still admits](entry_class) the contender. Otherwise
-//! the contender lists again, after a growing random pause.
+//! transaction then requires that the queue [still admits](entry_class) the contender. If that
+//! condition fails, the contender lists the queue again, using exponential backoff with jitter.
 //!
 //! # The fast path
 //!
-//! If the session knows no other contender, an exclusive contender first sends a smaller
-//! transaction ([`create_if_empty`]). If the queue has keys, the full transaction follows.
+//! If the session doesn't know of any other contenders, an exclusive contender first sends a
+//! smaller transaction ([`create_if_empty`]) and falls back to the full one if the queue has keys.
 //! Foreign layouts and `only_if_free` have no fast path.
 //!
 //! 1. The fast path requires an empty queue and no tombstone. This implies the conditions of the
-//!    full transaction, so a late or repeated request creates no second entry.
-//! 2. The new entry is alone, so the transaction needs no count.
-//! 3. Between the two transactions, this call has created nothing. So it can be dropped there.
-//! 4. After a wait, the session watches the queue for some seconds, and skips the fast path. So a
-//!    busy lock seldom costs both transactions. A failed fast path costs a commit, and the
-//!    server reads the whole queue for the condition.
+//!    full transaction, so a late or repeated request cannot create a second entry.
+//! 2. Since the new entry is the only one, the transaction doesn't need to count the keys.
+//! 3. The call can safely be dropped between the two transactions, because it hasn't created
+//!    anything yet.
+//! 4. After waiting for a lock, the session keeps watching the queue for a few seconds and skips
+//!    the fast path, so a contended lock rarely needs both transactions. A failed fast path costs a
+//!    commit and makes the server read the whole queue to evaluate the condition.
 
 use std::time::Duration;
 
@@ -48,18 +49,18 @@ const WHAT: &str = "creating an entry";
 /// The number of keys read from a non-empty queue to find a valid entry.
 const SAMPLE_SIZE: i64 = 8;
 
-/// The number of keys read after a creation: enough to see one beside the new key.
+/// The number of keys to read after creating an entry: enough to see one besides the new key.
 const OWN_AND_OTHER_KEY: i64 = 2;
 
-/// The maximum number of tries if the queue changes between the listing and the transaction.
+/// How many times to try if the queue keeps changing between the listing and the transaction.
 const MAX_ROUNDS: usize = 16;
 
 /// The transaction's condition on the queue.
 enum QueueCondition {
     Nothing,
     Empty,
-    /// The queue still admits the entry. `contenders` and the count `keys` describe the queue at
-    /// `revision`.
+    /// The queue still admits the entry. `contenders` and `keys` (the key count) describe the queue
+    /// at `revision`.
     Admits {
         conditions: Vec<Compare>,
         revision: i64,
@@ -246,11 +247,11 @@ async fn register_waiter(queue: &EtcdQueue, entry: AttemptId, order: u64) -> Res
 
     let response = queue.txn(WHAT, vec![exists], then, Vec::new()).await?;
     if response.succeeded {
-        // The transaction has read no other keys, so a listing must find the predecessor.
+        // The transaction didn't read any other keys, so we need a listing to find the predecessor.
         let is_known_alone = false;
         pending.confirm(response.revision, order, is_known_alone, None);
     }
-    // Otherwise the entry is already deleted, which the next read shows.
+    // Otherwise, the entry has already been deleted, as the next read will show.
     Ok(())
 }
 
@@ -338,7 +339,7 @@ async fn try_create_entry(
     }
 }
 
-/// Handles the reply of [`try_create_entry`] if the transaction has created the entry under `key`.
+/// Handles the reply to [`try_create_entry`] when the transaction created the entry under `key`.
 fn on_created(
     queue: &EtcdQueue,
     entry: &NewEntry,
@@ -384,7 +385,7 @@ fn on_created(
     Ok(CreateResponse { outcome, keys, is_new: true })
 }
 
-/// Handles the reply of [`try_create_entry`] if a condition has failed.
+/// Handles the reply to [`try_create_entry`] when a condition failed.
 fn on_not_created(
     queue: &EtcdQueue,
     attempt: AttemptId,
@@ -422,8 +423,8 @@ fn on_not_created(
     Ok(CreateResponse { outcome, keys, is_new: false })
 }
 
-/// Returns an exclusive placeholder contender for a key without its value, or `None` if the key is
-/// not an entry key.
+/// Returns an exclusive placeholder contender for a key that was read without its value, or `None`
+/// if it is not an entry key.
 fn contender_from_key(prefix: &str, kv: &KeyValue) -> Option<Contender> {
     keys::slot_of(prefix, kv.key())?;
     let position = keys::revision(kv.create_revision())?;

@@ -1,25 +1,26 @@
-//! The classes of entry keys, which let concurrent tries succeed together.
+//! Classes of entry keys, which let concurrent non-blocking attempts succeed together.
 //!
-//! A try lists the queue, and then creates its entry on a condition. If the condition demanded an
-//! unchanged queue, only one of many concurrent tries would succeed per round. etcd cannot count
-//! keys in a condition, but it can compare the revisions of all keys in a range. So the key of an
-//! entry starts with its class, and the condition tolerates new keys in a range of classes.
+//! A non-blocking attempt lists the queue and then creates its entry conditionally. If the
+//! condition required an unchanged queue, only one of many concurrent attempts would succeed per
+//! round. etcd cannot count keys in a condition, but it can compare the revisions of all keys in a
+//! range. We therefore start each entry's key with its class and let the condition tolerate new
+//! keys in a range of classes.
 //!
 //! # Implementation
 //!
-//! The listing admits the try. The queue still admits it if [`conditions`] hold:
+//! Suppose that the listed queue admits the attempt. It still does if the [`conditions`] hold:
 //!
 //! 1. No key outside the tolerated range was added or changed. Deletions only make room.
 //! 2. No entry asks for more than its class allows. The engine changes a mode only to downgrade or
 //!    to set the `marked` flag.
 //! 3. A reader tolerates any number of new readers.
-//! 4. A request for permits tolerates new requests with the same limit, up to a weight. Let `n`
-//!    such requests fit beside the listed entries and the try. Each revision adds at most one entry
-//!    to a queue. So it is enough that no key in the range is more than `n` revisions newer than
-//!    the listing.
+//! 4. A request for permits tolerates new requests with the same limit, up to a given weight.
+//!    Suppose that `n` such requests fit alongside the listed entries and this attempt. Since each
+//!    revision adds at most one entry to a queue, it is enough to check that no key in the range is
+//!    more than `n` revisions newer than the listing.
 //!
-//! Other writes use up revisions too, which only causes another round. A failed try writes nothing,
-//! so it never makes another try fail.
+//! Unrelated writes use up revisions too, but that only causes another round. A failed attempt
+//! writes nothing, so it never makes another one fail.
 
 use std::fmt;
 
@@ -28,7 +29,7 @@ use leasehold_core::backend::{Contenders, Mode};
 
 use crate::queue::keys::{self, Layout};
 
-/// The most that an entry asks for. The text form is the start of the entry's key name.
+/// An upper bound on what an entry asks for. Its text form is the prefix of the entry's key name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryClass {
     Exclusive,
@@ -49,7 +50,7 @@ impl EntryClass {
         }
     }
 
-    /// Splits a key name into its class and the rest. Also accepts forms that are not canonical.
+    /// Splits a key name into its class and the remainder, accepting non-canonical forms too.
     pub(crate) fn split(name: &str) -> Option<(Self, &str)> {
         if let Some(rest) = name.strip_prefix("s-") {
             return Some((Self::Shared, rest));
@@ -67,7 +68,7 @@ impl fmt::Display for EntryClass {
         match self {
             Self::Exclusive => Ok(()),
             Self::Shared => f.write_str("s-"),
-            // With two digits, the keys of a limit are sorted by weight.
+            // Pad to two digits so that keys with the same limit sort by weight.
             Self::Permits { limit, weight } => write!(f, "p{limit}w{weight:02}-"),
         }
     }
@@ -86,10 +87,12 @@ fn range_unchanged(from: &str, to: &str, revision: i64) -> Compare {
     Compare::mod_revision(from, CompareOp::Less, revision.saturating_add(1)).with_range(to)
 }
 
-/// Returns conditions under which the queue still admits `mode`. It had `listed` at `revision`.
+/// Returns conditions under which the queue still admits `mode`, given that it contained `listed`
+/// at `revision`.
 ///
-/// The entries after the position `rivals_after` show which weights to expect. Old entries are left
-/// out, because a single large holder would leave no room for small requests.
+/// We estimate the weights of concurrent requests from the entries after position `rivals_after`.
+/// Older entries are ignored, because a single large holder would otherwise leave no room for small
+/// requests.
 pub(crate) fn conditions(
     layout: &Layout,
     mode: Mode,

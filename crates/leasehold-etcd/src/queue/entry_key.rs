@@ -1,12 +1,12 @@
-//! The key of an entry, and the conditions that tell the entry from others under the same key.
+//! An entry's key, and the conditions that distinguish the entry from others that use the same key.
 //!
 //! 1. Two sessions never use the same key, because a key contains the session's random lease ID.
-//! 2. A session gives the key of a released attempt to a later attempt. After a restore, the key
-//!    can hold the released attempt again. So each change of an entry has a condition.
-//! 3. After a restore, revisions repeat too. So a condition also compares the attempt at the start
-//!    of the value.
-//! 4. The owner's withdrawal needs only the create revision, if known. Its key is reserved for the
-//!    attempt, so any other entry there is older.
+//! 2. A session reuses a released attempt's key for a later attempt. After a restore, the key can
+//!    hold the released attempt again, so every change to an entry is conditional.
+//! 3. Because revisions also repeat after a restore, the condition compares the attempt at the
+//!    start of the value as well.
+//! 4. When the owner withdraws an entry, comparing the create revision is enough, if it is known.
+//!    The key is reserved for that attempt, so any other entry there is older.
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
 use leasehold_core::backend::AttemptId;
@@ -39,7 +39,7 @@ impl EntryKey {
         Self::new(layout, attempt, kv.key(), keys::revision(kv.create_revision()))
     }
 
-    /// Returns the conditions that the entry exists.
+    /// Returns conditions that check that the entry exists.
     pub(crate) fn exists(&self) -> Vec<Compare> {
         let key_exists = match self.created {
             Some(created) => created_at(self.key.as_slice(), created),

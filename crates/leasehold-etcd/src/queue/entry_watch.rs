@@ -4,7 +4,7 @@
 //!
 //! The key is read each time the watch opens, and events report all later changes. Dropping the
 //! future cancels the watch. A holder's watch waits for its
-//! [turn](leasehold_core::backend::replica::WatchPacer), also after an interruption.
+//! [turn](leasehold_core::backend::replica::WatchPacer), even after an interruption.
 
 use std::future::pending;
 use std::time::Duration;
@@ -23,8 +23,8 @@ use crate::queue::replica_source::ReplicaContext;
 
 const WHAT: &str = "watching an entry";
 
-/// Waits until the entry is deleted, or `keeps_waiting` returns `false`. It is called whenever the
-/// entry's version may have changed.
+/// Waits until the entry is deleted or `keeps_waiting` returns `false`. The callback runs whenever
+/// the entry's version may have changed.
 ///
 /// # Errors
 /// Fails if the session has ended or the service rejects a request.
@@ -80,7 +80,7 @@ fn version_of(kv: &KeyValue, order: u64) -> Option<u64> {
     if is_same_entry { keys::revision(kv.mod_revision()) } else { None }
 }
 
-/// Reads the entry's version, and retries after transient errors.
+/// Reads the entry's version, retrying on transient errors.
 async fn read_version(connection: &Connection, key: &str, order: u64) -> Result<Option<u64>, BackendError> {
     let mut backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
     loop {

@@ -5,11 +5,11 @@
 //!
 //! # Implementation
 //!
-//! 1. A session numbers its keys across all queues. An entry gets the lowest free number, and frees
-//!    the number when deleted.
-//! 2. If a request for the entry got no reply, the number is never reused. The request may still
-//!    arrive, and would create or delete the key of another entry.
-//! 3. Deletions, updates, notifications and writes under a lock have a condition on the entry
+//! 1. A session numbers its keys across all queues. An entry takes the lowest free number and
+//!    returns it when deleted.
+//! 2. If a request for the entry went unanswered, the number is never reused, because the request
+//!    could still arrive and create or delete another entry's key.
+//! 3. Deletions, updates, notifications and writes under a lock are conditional on the entry
 //!    ([`EntryKey`](crate::queue::EntryKey)), so they never match a reused key.
 //! 4. A restore can bring back a deleted entry under a free number. An enqueue that finds such an
 //!    entry [retires](KeyPool::retire) the number.
@@ -77,7 +77,7 @@ struct Allocation {
     /// `true` if the last read of the key found this entry.
     is_verified: bool,
     is_retired: bool,
-    /// The number of requests without a reply so far.
+    /// The number of requests that haven't received a reply.
     unanswered: usize,
 }
 
@@ -102,7 +102,7 @@ impl KeyPool {
         Self { session, state: Mutex::default() }
     }
 
-    /// Returns the attempt's slot, and allocates a slot for `mode` if necessary.
+    /// Returns the attempt's slot, allocating one for `mode` if necessary.
     pub(crate) fn allocate(&self, attempt: AttemptId, mode: Mode) -> KeySlot {
         let mut state = self.state.lock();
         let PoolState { allocated, free, next } = &mut *state;
@@ -154,7 +154,7 @@ impl KeyPool {
         }
     }
 
-    /// Prevents the reuse of the attempt's number.
+    /// Prevents the attempt's number from being reused.
     pub(crate) fn retire(&self, attempt: AttemptId) {
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
             allocated.is_retired = true;
@@ -167,7 +167,8 @@ impl KeyPool {
         attempt: AttemptId,
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        // Count first, so a cancelled request stays unanswered.
+        // Count the request before sending it, so that it still counts as unanswered if it is
+        // cancelled.
         let mut slot = None;
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt) {
             allocated.unanswered += 1;
@@ -177,7 +178,7 @@ impl KeyPool {
         let outcome = request.await;
         let is_answered = !matches!(&outcome, Err(error) if error.kind() == BackendErrorKind::Indeterminate);
 
-        // Meanwhile, the attempt may have released its slot and allocated a new slot.
+        // The attempt may have released its slot and allocated a new one in the meantime.
         if let Some(allocated) = self.state.lock().allocated.get_mut(&attempt)
             && is_answered
             && Some(allocated.slot) == slot

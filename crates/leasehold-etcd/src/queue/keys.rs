@@ -8,8 +8,8 @@
 //! - All other keys below the path are ignored.
 //! - A tombstone is `<path>!<attempt>`.
 //!
-//! In the foreign layout [`EtcdV3`](leasehold_core::interop::ClientLayout::EtcdV3) of etcd's Go
-//! client:
+//! In the foreign [`EtcdV3`](leasehold_core::interop::ClientLayout::EtcdV3) layout, which etcd's Go
+//! client uses:
 //!
 //! - An entry is `<path>/<lease>-<attempt>`, with the lease in hexadecimal.
 //! - Its value is the caller's value.
@@ -17,9 +17,10 @@
 //! - A tombstone is `<namespace>/!withdrawn/<attempt>`.
 //!
 //! The Go client, `etcdctl` and the server's lock and election APIs create one key per session,
-//! `<path>/<lease>`. They sort keys by create revision and ignore the names. So leasehold can name
-//! a key after each attempt, and two tasks of the same session exclude each other. These keys are
-//! not reused, so each acquisition makes the lock more expensive until compaction.
+//! `<path>/<lease>`. Since they sort keys by create revision and ignore the names, leasehold can
+//! use a separate key for each attempt, which makes two tasks in the same session exclude each
+//! other. These keys are not reused, so each acquisition makes the lock more expensive until
+//! compaction.
 
 use std::fmt::Display;
 
@@ -32,10 +33,10 @@ use crate::queue::key_pool::KeySlot;
 /// etcd's default request limit of 1.5 MiB, minus room for the rest of the request.
 pub(crate) const MAX_VALUE_BYTES: usize = 1_500_000;
 
-/// The place of a session's keys.
+/// Where a session's keys are stored.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Keyspace {
-    /// The verbatim start of every key, also in a foreign layout.
+    /// Prepended verbatim to every key, even in a foreign layout.
     pub(crate) root: String,
     pub(crate) namespace: Namespace,
 }
@@ -81,7 +82,7 @@ pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
     format!("{tombstones}notify-{nonce:016x}")
 }
 
-/// Returns the key of a session. `!` keeps it apart from every [`KeyPath`].
+/// Returns a session's key. The `!` prevents it from colliding with any [`KeyPath`].
 pub(crate) fn session_key(keyspace: &Keyspace, lease: i64) -> String {
     keyspace.own_key(format_args!("!sessions/{lease:x}"))
 }
@@ -123,12 +124,13 @@ pub(crate) fn decode(encoded: &[u8]) -> Option<(AttemptId, Mode, &[u8])> {
     Some((attempt.parse().ok()?, mode.parse().ok()?, value))
 }
 
-/// Returns the conditions that the value of `key` was [encoded](encode) with `attempt`.
+/// Returns conditions that check that the value of `key` was [encoded](encode) with `attempt`.
 pub(crate) fn has_attempt(key: &[u8], attempt: AttemptId) -> [Compare; 2] {
     value_between(key, bounds(attempt.to_string(), b' '))
 }
 
-/// Returns the conditions that the value of `key` was [encoded](encode) with `attempt` and `mode`.
+/// Returns conditions that check that the value of `key` was [encoded](encode) with `attempt` and
+/// `mode`.
 pub(crate) fn has_attempt_and_mode(key: &[u8], attempt: AttemptId, mode: Mode) -> [Compare; 2] {
     value_between(key, value_bounds(attempt, mode))
 }
@@ -145,7 +147,7 @@ fn bounds(text: String, separator: u8) -> (String, String) {
     (text, end)
 }
 
-/// Each comparison fails for a missing key.
+/// Both comparisons fail if the key is missing.
 fn value_between(key: &[u8], (lower, upper): (String, String)) -> [Compare; 2] {
     [Compare::value(key, CompareOp::Greater, lower), Compare::value(key, CompareOp::Less, upper)]
 }

@@ -1,4 +1,4 @@
-//! A queue: the keys below its path.
+//! Queues, each stored as the keys under its path.
 
 mod delete_entry;
 mod enqueue;
@@ -37,11 +37,11 @@ use crate::session::SessionContext;
 
 const READ_ENTRY: &str = "reading an entry";
 
-/// The session's knowledge of the key of an entry, without a request.
+/// What the session knows about an entry's key without asking etcd.
 enum KeyHint {
     /// An entry that is not under this key counts as missing.
     Certain(Vec<u8>),
-    /// The entry may also have another key.
+    /// The entry is probably under this key, but may be under a different one.
     Likely(Vec<u8>),
     /// Only a listing can find the entry.
     Unknown,
@@ -75,7 +75,8 @@ impl EtcdQueue {
         self.replica_task.source().layout()
     }
 
-    /// Returns the key for an entry of this session, and allocates a slot for `mode` if necessary.
+    /// Returns the key for one of this session's entries, allocating a slot for `mode` if
+    /// necessary.
     pub(crate) fn new_key(&self, attempt: AttemptId, mode: Mode) -> String {
         if self.layout().is_foreign() {
             return self.layout().foreign_entry_key(self.context.lease.id, attempt);
@@ -87,7 +88,7 @@ impl EtcdQueue {
 
     /// Waits until a holder's entry differs from `target`.
     ///
-    /// The watch of a single key costs three requests. So the holder uses the replica as long as
+    /// Watching a single key costs three requests, so the holder uses the replica for as long as
     /// other callers keep it running.
     async fn wait_on_own_key(&self, target: WatchTarget) -> Result<(), BackendError> {
         let WatchTarget::Entry { attempt, version: Some(seen), .. } = target else {
@@ -139,7 +140,7 @@ impl EtcdQueue {
         })
     }
 
-    /// Reads an attempt's entry. Lists the queue only if a single key does not give the answer.
+    /// Reads an attempt's entry, listing the queue only if reading a single key is inconclusive.
     async fn read_entry(&self, attempt: AttemptId) -> Result<Option<KeyValue>, BackendError> {
         match self.key_hint(attempt) {
             KeyHint::Certain(key) => return self.read_entry_at(&key, attempt).await,
@@ -172,8 +173,8 @@ impl EtcdQueue {
         let source = self.replica_task.source();
         let Some(key) = source.key_of(attempt).or(expected) else { return KeyHint::Unknown };
 
-        // After a restore, an entry can have another key. In a queue that is only observed, no
-        // grant depends on that.
+        // After a restore, the entry may be under a different key. We can ignore that if the queue
+        // is only observed, since no grant depends on it.
         if source.is_only_observed { KeyHint::Certain(key) } else { KeyHint::Likely(key) }
     }
 
@@ -193,7 +194,7 @@ impl EtcdQueue {
 
     async fn delete(&self, attempt: AttemptId) -> Result<Removal, BackendError> {
         if let Some(mut own) = own_entry_key(&self.context, self.layout(), attempt) {
-            // The create revision identifies an own entry, even if its value was overwritten.
+            // The create revision identifies our own entry even if its value was overwritten.
             if own.created.is_some() {
                 own.attempt = None;
             }
@@ -207,7 +208,7 @@ impl EtcdQueue {
         self.find_and_delete(attempt).await
     }
 
-    /// Deletes an entry of another session.
+    /// Deletes another session's entry.
     async fn find_and_delete(&self, attempt: AttemptId) -> Result<Removal, BackendError> {
         let Some(found) = find_entry(&self.context, self.layout(), WITHDRAW, attempt).await? else {
             return Ok(Removal::NotFound);
@@ -291,7 +292,7 @@ impl Queue for EtcdQueue {
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
-        // A wait for an own entry tolerates a late event, and needs no health checks.
+        // A late event is acceptable when watching our own entry, so skip the health checks.
         let is_own =
             matches!(target, WatchTarget::Entry { attempt, .. } if scope == QueueScope::Own(attempt));
         let _listening = if is_own { None } else { Some(self.context.connection.register_listener()) };
@@ -301,7 +302,7 @@ impl Queue for EtcdQueue {
             (WaitMode::Notification(own), WatchTarget::Entry { attempt, mode, version }) => {
                 self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await?;
             }
-            // Boxed, because the future would enlarge every waiter.
+            // Box this future so that it doesn't increase the size of every waiter.
             (WaitMode::OwnKey, _) => Box::pin(self.wait_on_own_key(target)).await?,
             _ => self.replica_task.changed(target).await?,
         }

@@ -24,7 +24,7 @@ const LISTING: &str = "listing a queue";
 pub(crate) type QueueReplicaTask = ReplicaTask<QueueSource>;
 pub(crate) type RegisterReplicaTask = ReplicaTask<RegisterSource>;
 
-/// The parts of a session that the replicas of all its queues and registers share.
+/// The session state shared by all queue and register replicas.
 #[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) connection: Arc<Connection>,
@@ -73,7 +73,7 @@ impl QueueSource {
         &self.layout
     }
 
-    /// Returns the last known key of an entry, so that reading the entry needs no listing.
+    /// Returns an entry's last known key, so that it can be read without listing the queue.
     pub(crate) fn key_of(&self, attempt: AttemptId) -> Option<Vec<u8>> {
         self.known.lock().get(&attempt).map(|known| known.key.clone())
     }
@@ -92,10 +92,10 @@ impl QueueSource {
         Some(listed)
     }
 
-    /// Lists only the keys. Returns the known entries if the keys and their revisions are the same.
+    /// Lists only the keys, and returns the cached entries if no key or revision has changed.
     ///
-    /// After a restore, the same revisions can belong to other entries. So this is only for a
-    /// queue that is only observed, where no grant depends on the replica.
+    /// After a restore, the same revisions can belong to different entries. This shortcut is
+    /// therefore limited to queues that are only observed, where no grant depends on the replica.
     async fn load_if_unchanged(&self) -> Result<Option<QueueSnapshot>, BackendError> {
         if !self.is_only_observed || self.known.lock().is_empty() {
             return Ok(None);
@@ -142,7 +142,8 @@ impl QueueSource {
             }
         }
 
-        // The key was deleted or has an invalid value. Only the previous value names the attempt.
+        // The key was deleted or has an invalid value. Only the previous value identifies the
+        // attempt.
         let gone = match event.prev_kv() {
             Some(before) => before,
             // A new key, not created by leasehold.
@@ -157,7 +158,7 @@ impl QueueSource {
     }
 }
 
-/// The error for an event without the key's previous value.
+/// The error returned when an event lacks the key's previous value.
 struct KeyHistoryLost;
 
 impl ReplicaSource for QueueSource {

@@ -1,21 +1,23 @@
-//! The choice between the ways in which an entry waits.
+//! Chooses how an entry waits.
 //!
-//! | entry | way | reason |
+//! | entry | mode | reason |
 //! |---|---|---|
 //! | exclusive waiter, short queue | replica | A change costs an event per session, but no read. |
 //! | exclusive waiter, long queue | [notification](super::head_notify) | A handoff is one event. |
-//! | any further waiter, or a try | replica | Its rule needs more than the predecessor. |
+//! | other waiter, non-blocking attempt | replica | Its rule needs more than the predecessor. |
 //! | waiter in a foreign layout | replica | The other client sends no notifications. |
-//! | exclusive holder | as during the wait | The next hold of a busy lock reuses the watch. |
-//! | any further holder | its own key | It would receive the changes of all other holders. |
+//! | exclusive holder | same as while waiting | Reacquiring a busy lock reuses the watch. |
+//! | other holder | its own key | It would receive the changes of all other holders. |
 //!
-//! A queue is *long* above the replica limit per handle of this session, because the handles share
-//! the replica. It is short again at half of this length, so the choice does not oscillate.
+//! A queue becomes *long* when it exceeds the replica limit multiplied by the number of handles in
+//! this session, since the handles share one replica. To keep the choice from oscillating, it only
+//! becomes short again at half that length.
 //!
 //! The queue of a read/write lock never counts as long. Its writers wait on the replica anyway, and
 //! asking for a notification would make every reader list the queue when it releases.
 //!
-//! Every way is safe for a queue of any length. So the shared estimates need no synchronisation.
+//! Every mode is safe for a queue of any length, so the shared estimates don't need to be
+//! synchronised.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, Mode, NewEntry, QueueScope, WatchTarget};
 
-/// A session's estimates of a queue, which outlast a single handle.
+/// A session's estimates of a queue's load, which outlive any single handle.
 #[derive(Default)]
 pub(crate) struct QueueLoad {
     handles: AtomicUsize,
@@ -34,7 +36,7 @@ pub(crate) struct QueueLoad {
     foreign_keys: AtomicUsize,
 }
 
-/// The way of a view or a wait.
+/// How to read or wait on a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WaitMode {
     Replica,
@@ -44,20 +46,20 @@ pub(super) enum WaitMode {
     OwnKey,
 }
 
-/// The first request of an enqueue.
+/// Which request an enqueue sends first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EnqueuePlan {
     /// The entry will use the replica.
     Replica,
     /// No other contender is known, so try the smaller transaction for an empty queue.
     FastPath,
-    /// Create the entry, and choose by the number of keys in the reply.
+    /// Create the entry, then choose the mode based on the number of keys in the reply.
     Count,
     /// The queue was long, so register for a notification in the same transaction.
     Notification,
 }
 
-/// The choices for a handle of a queue. Outside of tests, a handle creates only one entry.
+/// Chooses the wait mode for a queue handle. Outside of tests, a handle creates only one entry.
 pub(super) struct WaitChooser {
     load: Arc<QueueLoad>,
     replica_limit: usize,
@@ -93,7 +95,8 @@ impl WaitChooser {
         }
     }
 
-    /// Returns `true` if `keys` would make the queue long, unless some keys are not entries.
+    /// Returns `true` if this many keys would make the queue long, assuming that they are all
+    /// entries.
     pub(super) fn needs_foreign_count(&self, keys: usize) -> bool {
         self.exceeds_limit(keys) && !self.is_long()
     }
@@ -114,7 +117,7 @@ impl WaitChooser {
         *self.mode.lock() = Some(WaitMode::Replica);
     }
 
-    /// Returns the way of a wait for `target`, or of a view.
+    /// Returns the mode for waiting on `target`, or for reading the queue if there is no target.
     pub(super) fn choose(&self, scope: QueueScope, target: Option<WatchTarget>) -> WaitMode {
         let QueueScope::Own(own) = scope else { return WaitMode::Replica };
         let chosen = self.mode.lock();

@@ -21,7 +21,7 @@ pub(crate) struct SessionContext {
     pub(crate) key: SessionKey,
     pub(crate) key_pool: KeyPool,
     pub(crate) keyspace: Keyspace,
-    /// The maximum queue length for using a replica, per entry of this session.
+    /// The longest queue that uses a replica, per entry that this session has in it.
     pub(crate) replica_limit: usize,
 }
 
@@ -29,8 +29,8 @@ impl SessionContext {
     /// Runs a transaction on a single queue, or on a register if `queue` is `None`.
     ///
     /// # Errors
-    /// `SessionLost` if the transaction attaches a key to the session's lease, and the lease has
-    /// ended.
+    /// Returns `SessionLost` if the transaction attaches a key to the session's lease, and the
+    /// lease has ended.
     pub(crate) async fn txn(
         &self,
         what: &'static str,
@@ -44,7 +44,7 @@ impl SessionContext {
         self.end_session_if_lost(outcome)
     }
 
-    /// Ends the liveness if `outcome` is a `SessionLost` error.
+    /// Marks the session as ended if `outcome` is a `SessionLost` error.
     pub(crate) fn end_session_if_lost<T>(&self, outcome: Result<T, BackendError>) -> Result<T, BackendError> {
         if let Err(error) = &outcome
             && error.kind() == BackendErrorKind::SessionLost

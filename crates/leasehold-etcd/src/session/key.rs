@@ -1,4 +1,4 @@
-//! The key of a session, which shows whether its lease exists.
+//! The session key, which shows whether the session's lease still exists.
 //!
 //! The key is attached to the session's lease. etcd can confirm the renewal of a revoked lease
 //! (issue 20590), so each renewal also reads this key. A watch on the key detects the end of the
@@ -28,7 +28,7 @@ pub(crate) struct SessionKey {
 }
 
 impl SessionKey {
-    /// Creates the key of a lease that was just granted.
+    /// Creates the session key for a newly granted lease.
     pub(crate) async fn create(
         connection: &Connection,
         keyspace: &Keyspace,
@@ -56,7 +56,7 @@ impl SessionKey {
     /// Checks that a comparison sees this key in a range that begins with a missing key.
     ///
     /// # Errors
-    /// `Unsupported` for etcd before 3.3, and the errors of the request.
+    /// Returns `Unsupported` for etcd versions before 3.3, or any error from the request.
     pub(crate) async fn check_range_comparison(
         &self,
         connection: &Connection,
@@ -94,7 +94,7 @@ impl SessionKey {
     }
 }
 
-/// Sends a transaction that may be repeated, until `limit`.
+/// Sends an idempotent transaction, resending it as needed for up to `limit`.
 async fn send(connection: &Connection, txn: &Txn, limit: Duration) -> Result<TxnResponse, BackendError> {
     let request = |server: &ServerConnection| {
         let mut kv = server.kv.clone();

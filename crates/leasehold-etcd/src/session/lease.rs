@@ -4,19 +4,19 @@
 //!
 //! One task per session runs the core's [`keep_renewed`] loop.
 //!
-//! 1. A renewal is a keep-alive and a read of the [session key](super::key), over the same
+//! 1. A renewal sends a keep-alive and reads the [session key](super::key) over the same
 //!    connection. Both must succeed.
-//! 2. If etcd does not know the lease or the key, the session has ended. Otherwise the time in the
-//!    reply counts: etcd's proxy reports the remaining time if it cannot deliver a renewal.
+//! 2. If etcd cannot find the lease or the key, the session has ended. Otherwise we use the TTL in
+//!    the reply, because etcd's proxy reports the remaining time when it cannot deliver a renewal.
 //! 3. When the [`Connection`] fails over, a renewal is sent immediately.
 //! 4. A leader renews a lease only if it applies its committed entries within a second
-//!    (`waitAppliedIndex` in etcd's source). With a slow disk, this succeeds only during short
-//!    periods. So an unanswered renewal is [resent often](Lease::resend_interval).
-//! 5. Such a leader rejects its own clients earlier than the clients of its followers, but still
-//!    serves reads. A failover would take too long. So a slow renewal [also goes to another
-//!    endpoint](Connection::call_hedged), if several are configured.
-//! 6. A reply ends all earlier renewals, with an error that the loop ignores. They could not extend
-//!    the session, but could still cause a failover.
+//!    (`waitAppliedIndex` in etcd's source). With a slow disk, it only manages that during brief
+//!    windows, so an unanswered renewal is [resent frequently](Lease::resend_interval).
+//! 5. Such a leader rejects its own clients sooner than its followers' clients, but still serves
+//!    reads. Because a failover would take too long, a slow renewal is [also sent to another
+//!    endpoint](Connection::call_hedged) if several are configured.
+//! 6. A reply cancels all earlier renewals with an error that the loop ignores. They can no longer
+//!    extend the session, but could still trigger a failover.
 //!
 //! Each renewal has its own stream, so a reply is always matched with the right send time.
 //!
@@ -39,7 +39,7 @@ use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
 use crate::unfit_server;
 
-/// A lease at the service.
+/// An etcd lease.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Lease {
     pub(crate) id: i64,
@@ -63,7 +63,8 @@ impl Lease {
             .call_within(limit, "opening a session", |server| {
                 let mut client = server.lease.clone();
                 async move {
-                    // Each try needs its own ID, because etcd refuses the ID of an existing lease.
+                    // Each request needs its own ID, because etcd rejects an ID that is already in
+                    // use.
                     let random_63_bits = RandomSource::system().next_u64()? >> 1;
                     let id = random_63_bits.max(1) as i64;
 
@@ -74,7 +75,7 @@ impl Lease {
             })
             .await?;
 
-        // kine returns the TTL as the ID, and stores no lease.
+        // kine returns the TTL as the ID and doesn't actually store a lease.
         if granted.id() != id {
             return Err(unfit_server::has_no_leases(&format!("the server at {}", connection.endpoint())));
         }
@@ -84,7 +85,7 @@ impl Lease {
         Ok((Self { id, ttl }, liveness))
     }
 
-    /// Renews until the session is lost, or the future is dropped.
+    /// Keeps renewing the lease until the session is lost or the future is dropped.
     pub(crate) async fn keep_renewed(
         self,
         connection: Arc<Connection>,
@@ -96,7 +97,7 @@ impl Lease {
         let renew_after_failover = async {
             while active.changed().await.is_ok() {
                 renew_now.notify_one();
-                // A renewal can cause the next failover.
+                // Pause, because a renewal can itself trigger another failover.
                 sleep(self.resend_interval()).await;
             }
         };
@@ -130,7 +131,7 @@ impl Lease {
 
     /// Renews the lease and reads the session's key.
     async fn renew(&self, connection: &Connection, key: &SessionKey) -> Result<Renewal, BackendError> {
-        // Long enough for the connection to leave a silent endpoint first.
+        // Give the connection time to fail over from an unresponsive endpoint first.
         let hedge_after = (self.ttl / 15).max(Duration::from_secs(1));
 
         // A reply that takes longer than the TTL cannot extend the session.

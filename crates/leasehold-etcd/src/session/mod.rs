@@ -3,16 +3,16 @@
 //! # Implementation
 //!
 //! 1. [`EtcdSession`] owns three [tasks](SessionTasks): the renewal loop, the watch on the session
-//!    key, and the watch multiplexer. They end when the session is closed, dropped or lost. Each
-//!    waiter then gets an error.
-//! 2. Queues and registers use a [`SessionContext`] instead of the session. So a handle that
+//!    key, and the watch multiplexer. They exit when the session is closed, dropped or lost, at
+//!    which point every waiter gets an error.
+//! 2. Queues and registers use a [`SessionContext`] instead of the session, so that a handle that
 //!    outlives the session keeps neither the lease nor the tasks alive.
 //! 3. Each queue and each watched register has a single replica, cached by path while in use.
-//! 4. `close` ends the liveness before revoking the lease, so no holder considers a revoked lock
-//!    held. If `close` is cancelled, the lease expires.
-//! 5. The lease ID is random, and names the session's keys. etcd's revisions repeat after a loss of
-//!    data, and its own lease IDs depend on its clock. With a repeated ID, a stale session would
-//!    renew or revoke the lease of another session, and use the same keys.
+//! 4. `close` marks the session as ended before revoking the lease, so no holder believes that it
+//!    still holds a revoked lock. If `close` is cancelled, the lease expires.
+//! 5. The lease ID appears in the session's keys. We choose it at random, because etcd's revisions
+//!    repeat after data loss and its own lease IDs depend on its clock. If an ID were repeated, a
+//!    stale session would renew or revoke another session's lease and use the same keys.
 
 mod context;
 pub(crate) mod key;
@@ -83,7 +83,7 @@ impl EtcdSession {
     }
 }
 
-/// Ends the liveness when the session key is deleted.
+/// Marks the session as ended when its key is deleted.
 async fn watch_session_key(key: Arc<RegisterReplicaTask>, revision: u64, liveness: Arc<LivenessCell>) {
     match key.handle().changed(revision).await {
         // The version of a missing key is zero.

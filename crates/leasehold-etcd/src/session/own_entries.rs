@@ -1,17 +1,18 @@
-//! The listing of a session's entries: the keys attached to its lease.
+//! Lists a session's entries by looking up the keys attached to its lease.
 //!
 //! # Implementation
 //!
-//! The leader has these keys in memory, so it lists them without reading a value. A key in the
-//! foreign layout names its attempt. A native key is [reused](crate::queue::key_pool), so after a
-//! restore it can have an earlier entry. Reading every key would be too expensive:
+//! The leader keeps these keys in memory and can list them without reading any values. In the
+//! foreign layout, the key identifies the attempt. Native keys are
+//! [reused](crate::queue::key_pool), however, so after a restore they can hold an earlier entry.
+//! Reading every key would be too expensive, so we do the following:
 //!
-//! 1. A native key is read until a read has found the entry that the pool expects. The entry is
-//!    then *verified*.
-//! 2. A restore loses the newest writes. So if a verified entry is lost, the newest verified entry
-//!    is lost too. Each listing reads this *witness*, after it has copied the pool.
-//! 3. If the witness exists, so do all verified entries with a listed key. Otherwise none counts as
-//!    verified any more.
+//! 1. We read a native key on every listing until we find the entry that the pool expects there.
+//!    From then on, the entry is *verified*.
+//! 2. A restore loses the newest writes, so if any verified entry is lost, the newest verified
+//!    entry is lost too. Each listing reads this *witness* after copying the pool.
+//! 3. If the witness exists, so do all verified entries whose keys were listed. Otherwise, all
+//!    entries become unverified.
 //!
 //! Dropping the future leaves some entries unverified.
 
@@ -44,7 +45,8 @@ pub(crate) async fn list(context: &SessionContext) -> Result<Vec<OwnEntry>, Back
         async move { leases.time_to_live(lease.id, Some(LeaseTimeToLiveOptions::new().with_keys())).await }
     });
     let attached = match attached.await {
-        // The client refuses a reply above 4 MiB, about 70,000 keys, and has no option for more.
+        // The client rejects replies over 4 MiB (about 70,000 keys), and the limit is not
+        // configurable.
         Err(error) if error.kind() == BackendErrorKind::Corrupt => return list_namespace(context).await,
         attached => attached?,
     };

@@ -150,9 +150,9 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
     assert!(grants.try_recv().is_err(), "a waiter was woken twice");
 }
 
-/// etcd serves watches from a past revision only every 100 ms, which would delay each handoff. So
-/// each session opens a single watch in advance and reuses it. Waiters in longer queues are
-/// notified directly instead (`head_notify.rs`).
+/// etcd serves watches from a past revision only every 100 ms, which would delay every handoff. To
+/// avoid that, each session opens a single watch in advance and reuses it. Waiters in longer queues
+/// are notified directly instead (`head_notify.rs`).
 #[tokio::test]
 async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
     const SESSIONS: usize = 4;
@@ -309,8 +309,8 @@ async fn a_long_queue_is_listed_whole() {
     assert!(entries.iter().map(|entry| (entry.order, entry.attempt)).eq(orders));
 }
 
-/// On a busy machine, late tries are granted and slow waiters join the queue. So the test repeats
-/// its misses until a round is cheap.
+/// On a busy machine, late non-blocking attempts succeed and slow waiters join the queue, so the
+/// test repeats its cache misses until it gets a cheap round.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
     for (processes, callers) in [(3, 100), (30, 1)] {
@@ -353,8 +353,8 @@ async fn miss_concurrently(nodes: &[Coordinator], callers: usize) {
     assert!(values.iter().all(|value| *value == Ok(42)), "{values:?}");
 }
 
-/// A stall of the machine ends the turns once, so the test repeats its additions. Such a round can
-/// cost a quadratic number of commits, so there are few additions.
+/// If the machine stalls, the turns are interrupted once and the test repeats its additions. We
+/// keep the number of additions small because such a round can cost a quadratic number of commits.
 #[tokio::test]
 async fn concurrent_additions_cost_a_commit_each() {
     let server = EtcdServer::start(ServerOptions::default()).await;

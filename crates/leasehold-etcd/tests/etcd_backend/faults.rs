@@ -261,7 +261,7 @@ async fn a_failover_does_not_wait_for_a_silent_endpoint() {
     // The watch on the session's key starts the failover.
     timeout(SOON, silent.wait_until(|counts| counts.accepted > accepted)).await.expect("a probe");
     active.heal();
-    // An unanswered HTTP/2 ping would end the silent probe after 10 s.
+    // An unanswered HTTP/2 ping would abort the silent probe after 10 s.
     timeout(Duration::from_secs(7), contenders(&*queue)).await.expect("the recovered endpoint serves");
 }
 

@@ -88,7 +88,7 @@ pub(crate) async fn compact(server: &EtcdServer) {
     admin.delete("elsewhere", None).await.unwrap();
 }
 
-/// Ends a session at the service.
+/// Terminates a session on the server side.
 pub(crate) async fn revoke(server: &EtcdServer, session: &dyn Session) {
     let lease = i64::from_str_radix(&session.id(), 16).unwrap();
     admin(server).await.lease_revoke(lease).await.unwrap();

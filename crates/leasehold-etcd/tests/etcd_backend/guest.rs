@@ -104,9 +104,10 @@ async fn a_healthy_client_causes_no_failed_request() {
             cluster.node(0).require_users("/prod/", "pw").await;
         }
 
-        // etcd counts the end of a watch stream as a failure, with any client. So none is closed.
+        // Keep every watch stream open, because etcd counts closing one as a failure, whichever
+        // client does it.
         let mut nodes = Vec::new();
-        // A slow reply causes probes, so a busy machine needs further rounds.
+        // A slow reply triggers probes, so a busy machine needs extra rounds.
         until(async || {
             let (failures, renewals) = failures_and_renewals(&cluster).await;
             let node =

@@ -1,4 +1,5 @@
-//! The number of logins, and a member that refuses requests for its own reasons.
+//! How often clients authenticate, and what happens when a member refuses requests for its own
+//! reasons.
 
 use std::time::Duration;
 
@@ -88,7 +89,7 @@ async fn a_login_without_a_reply_is_repeated_at_another_endpoint() {
         mute.black_hole();
         records.set(&[mute.endpoint(), server.endpoint()]);
     };
-    // A login fails by itself only after a minute.
+    // Left alone, an authentication request takes a minute to fail.
     let builder = Coordinator::builder(as_root_by_name(&records)).connect_timeout(LONG / 2);
     tokio::join!(builder.connect(), add_endpoint).0.unwrap();
     assert_eq!(logins(&server).await, 2);

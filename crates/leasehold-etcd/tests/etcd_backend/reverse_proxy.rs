@@ -118,7 +118,7 @@ async fn loops_waits_and_watches_go_on_after_an_outage_beyond_the_ttl() {
     check_loops_with_each_answer(Outage::BeyondTtl).await;
 }
 
-/// A restart of etcd makes it forget its auth tokens, so the session also needs a new login.
+/// etcd forgets its auth tokens when it restarts, so the session also has to authenticate again.
 #[tokio::test]
 #[ignore = "needs nginx"]
 async fn a_proxys_refusal_is_no_refusal_of_the_user() {

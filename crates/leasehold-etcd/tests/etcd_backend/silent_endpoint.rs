@@ -1,6 +1,7 @@
 //! A holder with a watch on a silent endpoint, while hedged renewals keep its session alive.
 //!
-//! The second endpoint is so distant that a hedged renewal returns before a failover check ends.
+//! The second endpoint is so far away that a hedged renewal returns before a failover check
+//! completes.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ async fn a_holder_is_notified_of_a_forced_release_despite_hedged_renewals() {
     assert_holder_is_notified(&server, |config| config, Duration::from_millis(250)).await;
 }
 
-/// A login makes the failover check longer, so a smaller distance is enough.
+/// Authentication slows down the failover check, so a shorter distance is enough.
 #[tokio::test]
 async fn a_holder_with_a_password_is_notified_despite_hedged_renewals() {
     let server = EtcdServer::start(ServerOptions::default()).await;

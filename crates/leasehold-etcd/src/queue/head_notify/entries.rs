@@ -1,4 +1,4 @@
-//! The state of a session's entries that wait for a notification in a queue.
+//! Tracks a session's entries in one queue while they wait for a notification.
 
 use std::collections::{HashMap, HashSet};
 
@@ -43,7 +43,7 @@ impl WaitingEntry {
 pub(super) enum Predecessor {
     /// A listing is needed.
     Unknown,
-    /// Some earlier entry. It may be deleted, and need not be the direct predecessor.
+    /// An earlier entry, which may already be gone and isn't necessarily the direct predecessor.
     Approximate(Contender),
     /// The direct predecessor according to a listing, and its slot.
     Exact(Contender, KeySlot),
@@ -79,7 +79,7 @@ impl Predecessor {
 }
 
 impl WaiterTable {
-    /// Returns `true` if the table had the entry.
+    /// Returns `true` if the entry was in the table.
     pub(super) fn remove(&mut self, attempt: AttemptId) -> bool {
         let was_here = self.entries.remove(&attempt).is_some();
         if was_here {

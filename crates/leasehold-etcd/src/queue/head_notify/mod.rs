@@ -1,12 +1,12 @@
 //! Direct notification of the waiter that reaches the head of a long queue.
 //!
-//! A replica receives every change of its queue. So each handoff costs two events per waiting
-//! session, although only one waiter is affected. In a [long](super::wait_mode) queue, a
-//! session drops its replica and watches only its notification key.
+//! A replica receives every change to its queue, so each handoff costs two events per waiting
+//! session even though only one waiter is affected. To avoid this in a [long](super::wait_mode)
+//! queue, a session drops its replica and watches only its notification key.
 //!
-//! **Benefit.** On a machine with two cores, handoffs are 1.4 times as frequent as with replicas
-//! for 8 sessions, 3.4 times for 32, and 11 times for 128. Measured on 2026-12-23 with
-//! `leasehold-bench run etcd`, using `with_replica_limit(1_000_000)` for the replicas.
+//! **Benefit.** On a two-core machine, handoff throughput is 1.4 times that of replicas with 8
+//! sessions, 3.4 times with 32, and 11 times with 128. This was measured on 2026-12-23 with
+//! `leasehold-bench run etcd`, using `with_replica_limit(1_000_000)` to force replicas.
 //!
 //! # Implementation
 //!
@@ -25,31 +25,31 @@
 //!    revision.
 //! 2. The sender was the head, and the same transaction deleted the sender's entry.
 //! 3. A listing showed no entry between the two, and new entries are only appended.
-//! 4. The entry stays the head until its deletion, which the owner detects in the usual way.
+//! 4. The entry remains the head until it is deleted, which its owner detects in the usual way.
 //!
-//! **Liveness.** A waiter knows some earlier entry, and is normally woken by a notification.
+//! **Liveness.** A waiter knows of some earlier entry and is normally woken by a notification.
 //!
-//! 1. A contender sends no notification if it crashes, if another client deletes its entry, or if
-//!    it withdraws just when reaching the head.
-//! 2. So after [`NOTIFICATION_TIMEOUT`], a waiter looks up its [direct
-//!    predecessor](Predecessor::Exact). After a second timeout, the waiter watches the
-//!    predecessor's entry. Its own entry is also watched after a timeout.
+//! 1. A contender fails to send a notification if it crashes, if another client deletes its entry,
+//!    or if it withdraws just as it reaches the head.
+//! 2. To cover these cases, a waiter looks up its [direct predecessor](Predecessor::Exact) after
+//!    [`NOTIFICATION_TIMEOUT`] and starts watching that entry after a second timeout. Its own entry
+//!    is also watched after a timeout.
 //! 3. When the predecessor is deleted, the waiter lists the queue again ([`Predecessor::Unknown`]).
 //! 4. A notification for a withdrawn entry is forwarded to the new head.
-//! 5. When the watch on the notification key reopens, notifications may have been missed. All
-//!    waiters then list the queue again. While no entry waits, the watch reopens only at its
-//!    [turn](leasehold_core::backend::replica::WatchPacer).
+//! 5. When the watch on the notification key reopens, all waiters list the queue again in case they
+//!    missed a notification. If no entry is waiting, the watch waits for its
+//!    [turn](leasehold_core::backend::replica::WatchPacer) before reopening.
 //!
 //! **Races.**
 //!
-//! 1. A notification can arrive before the enqueue reply. So the attempt is registered before the
-//!    enqueue is sent, and [`Predecessor::AtHead`] is final.
-//! 2. The watch can open after the entry is created. The listing after the opening shows all missed
-//!    changes.
+//! 1. A notification can arrive before the enqueue reply. For this reason, the attempt is
+//!    registered before the enqueue is sent, and [`Predecessor::AtHead`] is final.
+//! 2. The watch can open after the entry is created. Listing the queue once the watch is open picks
+//!    up any missed changes.
 //!
 //! **Cancellation.** [`HeadWaiters::visit_contenders`] and [`HeadWaiters::changed`] remove their
-//! registrations when dropped. The watch task ends with the session, or a few seconds after the
-//! last entry is deleted ([`notification_key`]). The task starts and stops under the mutex that
+//! registrations when dropped. The watch task exits when the session ends, or a few seconds after
+//! the last entry is deleted ([`notification_key`]). The task starts and stops under the mutex that
 //! guards `running`.
 
 mod entries;
@@ -78,13 +78,13 @@ use crate::queue::wait_mode::QueueLoad;
 
 const READ_QUEUE: &str = "reading a queue";
 
-/// The time a waiter relies on notifications alone.
+/// How long a waiter relies on notifications alone.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The time to wait for a notification after seeing the predecessor's deletion.
 const NOTIFICATION_GRACE: Duration = Duration::from_millis(10);
 
-/// A session's waiters that expect a notification in a queue.
+/// A session's waiters in one queue that are expecting a notification.
 pub(crate) struct HeadWaiters {
     replica_context: ReplicaContext,
     layout: Layout,
@@ -180,8 +180,8 @@ impl HeadWaiters {
         PendingEnqueue { head_waiters: self, attempt, confirmed: false, needs_key: state.key_revision == 0 }
     }
 
-    /// Unregisters an entry that was withdrawn or never created. Wakes no task: the caller already
-    /// knows, and other tasks are notified by the entry's watch.
+    /// Unregisters an entry that was withdrawn or never created. This doesn't wake any tasks: the
+    /// caller already knows, and the entry's watch notifies the others.
     pub(crate) fn forget(&self, attempt: AttemptId) {
         self.state.lock().remove(attempt);
     }
@@ -356,7 +356,7 @@ impl HeadWaiters {
             }
 
             own.version = version;
-            // Force a listing, to read the changed entry.
+            // Force a listing to pick up the changed entry.
             if !own.predecessor.is_at_head() {
                 own.predecessor = Predecessor::Unknown;
             }
@@ -375,7 +375,7 @@ impl HeadWaiters {
                 waiter.predecessor = Predecessor::Unknown;
             }
 
-            // Wake even if this session withdrew the entry, because `forget` wakes no task.
+            // Wake the waiters even if this session withdrew the entry, because `forget` doesn't.
             state.waiters.mark_changed(&own, wake_list);
         });
     }

@@ -9,7 +9,7 @@ use crate::queue::keys::{Layout, StoredEntry};
 /// Keeps the notification small.
 const MAX_SUCCESSORS: usize = 16;
 
-/// A reference to an entry of any session.
+/// A reference to an entry, which may belong to any session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EntryRef {
     pub(crate) attempt: AttemptId,
@@ -17,12 +17,12 @@ pub(crate) struct EntryRef {
     pub(crate) order: u64,
 }
 
-/// The message that an entry has reached the head.
+/// A message announcing that an entry has reached the head of its queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HeadNotification {
     pub(crate) head: EntryRef,
-    /// The next entries, in order and without gaps. Since the listing, some may have been deleted
-    /// and more appended.
+    /// The entries that follow, in order and without gaps. Some may have been deleted, and others
+    /// appended, since the queue was listed.
     pub(crate) successors: Vec<EntryRef>,
 }
 

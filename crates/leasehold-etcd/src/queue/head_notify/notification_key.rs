@@ -19,7 +19,7 @@ use crate::queue::keys;
 const FORWARD_NOTIFICATION: &str = "forwarding a notification";
 const DELETE_KEY: &str = "deleting a notification key";
 
-/// The time the key stays watched after the last entry is deleted.
+/// How long to keep watching the key after the last entry is deleted.
 const LINGER: Duration = Duration::from_secs(5);
 
 impl HeadWaiters {
@@ -57,7 +57,7 @@ impl HeadWaiters {
         }
     }
 
-    /// Opens a watch, and handles notifications until the watch is interrupted.
+    /// Opens a watch and handles notifications until it is interrupted.
     async fn follow_watch(&self, key: &str) -> Result<(), BackendError> {
         let mut turn = Some(self.replica_context.pacer.turn(self.wait_for_waiter()).await);
         let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
@@ -89,7 +89,7 @@ impl HeadWaiters {
         let mut state = self.state.lock();
         state.key_revision = match event {
             EventType::Put => state.key_revision.max(revision),
-            // Ignore the deletion if the key was written again since.
+            // Ignore the deletion if the key has since been rewritten.
             EventType::Delete if revision > state.key_revision => 0,
             EventType::Delete => state.key_revision,
         };
@@ -132,8 +132,8 @@ impl HeadWaiters {
         self.request(FORWARD_NOTIFICATION, txn).await
     }
 
-    /// Deletes the notification key unless written after `revision`, and also the flag if the queue
-    /// is empty. On failure, both keys expire with their sessions.
+    /// Deletes the notification key unless it was written after `revision`, and clears the flag if
+    /// the queue is empty. If this fails, both keys expire with their sessions.
     async fn delete_notification_key(&self, key: &str, revision: i64) {
         if revision == 0 {
             return;

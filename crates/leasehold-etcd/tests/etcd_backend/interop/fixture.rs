@@ -43,7 +43,7 @@ pub(crate) async fn go(server: &EtcdServer) -> Worker {
     go_in(server, None).await
 }
 
-/// As `go`, with a prefix for Go's package `namespace`.
+/// Like `go`, but with a prefix for the Go client's `namespace` package.
 pub(crate) async fn go_in(server: &EtcdServer, prefix: Option<&str>) -> Worker {
     let mut command = Command::new(build_peer("go-peer.sh", &[]).await);
     command.args([server.endpoint(), TTL.as_secs().to_string()]).args(prefix);
@@ -52,7 +52,7 @@ pub(crate) async fn go_in(server: &EtcdServer, prefix: Option<&str>) -> Worker {
     worker
 }
 
-/// Records that the test shares `recipe` with Go's client, and starts a server and the Go peer.
+/// Records that the test shares `recipe` with the Go client, then starts a server and the Go peer.
 pub(crate) async fn start_sharing_with_go(recipe: &str) -> (InteropRecorder, EtcdServer, Worker) {
     let interop = record_go_interop(recipe);
     let server = server().await;
@@ -60,7 +60,7 @@ pub(crate) async fn start_sharing_with_go(recipe: &str) -> (InteropRecorder, Etc
     (interop, server, peer)
 }
 
-/// Records that this test shares `recipe` with Go's client. Call at the start of the test.
+/// Records that this test shares `recipe` with the Go client. Call it at the start of the test.
 pub(crate) fn record_go_interop(recipe: &str) -> InteropRecorder {
     record_interop("Go concurrency", go_version(), recipe)
 }

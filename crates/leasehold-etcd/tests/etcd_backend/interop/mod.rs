@@ -1,4 +1,4 @@
-//! Locks and elections shared with etcd's own clients: Go's `concurrency` package, `etcdctl`, and
+//! Locks and elections shared with etcd's own clients: the Go `concurrency` package, `etcdctl`, and
 //! the server's lock and election APIs.
 
 mod deaths;

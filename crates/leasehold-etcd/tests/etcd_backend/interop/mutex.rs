@@ -1,4 +1,4 @@
-//! The mutex, with Go's client.
+//! Sharing a mutex with the Go client.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Elections with Go's client, `etcdctl`, and the server's own lock and election calls.
+//! Elections shared with the Go client, `etcdctl`, and the server's own lock and election calls.
 
 use std::time::Duration;
 
