@@ -29,14 +29,17 @@ use crate::session::renewal_window::RenewalWindow;
 /// The maximum time to diagnose a failure to open a session.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The followers wait `syncLimit` ticks for a silent leader, which is 10 s in ZooKeeper's sample
-/// configuration. A session must outlive this wait, the election and its own reconnection.
+/// Followers wait `syncLimit` ticks for an unresponsive leader (10 s in ZooKeeper's sample
+/// configuration). The TTL must cover that delay, the election that follows and the time it takes
+/// to reconnect.
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// The version of the stored data. See [`check_format`].
 const FORMAT: u32 = 2;
 
-/// The ZooKeeper backend.
+/// A backend that keeps locks in Apache ZooKeeper.
+///
+/// Create one from a [`ZooKeeperConfig`] and pass it to the coordinator's builder:
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_zookeeper as zookeeper; }
@@ -51,8 +54,53 @@ const FORMAT: u32 = 2;
 /// # Ok(()) }
 /// ```
 ///
-/// Each session is a ZooKeeper session with its own connection. The [crate documentation](crate)
-/// describes the stored nodes.
+/// Each leasehold session is a ZooKeeper session with its own connection. See the [crate
+/// documentation](crate) for the nodes that the backend creates.
+///
+/// # ACL inheritance
+///
+/// When a session opens, it reads the namespace's access control list (ACL). The nodes it creates
+/// inherit that ACL, as described in `leasehold::guide::zookeeper`. There are a few special cases:
+///
+/// - If an ACL contains digest users, a session needs the `a` (admin) permission to see it in full.
+///   Without that permission, nodes created in a Curator or kazoo directory still inherit the ACL's
+///   non-digest entries.
+/// - If the inherited ACL would lock the session out of a new directory, the backend adds
+///   permissions for that session. For this check, an unauthenticated session assumes that it is
+///   covered by any `ip` entry in the ACL.
+/// - The backend may have to create missing *parents* of a restricted node. If the existing tree is
+///   open to `world`, everyone who could list or create children there keeps those permissions on
+///   the new parents. For example, using the `team/prod` namespace doesn't lock other users out of
+///   `team`. If the tree isn't open to `world`, the new parents inherit the ACL entries that the
+///   session can see.
+///
+/// # Costs
+///
+/// - A lock has no node if it has never been used, or if the server has cleaned up its empty node.
+///   After encountering such locks repeatedly, a session assumes that it has to create the next
+///   lock's node too. If that node already exists, the transaction fails and a second round trip is
+///   needed.
+/// - Reading a register involves several requests and often takes two round trips. An update that
+///   finds nothing to change adds a second read and an empty transaction, which the servers log
+///   like a write. Use a plain read if you only need the value.
+/// - Each register counts as two nodes towards a quota.
+/// - Semaphores and watchers normally use persistent watches. If a server is configured with
+///   `WatchManagerOptimized`, which doesn't support those watches, the backend has to list the
+///   queue after every change. A watcher then doesn't see a changed value until the session's next
+///   periodic check.
+///
+/// # Connection delays
+///
+/// If one server is unresponsive, opening a session is delayed by one second. On a slow network,
+/// the delay can be up to a quarter of the connect timeout.
+///
+/// If you list one host name per server, the ZooKeeper client is given both the names and the
+/// addresses they resolved to when the session opened. When the client reconnects, each
+/// unresponsive address or slow DNS lookup delays it by a fifth of the TTL (at most 6 s). In the
+/// meantime, the backend renews the session over short-lived connections to the most recently
+/// resolved addresses. Even so, the client gives up on the session unless it reconnects within 1.4
+/// times the TTL. If the whole ensemble is behind a single address, the client makes as many
+/// connection attempts as it would with a list of servers.
 #[derive(Clone)]
 pub struct ZooKeeperBackend {
     source: ClientSource,
@@ -68,11 +116,11 @@ enum ClientSource {
 }
 
 impl ZooKeeperBackend {
-    /// Creates a backend from a configuration. Performs no I/O.
+    /// Creates a backend from a configuration, without connecting yet.
     ///
     /// # Errors
-    /// `InvalidConfig` if a host, the root, a user, the tick, a TLS certificate or the TLS key is
-    /// invalid, or if a TLS server name is set.
+    /// Returns `InvalidConfig` if a host, the root, a user, the tick, a TLS certificate or the TLS
+    /// key is invalid, or if a TLS server name is set.
     pub fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
         Ok(Self {
             tick: config.tick,
@@ -81,25 +129,33 @@ impl ZooKeeperBackend {
         })
     }
 
-    /// Creates a backend from an existing, connected client.
+    /// Creates a backend from a client that your application has already connected.
     ///
-    /// All sessions share the client's ZooKeeper session, including its timeout and credentials.
-    /// Closing a session deletes its entries and leaves the client's session open. If a restored
-    /// backup brings such an entry back, it stays until the client's session ends.
+    /// All leasehold sessions then share the client's ZooKeeper session, including its timeout and
+    /// credentials. Closing a leasehold session deletes its queue entries but leaves the ZooKeeper
+    /// session open. If restoring a backup brings back a deleted entry, that entry remains until
+    /// the ZooKeeper session ends.
     ///
-    /// The client cannot reconnect with more than 128 KiB of watched paths. Its sessions together
-    /// use up to 96 KiB, which leaves 32 KiB for your own watches.
+    /// The client is unable to reconnect if the total length of the paths it watches exceeds
+    /// 128 KiB. Together, the leasehold sessions use up to 96 KiB of that limit, or 112 KiB if they
+    /// also use semaphores or watchers. Keep the paths that your own code watches within the
+    /// remaining 16 KiB.
     ///
-    /// The deadline counts the TTL that the client got first. A reconnection can shorten this TTL
-    /// unnoticed, so **all servers must have the same `maxSessionTimeout`**.
+    /// **All servers must have the same `maxSessionTimeout`.** The backend uses the TTL that the
+    /// client was originally granted to work out how long the session is certain to stay alive.
+    /// Reconnecting to a server with a lower limit can shorten the TTL without the backend
+    /// noticing.
     ///
-    /// Opening a session takes about a [tick](ZooKeeperConfig::tick), to prove that the client's
-    /// session is alive. Opening fails after the client's session has ended.
+    /// Opening a leasehold session takes about one [tick](ZooKeeperConfig::tick), because the
+    /// backend has to confirm that the client's ZooKeeper session is alive. If the ZooKeeper
+    /// session has already ended, you get an error.
     pub fn from_client(client: Client) -> Self {
         Self { source: ClientSource::Provided(client), tick: None, has_ambiguous_root: false }
     }
 
-    /// Sets the assumed `tickTime` of the servers. See [`ZooKeeperConfig::tick`].
+    /// Tells the backend which `tickTime` the servers use.
+    ///
+    /// See [`ZooKeeperConfig::tick`] for details.
     #[must_use]
     pub fn tick(self, tick: Duration) -> Self {
         Self { tick: Some(tick), ..self }
@@ -209,7 +265,7 @@ impl ZooKeeperBackend {
 /// The purpose of a new session.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
-    /// The session only reads, and its opening creates no node.
+    /// The session only reads, and opening it doesn't create any nodes.
     ReadOnly,
     /// The session can take locks and write registers.
     ReadWrite,
@@ -270,7 +326,8 @@ impl LockBackend for ZooKeeperBackend {
         Clock::system()
     }
 
-    /// Returns no reports for the application's client, which does not expose its servers.
+    /// Returns an empty list if the backend was created with `from_client`, because the client
+    /// doesn't expose its list of servers.
     async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         match &self.source {
             ClientSource::Config(ensemble) => Ok(diagnostics::server_reports(ensemble, limit).await),
@@ -292,8 +349,8 @@ impl LockBackend for ZooKeeperBackend {
 }
 
 impl ZooKeeperBackend {
-    /// Rejects a tick that is zero or too long for the TTL. A renewal counts only a tick later, so
-    /// a long tick would lose the session at once.
+    /// Rejects a tick that is zero or too long for the TTL. It takes a tick to prove a renewal, so
+    /// with a long tick the session would be lost immediately.
     fn checked_tick(&self, ttl: Duration) -> Result<Duration, BackendError> {
         let tick = config::effective_tick(self.tick, ttl);
         if tick.is_zero() {
@@ -308,7 +365,7 @@ impl ZooKeeperBackend {
         Err(BackendError::new(BackendErrorKind::InvalidConfig, message))
     }
 
-    /// Adds the reason why no server was reached, which the client does not report.
+    /// Adds an explanation of why no server could be reached, since the client doesn't provide one.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
     async fn diagnose(&self, error: BackendError, limit: Duration, remaining: Duration) -> BackendError {
         let ClientSource::Config(ensemble) = &self.source else { return error };
@@ -336,7 +393,7 @@ impl ZooKeeperBackend {
     }
 }
 
-/// Returns an error that says why each server opens no session.
+/// Returns an error that explains why each server failed to open a session.
 fn no_session_error(reports: &[ServerReport]) -> BackendError {
     let problem_of = |server: &ServerReport| {
         server.findings.iter().find(|finding| finding.severity == Severity::Problem).cloned()

@@ -13,7 +13,7 @@ pub(crate) const DEFAULT_PORT: u16 = 2181;
 /// documentation 3 s.
 const MAX_ASSUMED_TICK: Duration = Duration::from_secs(3);
 
-/// The servers, credentials and options of a ZooKeeper backend.
+/// The servers, credentials and options to use when connecting to ZooKeeper.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_zookeeper as zookeeper; }
@@ -54,17 +54,18 @@ pub(crate) enum AuthMethod {
 /// The users with access to new nodes, besides the creator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Sharing {
-    /// A list of users, each as scheme and ID.
+    /// A list of users as `(scheme, id)` pairs.
     With(Vec<(String, String)>),
     WithEverybody,
 }
 
 impl ZooKeeperConfig {
-    /// Creates a configuration from the ensemble's servers, each as `host:port`. The default port
-    /// is 2181.
+    /// Creates a configuration from a list of the ensemble's servers.
     ///
-    /// Each new session resolves the names, and takes each address for a server. With TLS, the
-    /// client takes each name for one server, so list every server by its own name.
+    /// Specify each server as `host:port`, where the port defaults to 2181. Every new session
+    /// resolves the names and treats each address as a separate server. With TLS, however, the
+    /// client treats each name as a single server, so you should list every server under its own
+    /// name.
     pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             hosts: hosts.into_iter().map(Into::into).collect(),
@@ -78,15 +79,19 @@ impl ZooKeeperConfig {
         }
     }
 
-    /// Sets the resolver of the host names. With TLS, the client uses the system's resolver.
+    /// Sets the resolver used to look up host names.
+    ///
+    /// With TLS, the ZooKeeper client uses the system resolver regardless of this setting.
     #[must_use]
     pub fn resolver(mut self, resolver: Resolver) -> Self {
         self.resolver = resolver;
         self
     }
 
-    /// Stores all nodes below `path`, which must already exist: ZooKeeper's *chroot*. The root
-    /// also precedes the [paths of other clients](leasehold_core::Coordinator::at).
+    /// Stores all nodes under `path`, which ZooKeeper calls a *chroot*.
+    ///
+    /// The node at `path` must already exist. The root is also prepended to the [paths you share
+    /// with other clients](leasehold_core::Coordinator::at).
     #[must_use]
     pub fn root(mut self, path: impl Into<String>) -> Self {
         let path = path.into();
@@ -94,11 +99,13 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Authenticates with the digest scheme, and restricts new nodes to this user.
+    /// Authenticates with the digest scheme and restricts new nodes to this user.
     ///
-    /// The servers have no user list for this scheme. A different password counts as a different
-    /// user, without access to these nodes. So a session keeps its password, and a new session uses
-    /// a changed [file](Secret::from_file) only if the new user has access to the namespace.
+    /// ZooKeeper doesn't keep a list of digest users. It treats the same name with a different
+    /// password as a different user, who can't access nodes created with the old password. For this
+    /// reason, a session keeps the password it started with. If the [password
+    /// file](Secret::from_file) changes, new sessions use the new password only if it gives them
+    /// access to the namespace.
     ///
     /// Without TLS, the password is sent in plain text.
     #[must_use]
@@ -109,10 +116,11 @@ impl ZooKeeperConfig {
         Self { login: Some(Login { method, user, password }), ..self }
     }
 
-    /// Authenticates with SASL DIGEST-MD5, and restricts new nodes to this user.
+    /// Authenticates with SASL DIGEST-MD5 and restricts new nodes to this user.
     ///
-    /// The servers' JAAS file defines the users. The password is never sent. A session keeps its
-    /// password, and each new session reads the [file](Secret::from_file) again.
+    /// Users are defined in the servers' JAAS file, and the password is never sent over the
+    /// network. A session keeps the password it started with, but each new session rereads the
+    /// [password file](Secret::from_file).
     #[cfg(feature = "sasl")]
     #[must_use]
     pub fn sasl(self, user: impl Into<String>, password: impl Into<Secret>) -> Self {
@@ -124,11 +132,12 @@ impl ZooKeeperConfig {
 
     /// Enables TLS for all connections.
     ///
-    /// If the server requires a client certificate, the certificate's subject becomes an `x509`
-    /// user, and new nodes are restricted to this user. Programs with different certificates must
-    /// then [share](Self::share_with) their nodes.
+    /// If the server requires a client certificate, ZooKeeper treats the certificate's subject as
+    /// an `x509` user, and new nodes are restricted to that user. To use the same locks, programs
+    /// with different certificates must [give each other access](Self::share_with) to their nodes.
     ///
-    /// Server certificates are verified against the host names. [`Tls::server_name`] is rejected.
+    /// Server certificates are verified against the host names, and setting [`Tls::server_name`] is
+    /// an error.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
@@ -136,10 +145,13 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Gives another user full access to new nodes, which then inherit no ACL.
+    /// Gives another user full access to new nodes.
     ///
-    /// Examples of `scheme` and `id` are `x509` and `CN=worker-2`, or `sasl` and `locks`. Without
-    /// a login, sharing has an effect only with the scheme `ip`, and must cover the own address.
+    /// For example, call `share_with("x509", "CN=worker-2")` or `share_with("sasl", "locks")`. If
+    /// you use this method, new nodes no longer inherit the ACL of an existing node.
+    ///
+    /// If the session is not authenticated, this method only takes effect with the `ip` scheme. In
+    /// that case, you must also share the nodes with this client's own IP address.
     #[must_use]
     pub fn share_with(mut self, scheme: impl Into<String>, id: impl Into<String>) -> Self {
         if let Sharing::With(others) = &mut self.sharing {
@@ -155,21 +167,24 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Sets the assumed `tickTime` of the servers. A value below the real `tickTime` is **unsafe**.
+    /// Tells the backend which `tickTime` the servers use.
     ///
-    /// The deadline counts from about a tick before the last confirmed renewal. So a shorter tick
-    /// leaves more of the TTL to survive an outage.
+    /// To work out how long a session is certain to stay alive, the backend counts the TTL from
+    /// about one tick before the last confirmed renewal. A shorter tick therefore leaves more of
+    /// the TTL for riding out an outage. However, it is **unsafe** to set a value below the real
+    /// `tickTime`.
     ///
-    /// The default is 3 s or half the granted TTL, whichever is shorter. This is safe with the
-    /// default `minSessionTimeout` and `tickTime`, because a server grants a TTL of at least two
-    /// ticks. Opening a session fails if the tick is too long for the granted TTL.
+    /// The default is 3 s or half the TTL that the server grants, whichever is shorter. This
+    /// default is safe if the servers use the default `minSessionTimeout` and `tickTime`, because
+    /// they then grant a TTL of at least two ticks. Opening a session fails if the tick is too long
+    /// for the granted TTL.
     #[must_use]
     pub fn tick(mut self, tick: Duration) -> Self {
         self.tick = Some(tick);
         self
     }
 
-    /// Checks the settings, and returns the hosts.
+    /// Validates the settings and returns the hosts.
     pub(crate) fn validate(&self) -> Result<Vec<Host>, BackendError> {
         let bad = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
 

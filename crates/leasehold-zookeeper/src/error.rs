@@ -4,10 +4,10 @@ pub(crate) use leasehold_core::backend::Idempotency;
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use zookeeper_client::Error;
 
-/// The code of `EphemeralOnLocalSession`, which the client crate does not know.
+/// The error code for `EphemeralOnLocalSession`, which the client crate doesn't recognise.
 const LOCAL_SESSION: i32 = -120;
 
-/// The remedy for a server that cannot keep the guarantees.
+/// The suggested fix for a server that cannot provide our guarantees.
 pub(crate) const UNFIT_REMEDY: &str = "use Apache ZooKeeper 3.6.4 or later";
 
 /// Classifies a client error.
@@ -27,7 +27,7 @@ pub(crate) fn kind_of(error: &Error, idempotency: Idempotency) -> BackendErrorKi
         Error::ConnectionLoss | Error::Custom(_) | Error::Timeout => {
             unanswered(BackendErrorKind::Unavailable)
         }
-        // The reply is unreadable, or the client ended without a reply.
+        // The reply is unreadable, or the client terminated before receiving one.
         Error::UnmarshalError { .. } | Error::UnexpectedError(_) | Error::UnexpectedErrorCode(_) => {
             unanswered(BackendErrorKind::Corrupt)
         }
@@ -58,12 +58,12 @@ pub(crate) fn kind_of(error: &Error, idempotency: Idempotency) -> BackendErrorKi
     }
 }
 
-/// Returns `true` if the request certainly has no further effect.
+/// Returns `true` if the error is definite, meaning that the request can have no further effect.
 pub(crate) fn is_definite(error: &Error) -> bool {
     kind_of(error, Idempotency::AtMostOnce) != BackendErrorKind::Indeterminate
 }
 
-/// Converts a client error of the operation `what`.
+/// Converts a client error, using `what` as the name of the failed operation.
 pub(crate) fn backend_error(what: &str, idempotency: Idempotency, error: Error) -> BackendError {
     let kind = kind_of(&error, idempotency);
     let message = match kind {

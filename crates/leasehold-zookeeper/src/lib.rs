@@ -1,7 +1,8 @@
-//! The ZooKeeper backend of leasehold: ephemeral sequential nodes.
+//! The ZooKeeper backend for leasehold, built on ephemeral sequential nodes.
 //!
-//! Applications enable the feature `zookeeper` of the crate `leasehold`. The page
-//! `leasehold::guide::zookeeper` has the URL, the rights, the guarantees and the versions.
+//! To use it, enable the `zookeeper` feature of the `leasehold` crate. See
+//! `leasehold::guide::zookeeper` for the URL format, required permissions, guarantees and supported
+//! versions.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {
@@ -17,24 +18,28 @@
 //! | entry | `<queue>/<attempt>-<mode>-<sequence>` | ephemeral, sequential |
 //! | entry after a mode change | `<queue>/<attempt>-<mode>-<first zxid>-<sequence>` | ephemeral |
 //! | register | `/<namespace>/!<kind>/<name>` | persistent |
-//! | record of `Once` | `/<namespace>/!once/<shard>/<hash>!<name>` | persistent |
+//! | `Once` record | `/<namespace>/!once/<shard>/<hash>!<name>` | persistent |
 //! | marker of a register or record | `<register>/<random id>` | persistent, empty |
 //! | [format version] | `/<namespace>/!format` | persistent, public |
 //! | session | `/<namespace>/!sessions/<id>` | ephemeral, empty |
 //!
 //! [format version]: leasehold_core::backend::check_format
 //!
-//! Entries and registers store their value as the node's data. A shard is a container, named by the
-//! first two digits of the hash. The server deletes an empty container after some time. All further
-//! ancestors are persistent. Unknown children of a queue are ignored. Sessions on
-//! [an existing client](ZooKeeperBackend::from_client) have no node below `!sessions`.
+//! Entries and registers store their value as the node's data. `Once` records are spread across
+//! *shards*, which are container nodes named after the first two digits of a record's `<hash>`. The
+//! server eventually deletes empty containers. Apart from queues and shards, all parent nodes are
+//! persistent. If a queue has child nodes that the backend doesn't recognise, they are ignored.
+//! Sessions that use [an existing client](ZooKeeperBackend::from_client) don't create a node under
+//! `!sessions`.
 //!
-//! A register's version is the zxid of its last write. The marker tells a register from a deleted
-//! register with the same name.
+//! A register's version is the zxid (ZooKeeper transaction ID) of its last write. Each register has
+//! a randomly named child node, called its *marker*, which distinguishes it from any deleted
+//! register that had the same name.
 //!
-//! # Nodes of Curator and kazoo
+//! # Curator and kazoo nodes
 //!
-//! The names are relative to the path given to
+//! When you share a lock with Curator or kazoo, the backend follows that client's naming scheme.
+//! The names below are relative to the path you pass to
 //! [`Coordinator::at`](leasehold_core::Coordinator::at).
 //!
 //! | client | recipe | class | node |
@@ -49,77 +54,102 @@
 //! | kazoo | write lock | `WriteLock` | `<uuid>__lock__<sequence>` |
 //! | kazoo | election | `Election` | `<uuid>__lock__<sequence>` |
 //!
-//! Directories in kazoo's layout are persistent, as in kazoo. A directory is checked for unknown
-//! nodes before and after creating an entry, and on every read that may grant the lock.
+//! When you share a lock with kazoo, the backend creates the lock's directory (the parent of its
+//! entries) as a persistent node, just as kazoo would. For both Curator and kazoo, the backend
+//! checks that directory for unknown nodes before and after creating an entry, and on every read
+//! that could grant the lock. Sharing a lock with these clients comes with some restrictions:
 //!
-//! - The other clients sort sequences as text, which is not the creation order after the counter
-//!   has run out. A margin keeps the counter from running out while a leasehold entry exists.
-//! - A downgrade would need a node name that the other client never creates.
-//! - `LeaderLatch` stops watching its predecessor when the predecessor's data changes. So a
-//!   candidate cannot change its value.
-//! - Curator's semaphore acquires permits individually, and could get stuck with only some of them.
+//! - Curator and kazoo sort sequence numbers as text, which gives the wrong order once ZooKeeper's
+//!   sequence counter reaches its limit. The backend leaves a safety margin to keep this from
+//!   happening while a leasehold entry exists.
+//! - You can't downgrade a lock, because that would require a node name that the other client never
+//!   creates.
+//! - An election candidate can't change its value, because a `LeaderLatch` waiting behind it would
+//!   stop watching the candidate's node when the data changed.
+//! - You can only request one permit at a time, because Curator's semaphore acquires permits one by
+//!   one and could get stuck holding only some of them.
 //!
-//! In Curator's semaphore, a mutex in `locks` guards the creation of nodes in `leases`. A leasehold
-//! waiter stays in `locks`, and has no node in `leases` until the grant. The reason is that
-//! Curator's waiter, which does have such a node, counts all other nodes as used permits. The
-//! fencing token comes from the node in `leases`.
+//! Curator's semaphore uses two directories: `leases` has a node for each permit, and `locks`
+//! contains a mutex that guards the creation of those nodes. A Curator waiter creates its node in
+//! `leases` up front and counts every other node there as a permit in use. To avoid being counted
+//! as a holder, a leasehold waiter stays in `locks` and has no node in `leases` until it is granted
+//! a permit. The fencing token comes from the node in `leases`.
 //!
 //! # Requests
 //!
-//! - An enqueue is one transaction, which creates the entry and counts the entries by rewriting the
-//!   directory's empty data. A listing follows if there are other entries. In a foreign layout, or
-//!   without write permission on the directory, the listing is pipelined behind the creation.
-//! - If the directory is missing, a second transaction creates it together with the entry. After
-//!   two such names in succession, a session sends this transaction first, until a directory
-//!   exists.
-//! - A release is one deletion.
-//! - A waiter sets a one-shot watch on its predecessor. A session's waiters share watches on the
-//!   same entry.
-//! - A handoff of a mutex or an election is the deletion and its event: a single round trip. For
-//!   this, the waiter also watches its own entry and the entry two ahead, and lists the queue while
-//!   its predecessor holds. So a contended acquisition costs about 7 requests and 3 events.
-//! - The waiters of a semaphore share a persistent watch instead. A change costs each waiting
-//!   session an event.
-//! - Every other handoff adds a listing: for read/write locks and semaphores, in a foreign layout,
-//!   after a reconnection, and in a session that watches more than about 300 nodes.
-//! - A holder watches its entry from 50 ms after the grant. Above 64 KiB of watched paths, the
-//!   session reads the further entries once per second, 128 per request. An entry with a
-//!   value above 2 KiB costs a request of its own, without the value.
-//! - A watched group or election costs a persistent watch. A change costs each watching session an
-//!   event, and a read unless an entry has left. Listing the members reads 64 values per request.
-//! - A register read is a `sync` and two pipelined reads, for the value and for the marker.
-//! - A register write or deletion is one transaction. With an expected version, a `sync` and a read
-//!   come first, unless the session has recently read or conditionally written this version.
-//! - A `sync` does not exclude a stale read. So before a change of a register is skipped, the read
-//!   is repeated behind a transaction that changes nothing. Such a transaction also precedes the
-//!   search for an entry with an unknown node, such as after a lost reply.
-//! - A page of records lists the shards, and reads only the needed shards. A shard has a 256th of
-//!   the records. Any other kind of register is listed in a single reply, which may exceed 1 MB.
-//! - A session uses one connection and sends a `sync` every tick. If this gives fewer than six
-//!   renewals per TTL, the session sends two or more per tick, enough for at least six per TTL.
-//!   While the client is disconnected, short extra connections renew the session at the same
-//!   interval.
-//! - A reconnection costs a short session on each server, and so does a new session with several
-//!   servers.
+//! - Joining a queue takes one transaction. It creates the entry and also writes an empty value to
+//!   the queue's directory, because the reply to that write includes the number of entries. If
+//!   there are other entries, the backend then lists them. When the lock is shared with Curator or
+//!   kazoo, or the session lacks write permission on the directory, the backend instead sends a
+//!   list request right after the create request, without waiting for a reply.
+//! - If the queue's directory is missing, a second transaction creates it along with the entry.
+//!   Once that has happened twice in a row, the session skips the first transaction until it comes
+//!   across a directory that already exists.
+//! - Releasing a lock takes one delete request.
+//! - A waiter sets a one-shot watch on its predecessor. Waiters in the same session share a watch
+//!   if they are waiting for the same entry.
+//! - Handing a mutex or leadership to the next waiter takes a single round trip: the holder's
+//!   delete request and the watch event it triggers. To make this possible, the waiter lists the
+//!   queue in advance, while its predecessor still holds the lock. It also watches its own entry
+//!   and the entry two places ahead of it. In total, a contended acquisition costs about 7 requests
+//!   and 3 events.
+//! - A session's semaphore waiters share a persistent watch instead of watching their predecessors.
+//!   Each change to the queue sends one event to every waiting session.
+//! - With read-write locks, semaphores and locks shared with Curator or kazoo, a handoff needs an
+//!   extra request to list the queue. Mutexes and elections also need that request after a
+//!   reconnect, or when the session watches more than about 300 nodes.
+//! - A holder starts watching its own entry 50 ms after acquiring the lock. Once the total length
+//!   of a session's watched paths exceeds 64 KiB, additional entries are polled instead of watched.
+//!   The session polls them once per second, in batches of 128. An entry whose value is larger than
+//!   2 KiB is polled with a separate request that doesn't fetch the value.
+//! - Watching a group or election uses one persistent watch. After each change, every watching
+//!   session receives an event and, unless the change was a removal, sends a read request. When
+//!   listing the members, the backend reads 64 values per request.
+//! - Reading a register takes a `sync` and two pipelined reads, one for the value and one for the
+//!   marker.
+//! - Writing or deleting a register takes one transaction. If the operation requires the register
+//!   to have a particular version, the backend first sends a `sync` and a read. It skips both if
+//!   the session recently read that version or created it with a conditional write.
+//! - A read can be stale even after a `sync`. If a register update appears to change nothing, the
+//!   backend therefore double-checks before skipping it: it sends a no-op transaction to bring the
+//!   server up to date, then reads the register again. It also sends a no-op transaction before
+//!   searching for an entry whose node name it doesn't know, for example because the reply to the
+//!   create request was lost.
+//! - To fetch a page of `Once` records, the backend lists the shards and reads only the ones it
+//!   needs. Each shard holds 1/256 of the records. Other kinds of register are listed in a single
+//!   reply, which may exceed 1 MB.
+//! - A session uses one connection and renews itself by sending a `sync` once per
+//!   [tick](ZooKeeperConfig::tick), or several times per tick if that is needed to reach six
+//!   renewals per TTL. While that connection is down, the session is renewed at the same interval
+//!   over extra, short-lived connections.
+//! - After reconnecting, the backend opens a temporary session on each server to find out what TTL
+//!   that server grants. If there is more than one server, it also opens these temporary sessions
+//!   whenever a new leasehold session starts, and checks that the servers belong to one ensemble.
 //!
 //! # Nagle's algorithm
 //!
-//! zookeeper-client 0.11.2 has no option for `TCP_NODELAY`. So a request that follows an
-//! unacknowledged request waits for up to a round trip, and the counts above hold only for a quiet
-//! connection. The backend avoids this where it controls the order: the removal of a watch waits
-//! for a second, so that a release, a withdrawal or the listing for a grant goes first. These
-//! delays remain:
+//! zookeeper-client 0.11.2 provides no way to set `TCP_NODELAY`. As a result, a request can be
+//! delayed by up to one round trip if the previous request hasn't been acknowledged yet. The
+//! round-trip counts above assume that the connection is otherwise idle. The backend avoids the
+//! delay where it controls the order of requests. It waits one second before removing a watch, so
+//! that the removal doesn't hold up a request to release a lock, leave a queue or check whether a
+//! lock has been granted. Delays are still possible in these cases:
 //!
-//! - A request can meet a renewal, a periodic check, a late removal of a watch, or a request of
-//!   another task. Renewals are never held back.
-//! - If more than about 200 watches of a session end within a second, the further ones are removed
-//!   at once.
-//! - A release waits behind the holder's watch, if the hold ends within a round trip after those
-//!   50 ms. The watch also proves that the granted entry exists, so it is not set later.
-//! - Pipelined requests often become two socket writes, and then take two round trips. This affects
-//!   reads of registers, and enqueues in a foreign layout.
+//! - A request can get stuck behind a renewal, a periodic check, a delayed watch removal or another
+//!   task's request. The backend never postpones renewals.
+//! - Only about 200 watch removals can be postponed at a time. If a session needs to remove more
+//!   than that within a second, the extra watches are removed immediately, which can delay other
+//!   requests.
+//! - A holder starts watching its own entry 50 ms after acquiring the lock. If you release the lock
+//!   while that watch request is in flight, the release has to wait for it. The backend doesn't
+//!   postpone the watch request any further, because the reply also proves that the holder's entry
+//!   exists.
+//! - Pipelined requests are often split across two socket writes, in which case they take two round
+//!   trips. This can happen when you read a register, or when you request a lock shared with
+//!   Curator or kazoo.
 //!
-//! This change of `connect_endpoint`, in the client's `session/connection.rs`, would remove them:
+//! The following change to `connect_endpoint` in the client's `session/connection.rs` would
+//! eliminate these delays:
 //!
 //! ```diff
 //! - TcpStream::connect((endpoint.host, endpoint.port)).await.map(Connection::new_raw)
@@ -149,6 +179,6 @@ pub use config::ZooKeeperConfig;
 pub use leasehold_tls::{Tls, TlsErrorKind};
 pub use scheme::ZooKeeperScheme;
 
-/// The client crate, in the version that `from_client` accepts.
+/// A re-export of the client crate, at the version that `from_client` expects.
 #[doc(no_inline)]
 pub use zookeeper_client;

@@ -1,4 +1,5 @@
-//! A read-only connection. ZooKeeper needs a session even for reads, but this session has no node.
+//! A read-only connection. ZooKeeper requires a session even for reads, but this one doesn't create
+//! a session node.
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{BackendError, Entry, KeyKind, KeyPath, Session, VersionedValue, async_trait};

@@ -1,4 +1,4 @@
-//! The URLs of the backend.
+//! Parsing of `zookeeper://` URLs.
 
 use std::sync::Arc;
 
@@ -7,13 +7,15 @@ use leasehold_core::backend::{BackendError, LockBackend, Scheme, ServiceUrl};
 use crate::backend::ZooKeeperBackend;
 use crate::config::{DEFAULT_PORT, ZooKeeperConfig, invalid};
 
-/// The URL scheme `zookeeper://USER:PASSWORD@HOST:PORT,HOST:PORT?tick=2s`. The feature `tls` adds
-/// `zookeepers`.
+/// The `zookeeper://USER:PASSWORD@HOST:PORT,HOST:PORT?tick=2s` URL scheme.
 ///
-/// - `root` is the [chroot](ZooKeeperConfig::root). The URL's path is the namespace, and no chroot.
-///   So a URL with a path needs this option for the locks of other clients, at least as `root=/`.
+/// With the `tls` feature, you can also use `zookeepers://`. Both schemes accept these options:
+///
+/// - `root` sets the [chroot](ZooKeeperConfig::root). Note that the URL's path is the leasehold
+///   namespace, not a chroot. If your URL has a path and you share locks with Curator or kazoo, you
+///   must set `root` explicitly. Use `root=/` if you don't want a chroot.
 /// - `tick` is the ensemble's `tickTime`.
-/// - `auth=sasl` uses SASL instead of the digest scheme (feature `sasl`).
+/// - `auth=sasl` uses SASL instead of the digest scheme, and requires the `sasl` feature.
 /// - `share=SCHEME:ID` gives another user access to new nodes, and can be repeated.
 ///   `share=everybody` gives access to all clients.
 #[derive(Debug, Clone, Copy, Default)]

@@ -1,5 +1,5 @@
-//! ACLs for new nodes. ZooKeeper has no inheritance, so the backend copies the ACL of the nearest
-//! existing node. `leasehold::guide::zookeeper` has the rules.
+//! ACLs for new nodes. ZooKeeper ACLs are not inherited, so the backend copies the ACL of the
+//! nearest existing node. See `leasehold::guide::zookeeper` for the rules.
 
 use leasehold_core::backend::{Finding, Severity};
 use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};
@@ -7,7 +7,8 @@ use zookeeper_client::{Acl, Acls, AuthId, Client, Error, Permission, Stat};
 use crate::config::Sharing;
 use crate::connection::full_path;
 
-/// The data of a public ancestor. Its ACL names its creator, and is not the administrator's choice.
+/// The data that marks a public ancestor. Such a node's ACL refers to its creator and was not
+/// chosen by an administrator.
 const PUBLIC_ANCESTOR: &[u8] = b"created by leasehold";
 
 /// The nearest existing node at or above a path.
@@ -22,10 +23,11 @@ pub(crate) struct NearestNode {
 }
 
 impl NearestNode {
-    /// Needs a single request if `path` exists. Calls `on_reply` after each request.
+    /// Finds the nearest existing node, which takes a single request if `path` exists. Calls
+    /// `on_reply` after each request.
     ///
     /// # Errors
-    /// `NoNode` if the client's root does not exist.
+    /// Returns `NoNode` if the client's root does not exist.
     pub(crate) async fn find(client: &Client, mut path: &str, on_reply: impl Fn()) -> Result<Self, Error> {
         let mut nearest = None;
         loop {
@@ -52,7 +54,7 @@ impl NearestNode {
                 continue;
             }
 
-            // Without the right `admin`, the server replaces each digest by an `x`.
+            // Without the `admin` permission, the server replaces each digest with an `x`.
             let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
             let is_hidden = acl.as_ref().is_none_or(|acl| acl.iter().any(is_masked));
             let hidden = if is_hidden { Some(hidden_acl_warning(client, path)) } else { None };
@@ -90,23 +92,24 @@ fn hidden_acl_warning(client: &Client, path: &str) -> Finding {
 #[derive(Debug, Clone)]
 pub(crate) struct AclPolicy {
     has_login: bool,
-    /// `false` if the ACL is configured.
+    /// `false` if the ACL was configured explicitly.
     inherits: bool,
     /// The ACL if none is inherited.
     default: Vec<Acl>,
     /// The ACL for the namespace or the foreign directory, and its descendants.
     nodes: Vec<Acl>,
-    /// The ACL for missing nodes above. The first user must not lock the others out of the tree.
+    /// The ACL for missing ancestors. The first user to create them must not lock others out of the
+    /// tree.
     ancestors: Vec<Acl>,
-    /// `true` if the tree is open to `world`, but `nodes` is not. Then all clients may read the
-    /// format version.
+    /// `true` if the tree is open to `world` but `nodes` is not, in which case all clients may read
+    /// the format version.
     is_public: bool,
 }
 
 impl AclPolicy {
     pub(crate) fn new(sharing: &Sharing, has_login: bool) -> Self {
         let (ids, inherits) = match sharing {
-            // Without a login, only an address can give the session its own rights.
+            // An unauthenticated session can only be given permissions through its IP address.
             Sharing::With(others) if has_login || others.iter().any(|(scheme, _)| scheme == "ip") => {
                 let own = if has_login { Some(AuthId::authed()) } else { None };
                 let shared = others.iter().map(|(scheme, id)| AuthId::new(scheme, id));
@@ -180,8 +183,8 @@ impl AclPolicy {
         Self { nodes, ancestors, is_public: world.is_some(), ..self.clone() }
     }
 
-    /// Adds the session's own entry, unless `acl` is known to let the session work. The session has
-    /// read `acl`, so some entry applies to it.
+    /// Adds an entry for this session, unless `acl` is known to grant the permissions it needs.
+    /// Since the session was able to read `acl`, at least one entry must apply to it.
     fn with_own_rights(&self, acl: &[Acl]) -> Vec<Acl> {
         let needed = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
         let applies = |entry: &Acl| is_world(entry) || (!self.has_login && entry.scheme() == "ip");
@@ -212,10 +215,11 @@ fn is_world(entry: &Acl) -> bool {
     entry.scheme() == "world"
 }
 
-/// Returns `true` if the server knows the client by more than its address. Changes nothing.
+/// Returns `true` if the client has an identity other than its IP address. The check has no side
+/// effects.
 ///
-/// A server checks a new ACL before it looks for the node. The request `whoAmI` would be simpler,
-/// but makes a server before 3.7 close the connection.
+/// This relies on the server validating a new ACL before it looks for the node. A `whoAmI` request
+/// would be simpler, but servers older than 3.7 respond to it by closing the connection.
 pub(crate) async fn has_login(client: &Client) -> Result<bool, Error> {
     match client.set_acl("/!missing", &Acls::creator_all(), Some(i32::MAX)).await {
         Err(Error::InvalidAcl) => Ok(false),

@@ -1,10 +1,10 @@
-//! Requests that bring the session's server up to date for the session's next read.
+//! Requests that bring a session's server up to date before the next read.
 //!
 //! # Implementation
 //!
 //! 1. A server answers reads from its local state, but only after the session's earlier requests.
-//! 2. A follower answers a `sync` once it has its leader's state. But a leader answers at once,
-//!    even if it is deposed, or has writes left to apply (ZOOKEEPER-1675).
+//! 2. A follower answers a `sync` once it has caught up with its leader. A leader, however, answers
+//!    immediately, even if it has been deposed or still has writes to apply (ZOOKEEPER-1675).
 //! 3. A transaction is ordered behind all writes that the leader has accepted, and is answered
 //!    after a quorum has logged it. A deposed leader has no quorum.
 //! 4. Step 3 also holds for a transaction that changes nothing, or fails its check.
@@ -25,8 +25,8 @@ pub(crate) enum CatchUp {
 }
 
 impl CatchUp {
-    /// Passes the request to the client before the future is polled. The node at `path` may be
-    /// absent. Otherwise the session needs the right to read the node.
+    /// Passes the request to the client before the future is polled. The node at `path` doesn't
+    /// have to exist, but if it does, the session needs permission to read it.
     pub(crate) fn send<'a>(
         self,
         client: &'a Client,

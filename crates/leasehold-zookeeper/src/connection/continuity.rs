@@ -1,9 +1,9 @@
-//! The proof that a connection has lasted.
+//! Proof that a connection has not been interrupted.
 
 use futures::FutureExt;
 use zookeeper_client::{Client, StateWatcher};
 
-/// Tells whether a client has kept its connection since a moment.
+/// Tracks whether a client has stayed connected since a given moment.
 #[derive(Debug, Clone)]
 pub(crate) struct Continuity(StateWatcher);
 

@@ -1,17 +1,19 @@
 //! The servers and credentials that a new session gives to its client.
 //!
-//! The client reconnects by itself, and takes each entry of its connect string for one server.
+//! The client reconnects automatically and treats each entry in its connect string as one server.
 //!
-//! 1. A name with several addresses is replaced by the addresses, so the client can leave a frozen
-//!    server. The session keeps these addresses.
-//! 2. Any other name stays a name, so the client follows a server to a new address. But the client
-//!    looks a name up for each connection, and gives up after its silence timeout. So the address
-//!    is an entry too, and short connections use only the newest known addresses.
-//! 3. With TLS, all names stay names: the client verifies a certificate against the entry.
-//! 4. The client tries the entries in random order, and a silent server or a slow lookup can use up
-//!    the connect timeout. So a new session races more clients: quickly if another entry is known
-//!    to be better, and slowly otherwise. The losers are dropped. Their sessions have no nodes, and
-//!    are closed or expire.
+//! 1. If a name has several addresses, we list the addresses instead, so that the client can move
+//!    away from a frozen server. They stay fixed for the life of the session.
+//! 2. Any other name is passed as it is, so that the client can follow a server to a new address.
+//!    However, the client resolves the name for every connection and gives up after its silence
+//!    timeout. We therefore list the address as well, and short-lived connections use only the
+//!    latest known addresses.
+//! 3. With TLS, names are never replaced, because the client verifies the certificate against the
+//!    entry.
+//! 4. The client tries the entries in random order, so an unresponsive server or a slow lookup can
+//!    use up the connect timeout. To avoid this, a new session races additional clients, starting
+//!    them in quick succession if another entry is known to be better, and slowly otherwise. The
+//!    losers are dropped, and their sessions, which own no nodes, are closed or expire.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -33,25 +35,25 @@ use crate::connection::tls::{SessionCertificates, TlsSettings};
 use crate::diagnostics::probe;
 use crate::error::{Idempotency, backend_error};
 
-/// The bounds of the silence timeout, a fifth of the TTL, after which the client tries another
-/// server. With the client's default of two fifths, a frozen server would use up most of a long
-/// TTL. A single address gets no more time, because it may lead to several servers. The upper
-/// bound leaves time for a lookup of 5 s.
+/// The bounds of the silence timeout, after which the client tries another server. We use a fifth
+/// of the TTL, because with the client's default of two fifths, a frozen server would use up most
+/// of a long TTL. This applies even to a single address, which may lead to several servers. The
+/// upper bound allows for a DNS lookup that takes 5 s.
 const MIN_SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The time after which a further client races without a known cause. The first may have lost a DNS
-/// query, or met a dead server behind a load balancer.
+/// How long to wait before racing another client when we don't know why the first is slow. It may
+/// have lost a DNS query or hit a dead server behind a load balancer.
 const RACE_DELAY: Duration = Duration::from_millis(1_500);
 
-/// The limit for the racing clients. With a silent server among three, all start with this server
-/// in fewer than one of a million sessions.
+/// The maximum number of clients to race. If one of three servers is unresponsive, the chance that
+/// they all try it first is less than one in a million.
 const MAX_CLIENTS: usize = 16;
 
-/// The number of times that a connect string lists a single server.
+/// How many times to repeat the server in the connect string if there is only one.
 const SINGLE_SERVER_LISTINGS: usize = 3;
 
-/// The start of an entry with TLS.
+/// The prefix for entries that use TLS.
 pub(crate) const TLS_PREFIX: &str = "tcp+tls://";
 
 /// A validated configuration.
@@ -63,12 +65,12 @@ pub(crate) struct Ensemble {
     pub(crate) tls_settings: Option<TlsSettings>,
 }
 
-/// A server, as a session knows it.
+/// How a session refers to a server.
 #[derive(Clone)]
 pub(crate) enum Server {
     /// A fixed address.
     Address(SocketAddr),
-    /// A name that can get a new address.
+    /// A name whose address may change.
     Name(Host),
     /// A name that the client must look up and verify.
     TlsName(Host),
@@ -90,7 +92,7 @@ pub(crate) struct ClientSettings {
 
 impl Ensemble {
     /// # Errors
-    /// `InvalidConfig` if the configuration cannot work.
+    /// Returns `InvalidConfig` if the configuration is invalid.
     pub(crate) fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
         let hosts = config.validate()?;
         #[cfg(feature = "tls")]
@@ -124,7 +126,7 @@ impl Ensemble {
         };
 
         Ok(ClientSettings {
-            // The core repeats a failed round over the servers, unless the cause is permanent.
+            // If every server fails, the core retries unless the error is permanent.
             connector: connector.with_fail_eagerly(),
             endpoints: self.endpoints.clone(),
             servers,
@@ -138,7 +140,7 @@ impl Ensemble {
         })
     }
 
-    /// Opens a session that asks for the timeout `ttl`.
+    /// Opens a session, requesting `ttl` as its timeout.
     pub(crate) async fn connect(&self, settings: &ClientSettings, ttl: Duration) -> Result<Client, Error> {
         let connect_string = settings.lasting_connect_string();
         let connect = || connect_on_tokio(settings.connector(ttl), &connect_string);
@@ -162,13 +164,15 @@ impl Ensemble {
             tokio::select! {
                 biased;
                 Some(connected) = clients.next() => match connected {
-                    // An earlier client may have the last connection that the server allows.
+                    // One of our earlier clients may have taken the server's last available
+                    // connection.
                     Err(Error::NoHosts) if !clients.is_empty() => {}
                     connected => return connected,
                 },
                 Some(answers) = silent.next() => {
                     any_answers |= answers;
-                    // Give the client as long as the probes get: it may be about to finish too.
+                    // Give the client as much time as the probes, since it may be about to finish
+                    // too.
                     last_start = Instant::now();
                 }
                 () = sleep_until(last_start + delay), if clients.len() < MAX_CLIENTS => {
@@ -211,7 +215,7 @@ impl Ensemble {
         false
     }
 
-    /// Returns a warning if a name stands for several servers. See rules 1 and 3.
+    /// Returns a warning if a name resolves to several servers. See rules 1 and 3.
     pub(crate) async fn shared_name_warning(
         &self,
         client: &Client,
@@ -248,7 +252,7 @@ impl Ensemble {
     }
 }
 
-/// Counts the servers behind the addresses of a name. A server can have an address of each family.
+/// Counts the servers behind a name, allowing for each to have both an IPv4 and an IPv6 address.
 fn count_servers<'a>(endpoints: impl Iterator<Item = &'a Endpoint>) -> usize {
     let (ipv4, ipv6): (Vec<_>, Vec<_>) = endpoints.partition(|endpoint| endpoint.address().is_ipv4());
     ipv4.len().max(ipv6.len())
@@ -266,7 +270,7 @@ fn member_names(config: &str) -> Option<Vec<&str>> {
     Some(names)
 }
 
-/// Returns the time after which the client leaves a silent server.
+/// Returns how long the client waits before giving up on an unresponsive server.
 pub(crate) fn silence_timeout(ttl: Duration) -> Duration {
     (ttl / 5).clamp(MIN_SILENCE_TIMEOUT, MAX_SILENCE_TIMEOUT).min(ttl * 2 / 5)
 }
@@ -290,7 +294,7 @@ impl fmt::Display for Server {
 }
 
 impl ClientSettings {
-    /// Returns the connect string of the session's main client, which keeps it for the session.
+    /// Returns the connect string that the main client uses for the life of the session.
     fn lasting_connect_string(&self) -> String {
         let mut entries = Vec::new();
         for server in &self.servers {
@@ -304,11 +308,11 @@ impl ClientSettings {
         self.connect_string(&entries)
     }
 
-    /// Runs `connect` with the connect strings of the newest known servers, until the first
-    /// success. A silent server does not delay the others.
+    /// Calls `connect` with the latest connect string for each server until one succeeds. An
+    /// unresponsive server does not delay the others.
     ///
     /// # Errors
-    /// The error of an attempt. `SessionExpired` and `AuthFailed` take precedence.
+    /// Returns the error from one of the attempts, preferring `SessionExpired` and `AuthFailed`.
     pub(crate) async fn connect_to_any<F>(&self, connect: impl Fn(String) -> F) -> Result<Client, Error>
     where
         F: Future<Output = Result<Client, Error>>,
@@ -331,21 +335,22 @@ impl ClientSettings {
         }
     }
 
-    /// Returns the connect string of a short connection to `server`.
+    /// Returns the connect string for a short-lived connection to `server`.
     pub(crate) fn connect_string_of(&self, server: &Server) -> String {
         self.direct_entries(server).join(",") + &self.root
     }
 
     fn connect_string(&self, entries: &[String]) -> String {
-        // The client tries each entry, then pauses for about as long as the outage has lasted. A
-        // try can fail because a concurrent renewal takes over the session. So a single server is
-        // listed several times.
+        // The client tries each entry and then backs off for about as long as the outage has
+        // lasted. Since an attempt can fail just because a concurrent renewal takes over the
+        // session, we list a lone server several times.
         let listings = if self.is_single_server { SINGLE_SERVER_LISTINGS } else { 1 };
         let listed = vec![entries.join(","); listings];
         listed.join(",") + &self.root
     }
 
-    /// Returns the entries that lead to `server`, if possible without a lookup by the client.
+    /// Returns the connect string entries for `server`, preferring ones that the client doesn't
+    /// have to resolve.
     pub(crate) fn direct_entries(&self, server: &Server) -> Vec<String> {
         match server {
             Server::Address(address) => vec![address.to_string()],
@@ -358,7 +363,8 @@ impl ClientSettings {
         }
     }
 
-    /// Looks the names up again, and waits only briefly. A name keeps its address meanwhile.
+    /// Resolves the names again, waiting only briefly for the results. Until they arrive, each name
+    /// keeps its previous address.
     pub(crate) async fn refresh_addresses(&self) {
         if self.servers.iter().any(|server| matches!(server, Server::Name(_))) {
             // Cannot fail, because the session was opened with an address.
@@ -366,10 +372,10 @@ impl ClientSettings {
         }
     }
 
-    /// Checks that a client with TLS, which looks the names up itself, has time for a lookup.
+    /// Checks that DNS is fast enough for a TLS client, which resolves the names itself.
     ///
     /// # Errors
-    /// `Unavailable` if the last lookup of every name took longer than the silence timeout.
+    /// Returns `Unavailable` if the last lookup of every name took longer than the silence timeout.
     pub(crate) fn check_lookup_time(&self, ttl: Duration) -> Result<(), BackendError> {
         let lookup_time = |server: &Server| match server {
             Server::TlsName(host) => self.endpoints.lookup_time(host),
@@ -381,13 +387,13 @@ impl ClientSettings {
         if fastest < limit { Ok(()) } else { Err(slow_lookup_error(limit)) }
     }
 
-    /// Returns an error if DNS keeps a client with TLS from every server.
+    /// Returns an error if DNS problems prevent a TLS client from reaching any server.
     pub(crate) async fn find_dns_failure(&self, ttl: Duration) -> Option<BackendError> {
         if !matches!(self.servers[..], [Server::TlsName(_), ..]) {
             return None;
         }
 
-        // Like the client, these endpoints remember no address.
+        // Start without any cached addresses, just as the client does.
         let fresh = Endpoints::new(self.endpoints.hosts().iter().cloned(), Resolver::system());
         let limit = silence_timeout(ttl);
         match timeout(limit, fresh.resolve()).await {
@@ -397,7 +403,7 @@ impl ClientSettings {
         }
     }
 
-    /// Returns a connector that asks for the session timeout `ttl`.
+    /// Returns a connector that requests `ttl` as the session timeout.
     pub(crate) fn connector(&self, ttl: Duration) -> Connector {
         let connector =
             self.connector.clone().with_session_timeout(ttl).with_connection_timeout(silence_timeout(ttl));
@@ -409,7 +415,7 @@ impl ClientSettings {
         connector
     }
 
-    /// Reads the certificates again, for the next connections of all the session's clients.
+    /// Reloads the certificates, so that all the session's clients use them for future connections.
     #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "only TLS has files"))]
     pub(crate) async fn refresh_certificates(&self) {
         #[cfg(feature = "tls")]

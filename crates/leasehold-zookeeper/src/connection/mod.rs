@@ -2,17 +2,17 @@
 //!
 //! # Implementation
 //!
-//! 1. The `Connection` owns the only long-lived handle of the client. A request holds a clone while
-//!    it runs.
-//! 2. [`Connection::shut_down`] takes the handle and cancels `closing`, so every request and wait
-//!    ends at its next poll.
-//! 3. When the last handle is dropped, the client closes the session at the service. This deletes
-//!    the entries of a closed, dropped or lost session. A task that outlives the `Connection` waits
-//!    for the result (see [`extra_client`](crate::session::extra_client)).
-//! 4. The application's client is never closed. Instead, a task deletes the session's entries
-//!    individually, and retries until the client's session ends.
-//! 5. A request first waits for a connection. Otherwise the client would queue the request, and
-//!    could send it after the caller has given up.
+//! 1. The `Connection` owns the only long-lived handle to the client. Each request holds a clone
+//!    while it runs.
+//! 2. [`Connection::shut_down`] takes the handle and cancels `closing`, which makes every request
+//!    and waiter return the next time it is polled.
+//! 3. When the last handle is dropped, the client closes the session on the server. This is how the
+//!    entries of a closed, dropped or lost session get deleted. A task that outlives the
+//!    `Connection` waits for the result (see [`extra_client`](crate::session::extra_client)).
+//! 4. A client provided by the application is never closed. Instead, a task deletes the session's
+//!    entries one by one, retrying until the client's session ends.
+//! 5. Every request waits for a connection first. Otherwise the client would queue it and might
+//!    send it after the caller has given up.
 //! 6. The outcome of a write is unknown from the moment the client gets the request until the
 //!    server's reply. A timeout in this period is
 //!    [`Indeterminate`](BackendErrorKind::Indeterminate).
@@ -82,7 +82,7 @@ pub(crate) struct Connection {
     client: Mutex<Option<Arc<Client>>>,
     states: StateWatcher,
     pub(crate) closing: CancellationToken,
-    /// Cancelled when the cleanup at the service has finished or failed.
+    /// Cancelled once the server-side cleanup has finished or failed.
     closed: CancellationToken,
     /// Set if `shut_down` could not reach the service to close the session.
     pending_close: Arc<Mutex<Option<SessionCloser>>>,
@@ -90,7 +90,7 @@ pub(crate) struct Connection {
     request_timeout: Duration,
     pub(crate) acl: AclPolicy,
     session_id: i64,
-    /// The client's chroot, or an empty text.
+    /// The client's chroot, or an empty string.
     pub(crate) root: String,
     pub(crate) liveness: Arc<LivenessCell>,
     pub(crate) attempts: AttemptTable,
@@ -186,8 +186,8 @@ impl Connection {
         mode.with_acls(self.acl.for_nodes())
     }
 
-    /// Ends the session locally, and spawns a task to close it at the service. With the
-    /// application's client, the task only deletes the session's entries.
+    /// Ends the session locally and spawns a task to close it on the server. If the application
+    /// provided the client, the task only deletes the session's entries.
     pub(crate) fn shut_down(&self, reason: LossReason) {
         self.liveness.end(reason);
         let client = self.client.lock().take();
@@ -207,8 +207,9 @@ impl Connection {
                     let _ended = ended;
                     let closer = end.await;
 
-                    // If a foreign server has reported the end, the session still lives. Closing it
-                    // would pass the locks on while their work is stopping.
+                    // If the expiry was reported by a server from another ensemble, the session is
+                    // still alive. Closing it would hand its locks over while their holders are
+                    // still stopping.
                     let closer = if reason == LossReason::SessionEnded { None } else { closer };
                     *unfinished.lock() = closer;
                 });
@@ -256,14 +257,14 @@ pub(crate) async fn wait_connected(client: &Client) -> Result<(), Error> {
     }
 }
 
-/// A running operation of the contract, which may send several requests to the server.
+/// A backend operation in progress, which may send several requests to the server.
 pub(crate) struct Request<'a> {
     connection: &'a Connection,
     client: Arc<Client>,
     what: &'static str,
     persistent: bool,
     indeterminate: AtomicBool,
-    /// The time of the last reply, or of the start.
+    /// When the last reply arrived, or when the operation started if there hasn't been one.
     replied_at: Mutex<Instant>,
 }
 
@@ -272,11 +273,12 @@ impl Request<'_> {
         &self.client
     }
 
-    /// Runs `work` until it has had no [reply](Request::reply) for the request timeout.
+    /// Runs `work`, giving up if it goes for a whole request timeout without a
+    /// [reply](Request::reply).
     ///
     /// # Errors
-    /// Any error of `work`. `SessionLost` if the session ends. After the timeout, `Indeterminate`
-    /// if the outcome of a write is unknown, otherwise `Unavailable`.
+    /// Returns any error from `work`, or `SessionLost` if the session ends. A timeout results in
+    /// `Indeterminate` if the outcome of a write is unknown, and `Unavailable` otherwise.
     pub(crate) async fn run<T>(
         &self,
         work: impl Future<Output = Result<T, BackendError>> + Send,
@@ -354,8 +356,8 @@ impl Request<'_> {
         self.indeterminate.load(Ordering::Relaxed)
     }
 
-    /// Converts the error of a read. If an earlier write is still indeterminate, treats the error
-    /// as a write error.
+    /// Converts a read error, treating it as a write error if an earlier write is still
+    /// indeterminate.
     pub(crate) fn read_error(&self, error: Error) -> BackendError {
         let idempotency =
             if self.is_indeterminate() { Idempotency::AtMostOnce } else { Idempotency::ReadOnly };
@@ -448,7 +450,7 @@ pub(crate) fn missing_root_error(client: &Client) -> BackendError {
         .with_remedy(kind, "correct the root, or have the administrator create this node")
 }
 
-/// Returns a path as the servers know it, for messages.
+/// Returns the path including the chroot, for use in messages.
 pub(crate) fn full_path(client: &Client, path: &str) -> String {
     match (client.path(), path) {
         ("/", path) | (path, "/") => path.to_owned(),

@@ -1,8 +1,9 @@
-//! The runtime of the client crate's task.
+//! Runs the client crate's background task on Tokio.
 //!
-//! zookeeper-client finds Tokio through a symbol that the linker of `x86_64-pc-windows-gnu` drops,
-//! and then panics with "no spawner". So each connect names the runtime itself. The client's other
-//! tasks belong to its own lock, which leasehold does not use.
+//! zookeeper-client finds Tokio through a symbol that the `x86_64-pc-windows-gnu` linker discards,
+//! which makes it panic with "no spawner". To avoid this, we specify the runtime whenever we
+//! connect. The only other tasks that the client spawns are for its own lock recipe, which
+//! leasehold doesn't use.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -15,7 +16,7 @@ pub(crate) async fn connect_on_tokio(connector: Connector, connect_string: &str)
     let mut connecting = pin!(connector.connect(connect_string));
 
     poll_fn(|context| {
-        // The scope belongs to the thread, so it must end with the poll.
+        // The scope is thread-local, so it must not outlive this poll.
         let _scope = spawns_core::enter(&TokioSpawner);
         connecting.as_mut().poll(context)
     })

@@ -1,14 +1,16 @@
-//! A short session on each server, to learn what the session's client does not report.
+//! Opens a short-lived session on each server to find out what the main client doesn't report.
 //!
-//! 1. A reconnection negotiates the TTL again, and the client hides the result. So the deadline
-//!    counts the shortest TTL that any server grants.
-//! 2. A server of the same ensemble has the session's node. Any other server would grant the same
-//!    locks again. A read can lag even after a `sync`, so only a transaction proves the absence.
-//! 3. A server that does not answer in time is left out. The client can only move there by
-//!    reconnecting. Then each server is [asked until it answers](granted_ttl), because a server is
-//!    often busy or full just after a reconnection.
-//! 4. The short sessions have no nodes, and are closed when dropped. Each connects in a task, which
-//!    ends within the TTL. So a late session is closed too, and no server counts it as expired.
+//! 1. Reconnecting renegotiates the TTL, but the client doesn't expose the result. The deadline is
+//!    therefore based on the shortest TTL that any server grants.
+//! 2. Every server in the ensemble has the session's node. A server that lacks it belongs to a
+//!    different ensemble and would grant the same locks a second time. Reads can lag even after a
+//!    `sync`, so only a transaction can prove that the node is missing.
+//! 3. A server that doesn't respond in time is skipped, since the client can only move to it by
+//!    reconnecting. When the client does reconnect, we [keep asking each server until it
+//!    responds](granted_ttl), because servers are often busy or full at that point.
+//! 4. The short-lived sessions own no nodes and are closed when dropped. Each one connects in a
+//!    task that finishes within the TTL, so even a session that opens late is closed rather than
+//!    being counted as expired by the server.
 
 use std::time::Duration;
 
@@ -21,7 +23,8 @@ use zookeeper_client::{Client, Error};
 use super::spawner::connect_on_tokio;
 use crate::connection::ensemble::{ClientSettings, Server};
 
-/// Asks a server for a session with `ttl`, before the future is polled.
+/// Asks a server for a session with `ttl`. The request starts immediately, even if the future isn't
+/// polled.
 pub(crate) fn open(
     settings: &ClientSettings,
     server: &Server,
@@ -33,7 +36,7 @@ pub(crate) fn open(
     async { connecting.await.ok()?.ok() }
 }
 
-/// Waits until the server answers a request for `ttl`, and returns the granted TTL.
+/// Waits for the server to answer a request for `ttl` and returns the TTL that it granted.
 pub(crate) async fn granted_ttl(settings: &ClientSettings, server: &Server, ttl: Duration) -> Duration {
     let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
     loop {
@@ -52,13 +55,13 @@ pub(crate) struct Survey {
     clients: Vec<(String, Client)>,
 }
 
-/// A survey that waits for the servers.
+/// A survey that is still waiting for replies.
 pub(crate) struct PendingSurvey {
     openings: Vec<(String, BoxFuture<'static, Option<Client>>)>,
 }
 
 impl PendingSurvey {
-    /// Asks each of several servers for a session with `ttl`.
+    /// If there are several servers, asks each one for a session with `ttl`.
     pub(crate) fn start(settings: &ClientSettings, ttl: Duration) -> Self {
         if settings.is_single_server {
             return Self { openings: Vec::new() };
@@ -81,7 +84,7 @@ impl PendingSurvey {
 }
 
 impl Survey {
-    /// Returns the shortest of `granted` and the TTLs of the short sessions.
+    /// Returns the minimum of `granted` and the TTLs granted to the survey's sessions.
     pub(crate) fn shortest_ttl(&self, granted: Duration) -> Duration {
         self.clients.iter().map(|(_, client)| client.session_timeout()).fold(granted, Duration::min)
     }
@@ -105,11 +108,11 @@ impl Survey {
         ))
     }
 
-    /// Checks that all servers have the `node` that `creator` has created. Waits at most `limit`
-    /// for them.
+    /// Checks that every server has the `node` that `creator` created, waiting up to `limit` for
+    /// their replies.
     ///
     /// # Errors
-    /// `InvalidConfig` if the servers belong to different ensembles.
+    /// Returns `InvalidConfig` if the servers belong to different ensembles.
     pub(crate) async fn check_one_ensemble(
         &self,
         creator: &Client,
@@ -142,14 +145,14 @@ impl Survey {
     }
 }
 
-/// A server's answer to the check of a node.
+/// Whether a server has a particular node.
 #[derive(PartialEq, Eq)]
 enum Presence {
     /// The server has the node.
     Present,
     /// A transaction has proven that the server lacks the node.
     Absent,
-    /// The check has failed.
+    /// The check failed.
     Unknown,
 }
 

@@ -17,7 +17,7 @@ const GREETING: &[u8] = b"srvr";
 #[derive(Clone)]
 pub(crate) struct TlsSettings(TlsClient);
 
-/// The certificates of a session's clients, which the clients read for each connection.
+/// The certificates that a session's clients read each time they connect.
 #[derive(Clone)]
 pub(crate) struct SessionCertificates {
     settings: TlsSettings,
@@ -29,7 +29,7 @@ impl SessionCertificates {
         TlsOptions::new().with_certs(self.current.clone())
     }
 
-    /// Reads the files again, for the next connections.
+    /// Reloads the certificate files for future connections.
     pub(crate) async fn refresh(&self) {
         if let Ok(certificates) = self.settings.read().await {
             self.current.update(certificates);
@@ -74,7 +74,7 @@ impl TlsSettings {
         convert(&certificates).map_err(refused)
     }
 
-    /// Returns the TLS cause of a failed connection, which the client does not report.
+    /// Returns the TLS error behind a failed connection, since the client doesn't report it.
     pub(crate) async fn diagnose(
         &self,
         what: &str,

@@ -10,7 +10,7 @@ use crate::connection::watches::{InitialState, NodeEvent, RegisteredWatch, Watch
 use crate::connection::{Connection, session_lost, wait_connected};
 use crate::error::{self, Idempotency};
 
-/// Returns the pauses after a connected server has rejected a request.
+/// Returns the backoff to use when a connected server rejects a request.
 pub(crate) fn new_backoff() -> Backoff {
     Backoff::new(Duration::from_millis(100), Duration::from_secs(1))
 }
@@ -20,7 +20,7 @@ const WHAT: &str = "waiting for a change";
 /// Registers a watch. Waits without a timeout while disconnected.
 ///
 /// # Errors
-/// `SessionLost` if the session ends, and any permanent error.
+/// Fails on any permanent error, or with `SessionLost` if the session ends.
 pub(crate) async fn register_watch(
     connection: &Connection,
     kind: WatchKind,
@@ -47,7 +47,7 @@ pub(crate) async fn register_watch(
 /// Waits for the first change after the registration.
 ///
 /// # Errors
-/// `SessionLost` when the session ends.
+/// Returns `SessionLost` if the session ends.
 pub(crate) async fn wait_fired(
     connection: &Connection,
     handle: WatchHandle,
@@ -79,8 +79,9 @@ pub(crate) async fn wait_before_retry(
 
     let client = connection.client()?;
     let ready = async {
-        // After a disconnection, the client's state changes before the request fails, so
-        // `wait_connected` waits. After any different error, the client may seem connected.
+        // After a disconnection, the client's state changes before the request fails, so we can
+        // rely on `wait_connected`. After any other error, the client may still appear to be
+        // connected.
         if error != Error::ConnectionLoss {
             tokio::time::sleep(backoff.next_delay()).await;
         }

@@ -8,21 +8,24 @@
 //! 3. A waiter that joins later compares its own view with the initial state. If the two differ
 //!    only because the initial state is older than the waiter's view, the waiter makes an
 //!    unnecessary read. It never misses a change after the registration.
-//! 4. **The removal of a watch waits for [`REMOVAL_DELAY`].** The end of a wait is usually followed
-//!    by a release or a read, and Nagle's algorithm would hold this request back for a round trip
-//!    behind a removal. A release also fires the watch, which then needs no removal. No new waiter
-//!    joins a watch meanwhile, so a wait after a reload starts with a new read.
+//! 4. **Removing a watch is postponed by [`REMOVAL_DELAY`].** A waiter that stops waiting usually
+//!    goes on to release or read, and Nagle's algorithm would hold that request behind the removal
+//!    for a round trip. A release also fires the watch, making the removal unnecessary. New waiters
+//!    can't join the watch in the meantime, so anyone who waits after a reload starts with a fresh
+//!    read.
 //! 5. The client restores one-shot watches after a reconnect, and fires them when the session ends.
 //!    Persistent watches are not restored, so only [observers](crate::queue::observer) use them.
-//! 6. A shared future looks pending while another thread polls it. So `fired` is polled under a
-//!    mutex, and [`RegisteredWatch::is_pending`] sees every event that the client has delivered.
+//! 6. A shared future appears to be pending while another thread is polling it. We poll `fired`
+//!    under a mutex so that [`RegisteredWatch::is_pending`] sees every event that the client has
+//!    delivered.
 //!
-//! **Path budget.** On a reconnect, the client sends all watched paths to the server. Above 128 KiB
-//! this takes several requests. `zookeeper-client` 0.11.2 treats the second reply as an error, and
-//! the session never reconnects. So a client watches at most [`MAX_PATH_BYTES`] of paths. Further
-//! watches poll: they fire after [`POLL_INTERVAL`], and the waiter reads again. A polling watch is
-//! not shared, because its initial state becomes stale. Entries are
-//! [polled together](crate::queue::polled_entries) instead, unless their values are large.
+//! **Path budget.** When the client reconnects, it sends all watched paths to the server, which
+//! takes several requests if they exceed 128 KiB. `zookeeper-client` 0.11.2 treats the second reply
+//! as an error, and the session never reconnects. We therefore limit each client to
+//! [`MAX_PATH_BYTES`] of watched paths, or [`MAX_PERSISTENT_PATH_BYTES`] including observers.
+//! Beyond that, watches fall back to polling: they fire after [`POLL_INTERVAL`] and the waiter
+//! reads again. A polling watch is not shared, because its initial state goes stale. Entries are
+//! [polled in batches](crate::queue::polled_entries) instead, unless their values are large.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -46,20 +49,22 @@ use crate::queue::listing::{Children, as_unsigned};
 /// The maximum total length of the paths in a client's one-shot watches.
 const MAX_PATH_BYTES: usize = 96 * 1024;
 
-/// The budget with the directories of observers. A session at its limit of locks can still observe.
+/// The budget including observed directories, so that a session at its lock limit can still observe
+/// queues.
 const MAX_PERSISTENT_PATH_BYTES: usize = 112 * 1024;
 
 /// The budget for held entries. The rest is reserved for waiters, which need events sooner.
 const MAX_HOLDER_PATH_BYTES: usize = 64 * 1024;
 
-/// The length of the watched paths from which a session adds no watches that only save time.
+/// Once the watched paths reach this length, the session skips watches that are only an
+/// optimisation.
 const MAX_OPTIONAL_PATH_BYTES: usize = 32 * 1024;
 
-/// The part of the budget that watches without a waiter may keep. Further watches are removed at
-/// once.
+/// How much of the budget watches without a waiter may use. Beyond this, they are removed
+/// immediately.
 const MAX_UNUSED_PATH_BYTES: usize = 16 * 1024;
 
-/// The time for which a watch outlives its last waiter, unless it fires.
+/// How long a watch outlives its last waiter, unless it fires.
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The polling interval for watches over the budget.
@@ -67,13 +72,14 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum WatchKind {
-    /// The data of a node. Sets no watch if the node is absent.
+    /// Watches a node's data. No watch is set if the node doesn't exist.
     Data,
     /// Like `Data`, for a held entry with a known version.
     KnownEntry,
-    /// The children of a node, parsed with a layout. Sets no watch if the node is absent.
+    /// Watches a node's children, which are parsed using the layout. No watch is set if the node
+    /// doesn't exist.
     Children(Layout),
-    /// A node that does not exist yet.
+    /// Watches for a node to be created.
     Creation,
 }
 
@@ -94,7 +100,7 @@ pub(crate) enum InitialState {
     Node {
         /// The zxid of the node's last change.
         changed: u64,
-        /// The session of an ephemeral node.
+        /// The session that owns the node, if it is ephemeral.
         owner: i64,
         /// The length of the data.
         value_bytes: i32,
@@ -140,8 +146,8 @@ pub(crate) struct RegisteredWatch {
 }
 
 impl RegisteredWatch {
-    /// Waits for the first change after the registration. Returns at once if there was no node to
-    /// watch.
+    /// Waits for the first change after registration, or returns immediately if there was no node
+    /// to watch.
     pub(crate) async fn wait_fired(self) -> NodeEvent {
         let Some(mut fired) = self.fired else { return NodeEvent::Changed };
         poll_fn(|context| {
@@ -168,7 +174,7 @@ pub(crate) struct Watches {
     table: Mutex<HashMap<WatchKey, Weak<Watch>>>,
     /// The total length of the client's watched paths.
     bytes: Arc<AtomicUsize>,
-    /// The part of `bytes` for this session's watches without a waiter.
+    /// How much of `bytes` is taken up by this session's watches that no longer have a waiter.
     unused_bytes: Arc<AtomicUsize>,
     closing: CancellationToken,
 }
@@ -209,7 +215,8 @@ impl Drop for Reservation {
 
 impl Watches {
     pub(crate) fn new(client: &Client, closing: CancellationToken) -> Self {
-        // Several backends can have clones of the application's client. Only its id connects them.
+        // Several backends can hold clones of the application's client, and its id is the only way
+        // to tell that they share it.
         static BYTES_BY_CLIENT: LazyLock<Mutex<HashMap<i64, Arc<AtomicUsize>>>> =
             LazyLock::new(Mutex::default);
 
@@ -220,12 +227,12 @@ impl Watches {
         Self { table: Mutex::default(), bytes, unused_bytes: Arc::default(), closing }
     }
 
-    /// Returns `true` if the session can afford watches that only save time.
+    /// Returns `true` if the session can afford watches that are only an optimisation.
     pub(crate) fn has_spare_budget(&self) -> bool {
         self.bytes.load(Relaxed) < MAX_OPTIONAL_PATH_BYTES
     }
 
-    /// Returns `true` if further watches of `kind` can have paths with a total length of `bytes`.
+    /// Returns `true` if the budget for `kind` has room for another `bytes` of paths.
     pub(crate) fn has_room(&self, kind: WatchKind, bytes: usize) -> bool {
         self.bytes.load(Relaxed) + bytes <= kind.budget()
     }
@@ -234,7 +241,8 @@ impl Watches {
         Reservation::new(&self.bytes, path_bytes(client, path), MAX_PERSISTENT_PATH_BYTES)
     }
 
-    /// Returns the existing watch for `kind` and `path` if not known to have fired, or a new watch.
+    /// Returns the existing watch for `kind` and `path`, or creates one if there is none or it is
+    /// known to have fired.
     pub(crate) fn watch(self: &Arc<Self>, client: &Arc<Client>, kind: WatchKind, path: &str) -> Arc<Watch> {
         let key = (kind, path.to_owned());
         let mut table = self.table.lock();
@@ -258,7 +266,7 @@ impl Watches {
     }
 }
 
-/// Returns the share of a path in the budget.
+/// Returns how much of the budget a path uses.
 pub(crate) fn path_bytes(client: &Client, path: &str) -> usize {
     client.path().len() + path.len()
 }
@@ -278,7 +286,7 @@ impl Watch {
     }
 
     /// Passes the watch to a task, which drops it once it has fired or [`REMOVAL_DELAY`] has
-    /// passed. The client removes a watch at the server when it is dropped.
+    /// passed. Dropping the watch makes the client remove it from the server.
     fn delay_removal(&mut self) {
         let Watches { unused_bytes, closing, .. } = &*self.watches;
         let Some(reservation) = self.reservation.take() else { return };

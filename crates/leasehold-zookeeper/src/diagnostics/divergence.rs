@@ -6,7 +6,8 @@
 //! under load, but its count then stays put. To tell the two apart, we read the count before and
 //! after a write.
 //!
-//! A mismatch doesn't say which side is wrong, so the findings leave the repair to the guide.
+//! A mismatch doesn't tell us which side is wrong, so the findings point to the guide for repair
+//! instructions.
 
 use leasehold_core::backend::{Finding, Severity};
 
@@ -19,7 +20,7 @@ const ADVICE: &str = "the leader may be the faulty server, so read \"Diverged da
 pub(super) fn parse_count(response: &str) -> Option<u64> {
     let text = response.lines().find_map(|line| line.strip_prefix(METRIC))?;
 
-    // The metrics provider for Prometheus prints a fraction.
+    // The Prometheus metrics provider prints the count with a fractional part.
     let whole_part = text.trim().split('.').next()?;
     whole_part.parse().ok()
 }

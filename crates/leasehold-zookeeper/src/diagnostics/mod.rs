@@ -1,6 +1,7 @@
-//! Status reports of the ensemble's servers.
+//! Status reports for the ensemble's servers.
 //!
-//! Uses the four-letter word `srvr`, which servers allow by default, and `mntr` for diverged data.
+//! These use the four-letter commands `srvr`, which servers allow by default, and `mntr`, which
+//! reveals diverged data.
 
 mod divergence;
 pub(crate) mod probe;
@@ -48,7 +49,8 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
     reports
 }
 
-/// Asks each server with a supported version for its digest mismatches, and adds the findings.
+/// Asks each server that runs a supported version for its digest mismatch count and adds any
+/// findings to its report.
 async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit: Duration) {
     let endpoints = ensemble.endpoints.known();
     let mut checked = Vec::new();
@@ -173,7 +175,7 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
     }
 }
 
-/// Returns `true` for a version without the request that a new session tests.
+/// Returns `true` if this version lacks the request that new sessions probe for.
 fn is_too_old(version: &str) -> bool {
     is_before(version, [3, 6, 0])
 }
@@ -184,7 +186,7 @@ fn is_before(version: &str, bound: [u32; 3]) -> bool {
     numbers.first_chunk::<3>().is_some_and(|numbers| *numbers < bound)
 }
 
-/// Returns a warning for a member of an ensemble with a version before 3.9.4.
+/// Returns a warning if an ensemble member runs a version older than 3.9.4.
 ///
 /// Before 3.9.3, a follower can lose logged writes (ZOOKEEPER-4541 and 4712). In 3.9.3, a leader
 /// can pass on a log with a gap (ZOOKEEPER-4925).
@@ -258,7 +260,7 @@ mod tests {
             }
             assert_eq!(warning(version, "standalone"), None);
         }
-        // A version before 3.6 has a problem instead.
+        // Versions before 3.6 are reported as a problem rather than a warning.
         for version in ["3.5.10", "3.9.4", "3.9.10", "3.10.0", "4.0.0", "unknown"] {
             assert_eq!(warning(version, "leader"), None, "{version}");
         }

@@ -16,7 +16,8 @@ const MAX_RESPONSE_BYTES: u64 = 64 * 1024;
 #[cfg(feature = "tls")]
 const WHAT: &str = "checking a server";
 
-/// Returns `true` if the server replies or closes the connection. Waits while the server is silent.
+/// Returns `true` if the server replies or closes the connection, and keeps waiting for as long as
+/// it is silent.
 pub(crate) async fn answers(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
     ServerProbe::new(ensemble, endpoint).send_command("srvr").await.is_ok()
 }

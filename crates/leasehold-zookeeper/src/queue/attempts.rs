@@ -5,28 +5,29 @@
 //! A record exists from an attempt's first enqueue until its withdrawal. The record says whether
 //! the entry was created, or whether the outcome is unknown because no reply has arrived.
 //!
-//! 1. Dropping a future does not cancel its request in the client. So the status becomes `Unknown`
-//!    **before** the client gets the creation, and both steps run under the table's mutex. Later
-//!    readers see the status, however the enqueue ended.
-//! 2. The same mutex orders enqueues against withdrawals and the end of the session. After either,
-//!    no creation is sent.
-//! 3. A creation precedes all later requests of the session. The client keeps requests in order,
-//!    even while disconnected, and fails the unanswered requests of a broken connection.
+//! 1. Dropping a future does not cancel its request in the client. We therefore set the status to
+//!    `Unknown` **before** handing the create request to the client, and do both under the table's
+//!    mutex. Later readers see the status no matter how the enqueue ended.
+//! 2. The same mutex orders enqueues against withdrawals and the end of the session. No create
+//!    request is sent after either of those.
+//! 3. A create request precedes all of the session's later requests. The client keeps requests in
+//!    order, even while disconnected, and fails any unanswered ones when a connection breaks.
 //! 4. A request on an old connection can only be accepted before the new connection is confirmed. A
 //!    server closes the old connection of a reconnecting session, and a leader processes a
 //!    follower's requests in order. After a move to another server, the request is rejected
 //!    (`SessionMovedException`).
-//! 5. So the leader has accepted every creation that can ever be applied before it gets a request
-//!    of the new connection. A listing behind a [transaction](crate::connection::CatchUp) shows
-//!    them all. A `sync` is not enough: on the leader, it can overtake a creation that a follower
-//!    has forwarded (`forward_learner_requests_to_commit_processor_disabled`).
+//! 5. It follows that by the time the leader receives a request from the new connection, it has
+//!    accepted every create request that can ever be applied. A listing sent after a
+//!    [transaction](crate::connection::CatchUp) shows them all. A `sync` is not enough, because on
+//!    the leader it can overtake a create request forwarded by a follower
+//!    (`forward_learner_requests_to_commit_processor_disabled`).
 //!
 //! **Path budget.** When a session ends, the servers log the paths of all its entries in a single
-//! record. A server cannot read a record above `jute.maxbuffer`, 1 MiB by default, and then fails
-//! to restart (ZOOKEEPER-4306). So a session's entries are limited to [`MAX_PATH_BYTES`]. This
-//! limit is far below 1 MiB for a second reason: a session can watch only a limited amount of path
-//! data (see [`watches`](crate::connection::watches)). Most further entries are
-//! [polled](crate::queue::polled_entries).
+//! record. If that record exceeds `jute.maxbuffer` (1 MiB by default), a server can't read it back
+//! and fails to restart (ZOOKEEPER-4306). To prevent this, a session's entries are limited to
+//! [`MAX_PATH_BYTES`]. The limit is far below 1 MiB because a session can also watch only a limited
+//! amount of path data (see [`watches`](crate::connection::watches)). Most entries that don't get a
+//! watch are [polled](crate::queue::polled_entries).
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -36,25 +37,25 @@ use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind};
 
 use crate::queue::layout::{Directory, NodeName};
 
-/// The number of remembered withdrawals. Bounds the memory use, and far exceeds the possible number
-/// of pending enqueues of withdrawn attempts.
+/// How many withdrawals to remember. This bounds memory use while far exceeding the number of
+/// enqueues that could still be pending for withdrawn attempts.
 const MAX_WITHDRAWALS: usize = 1 << 16;
 
 /// The maximum total length of a session's entry paths, without the chroot.
 const MAX_PATH_BYTES: usize = 256 * 1024;
 
-/// The part of [`MAX_PATH_BYTES`] that stays free of the kinds that fill a session. The session
-/// still needs room for the remaining kinds.
+/// The part of [`MAX_PATH_BYTES`] that is off limits to the kinds that can fill a session, so that
+/// there is still room for the other kinds.
 pub(crate) const RESERVED_PATH_BYTES: usize = 16 * 1024;
 
-/// The maximum length of an entry's name, plus a slash and the 4-byte length prefix of the path.
-/// A request for permits has the longest name, after a change of its mode.
+/// The maximum length of an entry's name, plus a slash and the path's 4-byte length prefix. The
+/// longest name is that of a request for permits whose mode has changed.
 const NAME_BYTES: usize = 91;
 
 /// The known state of an attempt's entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum CreateStatus {
-    /// A creation was sent and not answered.
+    /// A create request was sent but has not been answered.
     Unknown,
     /// The entry was created.
     Created {
@@ -133,7 +134,8 @@ pub(crate) struct AttemptTable {
 }
 
 impl AttemptTable {
-    /// Creates the attempt's record if missing, and returns its lock. Leaves `reserved` bytes free.
+    /// Returns the attempt's lock, creating its record if necessary. A new record must leave
+    /// `reserved` bytes of the path budget free.
     pub(crate) fn register(
         &self,
         attempt: AttemptId,
@@ -170,7 +172,8 @@ impl AttemptTable {
         self.state.lock().records.get(&attempt)?.status
     }
 
-    /// Sets the status to `Unknown` and calls `send`, which passes the creation to the client.
+    /// Sets the status to `Unknown` and calls `send`, which passes the create request to the
+    /// client.
     pub(crate) fn send_create<T>(
         &self,
         attempt: AttemptId,
@@ -185,7 +188,7 @@ impl AttemptTable {
         Ok(send())
     }
 
-    /// Records that the attempt has neither an entry nor a pending creation.
+    /// Records that the attempt has neither an entry nor a pending create request.
     pub(crate) fn clear_status(&self, attempt: AttemptId) {
         if let Some(record) = self.state.lock().records.get_mut(&attempt) {
             record.status = None;
@@ -195,7 +198,8 @@ impl AttemptTable {
     /// Records the created entry.
     ///
     /// # Errors
-    /// `Withdrawn` if the attempt was withdrawn meanwhile. The withdrawal deletes the entry.
+    /// Returns `Withdrawn` if the attempt was withdrawn in the meantime, in which case the
+    /// withdrawal deletes the entry.
     pub(crate) fn set_created(&self, name: NodeName, order: u64) -> Result<(), BackendError> {
         let mut state = self.state.lock();
         state.check_may_create(name.attempt)?;
@@ -232,7 +236,7 @@ impl AttemptTable {
         }
     }
 
-    /// Blocks further creations for an attempt.
+    /// Prevents any more create requests for an attempt.
     pub(crate) fn mark_withdrawn(&self, attempt: AttemptId) {
         let mut state = self.state.lock();
         let is_new = state.withdrawn.insert(attempt);
@@ -247,7 +251,7 @@ impl AttemptTable {
         }
     }
 
-    /// Blocks all further creations. Returns the attempts that may have an entry.
+    /// Prevents any more create requests and returns the attempts that may have an entry.
     pub(crate) fn close(&self) -> Vec<(Directory, AttemptId, CreateStatus)> {
         let mut state = self.state.lock();
         state.closed = true;

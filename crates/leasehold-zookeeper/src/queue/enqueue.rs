@@ -1,4 +1,4 @@
-//! The creation of an entry's node, and transactions.
+//! Helpers for creating entry nodes and committing transactions.
 //!
 //! All functions pass their request to the client when called, before the future is polled.
 
@@ -22,16 +22,16 @@ pub(crate) fn commit<'a>(
     async move { reply?.await }
 }
 
-/// The failure of an entry's creation.
+/// Why an entry could not be created.
 pub(crate) enum CreationError {
-    /// The session may not write to the directory, which counting the entries needs.
+    /// The session lacks write permission on the directory, which it needs to count the entries.
     CountDenied,
     /// Any other error, as the client reports it.
     Other(Error),
 }
 
 impl CreationError {
-    /// Returns `true` if the entry was certainly not created.
+    /// Returns `true` if the entry was definitely not created.
     pub(crate) fn is_definite(&self) -> bool {
         match self {
             Self::CountDenied => true,
@@ -49,10 +49,10 @@ pub(crate) struct CreatedEntry {
 }
 
 impl CreatedEntry {
-    /// Creates a sequential node of a layout.
+    /// Creates a sequential node in the given layout.
     ///
     /// # Errors
-    /// `NoNode` if the directory does not exist.
+    /// Returns `NoNode` if the directory does not exist.
     pub(crate) fn create<'a>(
         client: &'a Client,
         layout: Layout,
@@ -68,14 +68,15 @@ impl CreatedEntry {
         }
     }
 
-    /// Creates a sequential node in a native directory, and counts the children in the same
-    /// transaction. Rewriting the directory's empty data returns the count and the zxid.
+    /// Creates a sequential node in a native directory and counts the children in the same
+    /// transaction. We get the count and the zxid by rewriting the directory's empty data.
     ///
     /// With `new_directory`, the transaction first creates the directory with these options.
     ///
     /// # Errors
-    /// `NoNode` if the parent of the first node does not exist. `NodeExists` if a new directory
-    /// exists. `CountDenied` without write permission on the directory.
+    /// Returns `NoNode` if the first node's parent is missing, `NodeExists` if the directory to be
+    /// created already exists, or `CountDenied` if the session lacks write permission on the
+    /// directory.
     pub(crate) fn create_and_count<'a>(
         client: &'a Client,
         directory: &str,
@@ -84,7 +85,7 @@ impl CreatedEntry {
         value: &[u8],
         options: &CreateOptions<'_>,
     ) -> impl Future<Output = Result<Self, CreationError>> + Send + 'a {
-        // The count follows the creations.
+        // The operation that counts the children comes after the create operations.
         let index_of_count = if new_directory.is_some() { 2 } else { 1 };
         let committed = commit(client, move |writer| {
             if let Some(options) = new_directory {

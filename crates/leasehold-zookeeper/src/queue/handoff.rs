@@ -1,39 +1,42 @@
-//! The grant of an exclusive entry without a read after its predecessor's deletion.
+//! Grants an exclusive entry as soon as its predecessor is deleted, without another read.
 //!
 //! ZooKeeper's usual recipe lists the queue after each wake-up, which adds a round trip to every
 //! handoff. Here the waiter lists earlier, while its predecessor holds the lock.
 //!
 //! # Implementation
 //!
-//! 1. The waiter watches three nodes: its own, its predecessor's, and that of the entry two ahead.
-//!    When the entry two ahead goes, the waiter lists the queue.
-//! 2. **No entry is ahead.** Entries are only appended. So once a listing shows the predecessor as
-//!    the only entry ahead, this stays true, however old the listing is. A mode change replaces a
-//!    node, but [reports a change first](super::update_entry). So a deletion as a watch's first
-//!    event means that the predecessor has left.
+//! 1. The waiter watches three nodes: its own, its predecessor's, and the one two places ahead.
+//!    When the last of these goes away, the waiter lists the queue.
+//! 2. **No entry is ahead.** Entries are only ever appended, so once a listing shows the
+//!    predecessor as the only entry ahead, that stays true however old the listing is. A mode
+//!    change replaces a node, but it [reports a change first](super::update_entry). If a watch's
+//!    first event is a deletion, the predecessor must therefore have left.
 //! 3. **The waiter's entry still exists.** A connection delivers events in commit order ("ZooKeeper
 //!    Watches" in the Programmer's Guide). The waiter checks its own watch *after* it has seen the
 //!    deletion. A watch that is set and has not fired proves that the entry has outlived the
 //!    predecessor.
 //! 4. **Steps 2 and 3 need a single connection**, from before the listing until that check. The
-//!    next server may have been restored, and fires the missed events in any order.
-//! 5. **The end of a session deletes its nodes in any order.** So the deletion of a predecessor of
-//!    the same session counts only if the session has withdrawn that entry.
-//! 6. In every other case the engine reads the queue, as after any wake-up. This includes a session
-//!    that is short of [watches](crate::connection::watches), and the layouts of other clients.
-//!    There, each grant must check for foreign nodes, and Curator can insert a reader ahead.
+//!    next server may have been restored from a backup, and it fires missed events in no particular
+//!    order.
+//! 5. **When a session ends, its nodes are deleted in no particular order.** If the predecessor
+//!    belongs to the waiter's own session, we only trust its deletion if the session withdrew that
+//!    entry.
+//! 6. In every other case the engine reads the queue, as it does after any wake-up. This includes
+//!    sessions that are short of [watches](crate::connection::watches). It also includes other
+//!    clients' layouts, where each grant must check for foreign nodes and Curator can insert a
+//!    reader ahead.
 //! 7. The waiter's future owns the watches. After it is dropped, they are
 //!    [removed later](crate::connection::watches), so that no request precedes the release.
 //!
 //! # Limits
 //!
-//! Step 3 fails in three cases. The removed waiter is then granted, and is told of its loss like a
-//! removed holder.
+//! Step 3 fails in three cases. In each of them, a waiter whose entry was removed is granted the
+//! lock and then learns that it has lost it, just as a removed holder would.
 //!
-//! - A transaction deletes first the holder and then the waiter. Its events arrive one by one.
-//! - A new ACL keeps the waiter from reading its own node. The server then sends no event for the
-//!   node (the fix of CVE-2024-23944).
-//! - A proxy drops the event of the removal, but keeps the connection and delivers later events.
+//! - One transaction deletes the holder and then the waiter, and its events arrive one by one.
+//! - A new ACL prevents the waiter from reading its own node, so the server stops sending it events
+//!   for that node (the fix for CVE-2024-23944).
+//! - A proxy drops the removal event but keeps the connection open and delivers later events.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -48,7 +51,7 @@ use crate::queue::layout::NodeName;
 use crate::queue::listing::Listing;
 use crate::queue::wait::{WakeReason, entry_changed, list_with_retry};
 
-/// A waiter's wait for its predecessor.
+/// The state of an entry that is waiting for its predecessor.
 pub(super) struct Handoff<'a> {
     queue: &'a ZooKeeperQueue,
     own: NodeName,
@@ -79,7 +82,7 @@ impl Place {
     }
 }
 
-/// A waiter's knowledge of the entries ahead, after its wait.
+/// What a waiter knows about the entries ahead once it wakes up.
 #[derive(PartialEq, Eq)]
 enum Ahead {
     /// All entries ahead have left the queue.
@@ -134,7 +137,8 @@ impl<'a> Handoff<'a> {
             tokio::select! {
                 biased;
                 change = &mut predecessor_changed => return change.map(|_| Ahead::Unknown),
-                // This watch only saves time. After an error, the wait for the predecessor goes on.
+                // This watch is only an optimisation. If it fails, keep waiting for the
+                // predecessor.
                 Ok(_) = changed(two_ahead) => {}
             }
 
@@ -150,7 +154,8 @@ impl<'a> Handoff<'a> {
 
         let WakeReason::Deleted { owner } = predecessor_changed.await? else { return Ok(Ahead::Unknown) };
 
-        // The end of this session may have deleted the predecessor first; see step 5.
+        // If this session is ending, the predecessor may simply have been deleted first; see
+        // step 5.
         let deletion_counts =
             owner != connection.session_id() || connection.attempts.is_withdrawn(self.predecessor.attempt);
         Ok(if deletion_counts { Ahead::Gone } else { Ahead::Unknown })

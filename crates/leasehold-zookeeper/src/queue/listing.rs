@@ -5,10 +5,10 @@
 //! The server appends a per-directory creation counter to each name, so the sequence normally gives
 //! the queue's order.
 //!
-//! The counter is a signed 32-bit number that **sticks** at [`i32::MAX`]. The next value overflows,
-//! and ZooKeeper keeps the larger, old value (`DataTree.createNode`; seen on 3.8.0). Later
-//! creations all get `2147483647`, or negative numbers if pipelined, and no longer update the
-//! directory's `pzxid`. So comparing sequences modulo 2³² would be wrong.
+//! The counter is a signed 32-bit number that **sticks** at [`i32::MAX`], because when the next
+//! value overflows, ZooKeeper keeps the older, larger one (`DataTree.createNode`; seen on 3.8.0).
+//! From then on, new nodes all get `2147483647`, or negative numbers if pipelined, and no longer
+//! update the directory's `pzxid`. This is why comparing sequences modulo 2³² would be wrong.
 //!
 //! A listing with such a sequence is sorted by creation zxid instead, which costs a request per
 //! entry (see [`Children::is_saturated`]). This lasts until the server deletes the empty directory.
@@ -46,7 +46,8 @@ impl Children {
         Self { names: vec![name], foreign_node: None, pzxid }
     }
 
-    /// Returns `true` if the counter has run out, so the sequences do not give the order.
+    /// Returns `true` if the counter has run out, so the sequence numbers no longer reflect the
+    /// order.
     pub(crate) fn is_saturated(&self) -> bool {
         self.names.iter().any(NodeName::is_sequence_saturated)
     }
@@ -66,7 +67,7 @@ impl Children {
 
     /// Sorts by creation zxid. `created` must contain all entries.
     pub(crate) fn by_creation(self, created: HashMap<NodeName, i64>) -> Listing {
-        // Creations no longer update `pzxid`, so include the newest creation.
+        // Creating a node no longer updates `pzxid`, so take the newest node's zxid into account.
         let newest = created.values().copied().max().unwrap_or(0);
         let revision = as_unsigned(self.pzxid.max(newest));
 
@@ -102,7 +103,8 @@ pub(crate) struct Listing {
     created: HashMap<NodeName, i64>,
     /// A child that makes locking in this directory unsafe.
     foreign_node: Option<String>,
-    /// Set before the request, unless the listing came with an enqueue.
+    /// Tracks the connection from before the listing was requested. `None` if the listing came with
+    /// an enqueue.
     pub(crate) continuity: Option<Continuity>,
 }
 
@@ -131,7 +133,7 @@ impl Listing {
     /// Checks that all clients of the directory agree on the contenders.
     ///
     /// # Errors
-    /// `Corrupt`, with the name of the foreign node.
+    /// Returns a `Corrupt` error that names the foreign node, if there is one.
     pub(crate) fn check_no_foreign_node(&self, directory: &Directory) -> Result<(), BackendError> {
         let Some(foreign_node) = &self.foreign_node else { return Ok(()) };
 
@@ -165,7 +167,7 @@ impl Listing {
         self.contenders.revision()
     }
 
-    /// Returns `false` if the directory does not exist. Revision 0 stands for this state.
+    /// Returns `false` if the directory does not exist, which we represent as revision 0.
     pub(crate) fn has_directory(&self) -> bool {
         self.revision() != 0
     }
@@ -224,7 +226,8 @@ mod tests {
     #[test]
     fn creation_order_is_kept_when_the_counter_saturates() {
         let ids = AttemptIds::new().unwrap();
-        // Try every split of 16 creations into pipelined runs, so all run lengths cross the end.
+        // Try every way of splitting 16 create requests into pipelined runs, so that runs of every
+        // length cross the counter's maximum.
         for runs in 0..(1_u32 << 15) {
             let mut in_pipeline = 0;
             let mut names = Vec::new();

@@ -2,9 +2,10 @@
 //!
 //! # Implementation
 //!
-//! A queue's state is its [`QueueReader`] and its [`Observer`]. The session's own attempts are in
-//! the [`AttemptTable`](crate::queue::attempts). A dropped future leaves at most a creation with
-//! an unknown outcome there. Withdrawing the attempt or ending the session cleans this up.
+//! A queue's state consists of its [`QueueReader`] and its [`Observer`], while the session's own
+//! attempts live in the [`AttemptTable`](crate::queue::attempts). At worst, a dropped future leaves
+//! a create request with an unknown outcome in that table, which is cleaned up when the attempt is
+//! withdrawn or the session ends.
 
 pub(crate) mod attempts;
 pub(crate) mod enqueue;
@@ -43,14 +44,15 @@ use crate::connection::acl::AclPolicy;
 use crate::connection::{Connection, MAX_VALUE_BYTES, Request};
 use crate::session::cleanup;
 
-/// The number of entries per request. The server has a whole reply in memory.
+/// The number of entries per request, which is limited because the server holds the whole reply in
+/// memory.
 const ENTRIES_PER_READ: usize = 64;
 
 /// The number of such requests in flight.
 const CONCURRENT_READS: usize = 4;
 
-/// The observers of a session. An observer outlives its queue by some seconds, and then serves the
-/// queue's next handle.
+/// A session's observers. Each outlives its queue by a few seconds, so that the next handle to the
+/// queue can reuse it.
 pub(crate) type Observers = PathCache<ReplicaTask<Observer>>;
 
 pub(crate) struct ZooKeeperQueue {
@@ -60,7 +62,7 @@ pub(crate) struct ZooKeeperQueue {
     pub(crate) reader: Arc<QueueReader>,
     reserved_path_bytes: usize,
     modes_change: bool,
-    /// The policy for a foreign directory, from the first enqueue.
+    /// The ACL policy for a foreign directory, determined by the first enqueue.
     foreign_acl: OnceLock<AclPolicy>,
     observers: Arc<Observers>,
     observer: OnceLock<Arc<ReplicaTask<Observer>>>,
@@ -98,7 +100,7 @@ impl ZooKeeperQueue {
         self.observer.get_or_init(|| self.observers.get_or_insert_with(&self.path, new_task))
     }
 
-    /// Runs a read of entries, and passes their versions to the observer.
+    /// Reads entries and passes their versions to the observer.
     async fn record_versions(
         &self,
         read: impl Future<Output = Result<Vec<Entry>, BackendError>>,
@@ -206,7 +208,7 @@ impl ZooKeeperQueue {
         self.observer.get()?.source().name_of(attempt)
     }
 
-    /// Returns the node that a mode change has put in the place of the node `gone`, if any.
+    /// Returns the node that replaced `gone` in a mode change, if any.
     async fn find_replacement(
         &self,
         request: &Request<'_>,

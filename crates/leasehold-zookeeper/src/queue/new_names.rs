@@ -1,18 +1,18 @@
-//! A session's guess whether the directory of its next entry exists.
+//! Predicts whether the directory for a session's next entry already exists.
 //!
-//! The creation of an entry alone fails without the directory, and the creation of both fails with
-//! it. Both requests could be sent together, but Nagle's algorithm would then delay the second. So
-//! the session sends the request that fitted its latest enqueues. A wrong guess costs a round trip
-//! and a failed transaction.
+//! Creating just the entry fails if the directory is missing, and creating both fails if it exists.
+//! We could send the two requests together, but Nagle's algorithm would delay the second. Instead,
+//! the session sends whichever one suited its most recent enqueues. A wrong guess costs a round
+//! trip and a failed transaction.
 
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The number of successive new names that begins a run. So a single new name among names in use
-/// delays no further enqueue.
+/// How many new names in a row start a run. Requiring more than one means that an occasional new
+/// name doesn't slow down the next enqueue.
 const RUN_LENGTH: u8 = 2;
 
-/// The number of the session's latest enqueues that have each created their directory.
+/// How many enqueues in a row have had to create their directory.
 #[derive(Default)]
 pub(crate) struct NewNames(AtomicU8);
 

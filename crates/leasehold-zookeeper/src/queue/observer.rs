@@ -1,27 +1,31 @@
-//! The replica of an observed queue, from a persistent recursive watch on its directory.
+//! Maintains a replica of an observed queue, using a persistent recursive watch on its directory.
 //!
-//! The watch names each node that is created, changed or deleted. So a change needs neither a new
-//! watch nor a listing. No grant depends on this replica: it only wakes the waiters of a semaphore.
+//! The watch reports each node that is created, changed or deleted, so there is no need to set a
+//! new watch or list the queue after a change. Grants never depend on this replica, which only
+//! wakes up a semaphore's waiters.
 //!
 //! # Implementation
 //!
-//! 1. Events have no zxid before ZooKeeper 3.9, and listings have no versions. So the replica's
-//!    revisions and versions are local *stamps*. Each event gives its node a new stamp.
-//! 2. A read records the node's real version, unless the node got a stamp after the request was
-//!    sent. A new stamp erases the version. A wait needs the recorded version, and then waits for
-//!    the next stamp. So a race costs a read, and never hides a change.
+//! 1. Events carry no zxid before ZooKeeper 3.9, and listings don't include versions, so the
+//!    replica uses local *stamps* as its revisions and versions. Each event gives its node a new
+//!    stamp.
+//! 2. A read records the node's real version, unless the node was stamped after the request was
+//!    sent. A new stamp erases the version. A waiter only waits for the next stamp if its version
+//!    matches the recorded one, so a race can cost an extra read but never hides a change.
 //! 3. The events from before a listing arrive before its reply. They are applied together, so the
 //!    replica does not go back in time.
-//! 4. A listing replaces the events that cannot be placed. These are the events of a foreign node,
-//!    a saturated directory, or a [mode change](super::update_entry), which looks like a removal.
-//! 5. zookeeper-client 0.11.2 does not restore a persistent watch after a reconnection. Before
-//!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. So each further
-//!    listing adds the watch again. After a reconnection, all nodes get new stamps.
-//! 6. Without room in the [path budget](crate::connection::watches), the replica polls, until
-//!    there is room again.
-//! 7. A server with `WatchManagerOptimized` refuses persistent watches. The replica then lists
-//!    after each event of a one-shot watch on the children. Like polling, this misses changes of
-//!    values, which the engine's reconciliation finds.
+//! 4. If an event can't be applied directly, we list the queue instead. This happens for a foreign
+//!    node, a saturated directory, or a [mode change](super::update_entry), which looks like a
+//!    removal.
+//! 5. zookeeper-client 0.11.2 does not restore a persistent watch after reconnecting. Before
+//!    ZooKeeper 3.9, a one-shot data watch on the directory also replaces it. For both reasons,
+//!    every listing after the first adds the watch again. After a reconnect, all nodes get new
+//!    stamps.
+//! 6. If the [path budget](crate::connection::watches) is exhausted, the replica polls until there
+//!    is room again.
+//! 7. A server that uses `WatchManagerOptimized` rejects persistent watches. In that case, the
+//!    replica sets a one-shot watch on the children and lists them whenever it fires. Like polling,
+//!    this misses changes to values, which the engine's reconciliation picks up.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -45,7 +49,7 @@ use crate::queue::wait::queue_changed;
 pub(crate) struct Observer {
     connection: Arc<Connection>,
     reader: Arc<QueueReader>,
-    /// `false` for a kind with fixed modes.
+    /// `false` if entries in this kind of queue never change mode.
     modes_change: bool,
     nodes: Mutex<Nodes>,
 }
@@ -62,12 +66,12 @@ struct Nodes {
     is_saturated: bool,
 }
 
-/// The state of the watch at the server.
+/// The state of the watch on the server.
 #[derive(Default, Clone, Copy)]
 enum PersistentWatch {
     #[default]
     Absent,
-    /// Added, and not yet followed by a listing.
+    /// The watch has been added, but we haven't listed the queue since.
     New,
     /// The server may have lost the watch; see clause 5.
     Doubtful,
@@ -91,11 +95,11 @@ impl Node {
 
 /// The effect of an event on the replica.
 enum Effect {
-    /// The event concerns no entry, or tells nothing new.
+    /// The event isn't about an entry, or tells us nothing new.
     Ignored,
-    /// The event has created, changed or removed an entry.
+    /// An entry was created, changed or removed.
     Changed(EntryChange),
-    /// Only a listing can place the event.
+    /// We need to list the queue to interpret the event.
     NeedsListing,
 }
 
@@ -220,7 +224,7 @@ impl Observer {
         }
     }
 
-    /// Waits for the replica's next event. Returns `None` after the session.
+    /// Waits for the replica's next event. Returns `None` once the session has ended.
     async fn advance(&self, state: WatchState) -> Option<(WatchEvent<Vec<EntryChange>>, WatchState)> {
         let next = match state {
             WatchState::Open(mut watcher, reservation) => {
@@ -248,7 +252,8 @@ impl Observer {
         }
     }
 
-    /// Waits for events, and converts all that have arrived. Returns `None` after the session.
+    /// Waits for events and converts all that have arrived. Returns `None` once the session has
+    /// ended.
     async fn next_events(&self, watcher: &mut PersistentWatcher) -> Option<WatchEvent<Vec<EntryChange>>> {
         let mut changes = Vec::new();
         let mut needs_listing = false;
@@ -292,7 +297,7 @@ impl Observer {
     }
 }
 
-/// Returns `None` after the session. The watcher panics if the client's task was dropped.
+/// Returns `None` once the session has ended. The watcher panics if the client's task was dropped.
 async fn next_event(watcher: &mut PersistentWatcher) -> Option<WatchedEvent> {
     let event = AssertUnwindSafe(watcher.changed()).catch_unwind().await.ok()?;
     if event.session_state.is_terminated() {
@@ -312,7 +317,7 @@ impl ReplicaSource for Observer {
         let client = self.connection.client()?;
         let directory = self.reader.directory();
 
-        // The first watcher gets the events, so the second is dropped.
+        // The original watcher keeps receiving the events, so we can drop the new one.
         let needs_watch = self.nodes.lock().begin_listing();
         let added = if needs_watch {
             client.watch(&directory.path, AddWatchMode::PersistentRecursive).map_ok(Some).left_future()

@@ -1,16 +1,17 @@
-//! The steps of an enqueue: the checks, the creation of the entry, and that of its directory.
+//! The steps of an enqueue: checking the queue, and creating the entry and its directory.
 //!
 //! # Implementation
 //!
-//! 1. A repeated enqueue first looks for the entry of the earlier call; see
+//! 1. A retried enqueue first looks for an entry left by the earlier call; see
 //!    [`attempts`](super::attempts).
-//! 2. A try lists the queue first, so that a busy lock costs no write. An entry in a foreign layout
-//!    lists first too, to find unknown nodes. Both repeat their check after the creation.
+//! 2. A non-blocking attempt lists the queue first, to avoid a write if the lock is busy. So does
+//!    an enqueue in a foreign layout, to look for unknown nodes. Both check again after creating
+//!    the entry.
 //! 3. The server deletes empty directories, so a name is often *new*. In leasehold's layout, a
 //!    single transaction then creates the directory and the entry. It is sent once a request has
 //!    found no directory, or as the first request in a [run of new names](super::new_names).
-//! 4. That transaction has no effect if the directory exists or may not be created. The enqueue
-//!    then continues with separate requests, which report any error.
+//! 4. That transaction has no effect if the directory exists or we aren't allowed to create it. The
+//!    enqueue then falls back to separate requests, which report any error.
 
 use std::sync::Arc;
 
@@ -32,17 +33,17 @@ use crate::session::cleanup;
 struct PlacedEntry {
     name: NodeName,
     order: u64,
-    /// The queue at or after the creation, if it is known.
+    /// The state of the queue at or after the time the entry was created, if known.
     listing: Option<Arc<Listing>>,
-    /// `true` if this enqueue has also created the directory.
+    /// `true` if this enqueue also created the directory.
     is_new_name: bool,
 }
 
-/// The result of the checks before a creation.
+/// The result of the checks that run before creating an entry.
 enum Admission {
-    /// The queue does not admit the try.
+    /// A non-blocking attempt found the lock busy.
     Busy,
-    /// A listing has found no directory.
+    /// The listing showed that the directory doesn't exist.
     NewName,
     /// The entry may be created.
     Admitted,
@@ -50,17 +51,17 @@ enum Admission {
 
 /// The result of placing an entry, before the checks are repeated.
 enum Placement {
-    /// This enqueue or an earlier one has created the entry.
+    /// This enqueue or an earlier one created the entry.
     Placed(PlacedEntry),
-    /// The queue does not admit the try, so nothing was created.
+    /// A non-blocking attempt found the lock busy, so nothing was created.
     Busy,
 }
 
 /// The result of creating a directory together with its first entry.
 enum JointCreation {
-    /// The transaction has created both.
+    /// The transaction created both.
     Placed(PlacedEntry),
-    /// The directory exists, or the layout or the rights rule out the transaction.
+    /// The directory exists, or the layout or permissions rule out the transaction.
     NeedsSeparateRequests,
 }
 
@@ -117,7 +118,7 @@ impl ZooKeeperQueue {
         Ok(Placement::Placed(placed))
     }
 
-    /// Makes the checks that precede a try, and an entry in a foreign layout.
+    /// Runs the checks needed before a non-blocking attempt or an enqueue in a foreign layout.
     async fn admit(&self, request: &Request<'_>, entry: &NewEntry) -> Result<Admission, BackendError> {
         if self.is_foreign() && self.foreign_acl.get().is_none() {
             let inspected = request.inspect_foreign_directory(&self.directory.path).await?;
@@ -128,8 +129,9 @@ impl ZooKeeperQueue {
         }
 
         if !entry.only_if_free {
-            // An old listing without foreign nodes is enough, because the check is repeated after
-            // the creation. A foreign node may be deleted by now, so list again in this case.
+            // An old listing without foreign nodes is enough, because we check again after creating
+            // the entry. If it does show a foreign node, list again in case that node has since
+            // been deleted.
             let is_clean = |listing: Arc<Listing>| listing.check_no_foreign_node(&self.directory).is_ok();
             if !self.is_foreign() || self.reader.last_listing().is_some_and(is_clean) {
                 return Ok(Admission::Admitted);
@@ -189,7 +191,7 @@ impl ZooKeeperQueue {
         listing.check_no_foreign_node(&self.directory)
     }
 
-    /// Deletes a node that must not stay, and records that its attempt has no entry.
+    /// Deletes a rejected node and records that its attempt has no entry.
     async fn discard_node(&self, request: &Request<'_>, name: &NodeName) -> Result<(), BackendError> {
         let deletion = cleanup::delete(request.client(), &self.directory, name);
         request.write(deletion).await.map_err(|error| request.write_error(error))?;
@@ -198,8 +200,8 @@ impl ZooKeeperQueue {
         Ok(())
     }
 
-    /// Returns the entry from an earlier enqueue of the attempt, or `None` if there is certainly
-    /// none.
+    /// Returns the entry left by an earlier enqueue of this attempt, or `None` if there definitely
+    /// isn't one.
     async fn recover_entry(
         &self,
         request: &Request<'_>,
@@ -224,7 +226,7 @@ impl ZooKeeperQueue {
             return Ok(None);
         };
 
-        // The node of another session would be deleted when that session ends.
+        // A node owned by another session would be deleted when that session ends.
         if stat.ephemeral_owner != self.connection.session_id() {
             self.discard_node(request, &name).await?;
             return Ok(None);
@@ -236,7 +238,8 @@ impl ZooKeeperQueue {
     }
 
     /// Creates the entry and reads the queue. In a native directory, the transaction also counts
-    /// the entries, and a single entry needs no listing. Otherwise a listing is pipelined.
+    /// the entries, which lets us skip the listing if ours is the only one. In other cases, a
+    /// listing is pipelined behind the create request.
     async fn create_entry(
         &self,
         request: &Request<'_>,
@@ -250,7 +253,7 @@ impl ZooKeeperQueue {
 
         loop {
             let can_count = self.reader.can_count();
-            // The client gets all requests here, before they are polled.
+            // All requests are handed to the client here, before their futures are polled.
             let (created, listed) = self.connection.attempts.send_create(entry.attempt, || {
                 request.set_indeterminate(true);
 
@@ -338,7 +341,7 @@ impl ZooKeeperQueue {
                     request.create_parents(path, CreateMode::Persistent).await?;
                 }
                 CreationError::Other(Error::NodeExists) => return Ok(JointCreation::NeedsSeparateRequests),
-                // The server checks the rights first, so the directory may exist nonetheless.
+                // The server checks permissions first, so the directory may still exist.
                 CreationError::CountDenied | CreationError::Other(Error::NoAuth) => {
                     self.reader.disable_counting();
                     return Ok(JointCreation::NeedsSeparateRequests);
@@ -348,7 +351,8 @@ impl ZooKeeperQueue {
         }
     }
 
-    /// Records a new entry, and reads the queue unless it is `listed` or the entry is alone.
+    /// Records a new entry, then reads the queue unless `listed` already provides it or there are
+    /// no other entries.
     ///
     /// The request stays indeterminate: after a timeout, the caller must still find the entry.
     async fn record_creation(
@@ -371,7 +375,7 @@ impl ZooKeeperQueue {
         Ok(PlacedEntry { name: created.name, order, listing: listing.ok(), is_new_name: false })
     }
 
-    /// Records that a creation has had no effect.
+    /// Records that a create request had no effect.
     fn record_refusal(&self, request: &Request<'_>, entry: &NewEntry) {
         self.connection.attempts.clear_status(entry.attempt);
         request.set_indeterminate(false);

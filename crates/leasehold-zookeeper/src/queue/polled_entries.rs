@@ -1,18 +1,18 @@
-//! The waits for entries that get no watch, because the [path budget](crate::connection::watches)
-//! is used up.
+//! Polls entries that can't be watched because the [path budget](crate::connection::watches) is
+//! exhausted.
 //!
 //! # Implementation
 //!
-//! 1. A task runs while there are such waits. In a *round* per [`POLL_INTERVAL`], it reads all
-//!    their nodes, [`NODES_PER_READ`] in a request.
-//! 2. A round only wakes. It ends a wait if the node is gone or has another version than the waiter
-//!    saw. The waiter then reads for itself, as after any wake-up.
-//! 3. After a transient error, the waits stay for the next round. Any further error ends them, so
-//!    that each waiter gets the error from its own request.
-//! 4. A round also ends as many waits as the budget has room for again. Their next waits get
-//!    watches.
-//! 5. Dropping a wait closes its channel, and the next round forgets it. The task ends with its
-//!    last wait, or with the session, which ends all waits.
+//! 1. A task runs for as long as anyone is waiting on such an entry. Every [`POLL_INTERVAL`] it
+//!    runs a *round*, which reads all of their nodes in batches of [`NODES_PER_READ`].
+//! 2. All a round does is wake a waiter if its node is gone or no longer has the version that it
+//!    saw. The waiter then does its own read, as after any wake-up.
+//! 3. After a transient error, the waiters stay for the next round. Any other error wakes them, so
+//!    that each gets the error from its own request.
+//! 4. If part of the budget has been freed, a round also wakes as many waiters as now fit. They get
+//!    a watch the next time they wait.
+//! 5. Dropping a waiter closes its channel, and the next round discards it. The task exits when no
+//!    waiters are left or when the session ends, which wakes them all.
 
 use std::mem;
 use std::sync::Arc;
@@ -29,14 +29,15 @@ use crate::connection::watches::{POLL_INTERVAL, WatchKind, path_bytes};
 use crate::error::{self, Idempotency};
 use crate::queue::listing::as_unsigned;
 
-/// The number of nodes per request. The server has a whole reply in memory.
+/// The number of nodes per request, which is limited because the server holds the whole reply in
+/// memory.
 const NODES_PER_READ: usize = 128;
 
-/// The largest value of a node in a round. A batched read cannot leave out the values, so a larger
-/// node is polled alone, by its stat.
+/// The maximum value size for a node that is polled in a batch. Batched reads always fetch the
+/// values, so for a larger node we send a separate request for just its stat.
 pub(super) const MAX_VALUE_BYTES: i32 = 2 * 1024;
 
-/// The polled waits of a session.
+/// A session's waiters that rely on polling.
 #[derive(Default)]
 pub(crate) struct PolledEntries {
     waits: Mutex<Waits>,
@@ -44,7 +45,7 @@ pub(crate) struct PolledEntries {
 
 #[derive(Default)]
 struct Waits {
-    /// The waits for the next round.
+    /// The waiters to check in the next round.
     pending: Vec<Wait>,
     /// `true` while `poll` runs.
     task_running: bool,
@@ -55,7 +56,7 @@ struct Wait {
     path: String,
     /// The zxid of the last change that the waiter has seen.
     seen: u64,
-    /// Dropping the sender is the wake-up.
+    /// Dropping this sender wakes the waiter.
     wake: oneshot::Sender<()>,
 }
 
@@ -91,7 +92,8 @@ async fn poll(connection: Arc<Connection>) {
 }
 
 impl PolledEntries {
-    /// Returns the waits for a round, or `None` if there are none and the task must end.
+    /// Takes the waiters for the next round. Returns `None` if there are none and the task must
+    /// exit.
     fn take(&self) -> Option<Vec<Wait>> {
         let mut waits = self.waits.lock();
         waits.pending.retain(|wait| !wait.wake.is_closed());
@@ -104,7 +106,7 @@ impl PolledEntries {
     }
 }
 
-/// Returns the waits that continue.
+/// Runs one round and returns the waiters that should keep waiting.
 async fn run_round(connection: &Connection, mut waits: Vec<Wait>) -> Vec<Wait> {
     let Ok(client) = connection.client() else { return Vec::new() };
 
@@ -126,7 +128,7 @@ async fn run_round(connection: &Connection, mut waits: Vec<Wait>) -> Vec<Wait> {
     join_all(reads).await.into_iter().flatten().collect()
 }
 
-/// Reads the nodes of `waits` in a single request. Returns the waits that continue.
+/// Reads the waiters' nodes in a single request and returns the waiters that should keep waiting.
 async fn keep_unchanged(client: &Client, waits: Vec<Wait>) -> Vec<Wait> {
     let results = match read_nodes(client, &waits).await {
         Ok(results) => results,

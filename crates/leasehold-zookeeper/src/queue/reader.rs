@@ -5,10 +5,10 @@
 //! 1. Callers that arrive during a pending listing all share the next listing.
 //! 2. A caller never gets a listing requested before its call, which could be older than changes
 //!    the caller has seen.
-//! 3. A separate task runs the listings while callers wait. If the first caller did so, cancelling
-//!    or not polling this caller would block the rest.
-//! 4. The last listing is kept, to look up node names and to begin a
-//!    [handoff](crate::queue::handoff). It never answers a read.
+//! 3. A separate task runs the listings while callers wait. If the first caller ran them, the rest
+//!    would be stuck whenever that caller was cancelled or stopped being polled.
+//! 4. The last listing is kept for looking up node names and starting a
+//!    [handoff](crate::queue::handoff), but is never used to answer a read.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl QueueReader {
         Self { connection, directory, last: Mutex::default(), pending: Mutex::default(), can_count }
     }
 
-    /// Returns `true` if a creation can also count the entries.
+    /// Returns `true` if the transaction that creates an entry can also count the entries.
     pub(crate) fn can_count(&self) -> bool {
         self.can_count.load(Ordering::Relaxed)
     }
@@ -113,14 +113,15 @@ impl QueueReader {
                     break children.by_creation(created);
                 }
 
-                // Skipping the deleted node would hide earlier changes, such as its replacement.
-                // Newer entries are left out, so the loop also ends in a busy queue.
+                // Skipping the deleted node would hide earlier changes, such as its replacement. We
+                // leave out newer entries so that the loop terminates even in a busy queue.
                 listed_before = Some(children.names.iter().map(|name| name.attempt).collect());
                 reply = client.get_children(&self.directory.path);
             };
 
             if listed_before.is_some() {
-                // A wait for the queue must find the entries that were left out.
+                // Make sure that anyone waiting for the queue to change finds the entries that we
+                // left out.
                 listing.contenders.set_revision(listing.revision().saturating_sub(1));
             }
             listing.continuity = Some(continuity);
@@ -131,7 +132,7 @@ impl QueueReader {
         }
     }
 
-    /// Returns the creation zxids of the children. Leaves out the nodes that a read finds deleted.
+    /// Returns the creation zxids of the children, omitting any that turn out to have been deleted.
     async fn creation_zxids(
         &self,
         client: &Client,

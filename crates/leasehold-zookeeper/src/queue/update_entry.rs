@@ -4,9 +4,9 @@
 //! node in a transaction. The new name keeps the sequence (the queue position) and the first
 //! creation zxid (the order in the fencing token).
 //!
-//! The transaction first clears the old node's data, so watchers get a change event. So if a
-//! watcher's first event is a deletion, the entry has left the queue. A version is the zxid of the
-//! last change, so versions keep increasing across a replacement.
+//! The transaction starts by clearing the old node's data, which sends watchers a change event.
+//! That way, a watcher whose first event is a deletion knows that the entry has left the queue. A
+//! version is the zxid of the last change, so versions keep increasing across a replacement.
 
 use futures::TryFutureExt;
 use leasehold_core::backend::{BackendError, BackendErrorKind, UpdateEntry, UpdateEntryOutcome};
@@ -79,7 +79,7 @@ async fn update_node(
         return Err(BackendError::new(BackendErrorKind::Unsupported, message));
     }
 
-    // A new value without a condition needs no read.
+    // We can set the value without reading first if the change is unconditional.
     if !changes_mode && change.if_version.is_none() {
         let reply = set_value(queue, request, change, name, None).await;
         return NodeUpdate::of_reply(request, reply);
@@ -138,8 +138,8 @@ async fn replace_node(
         writer.add_set_data(&old_path, &[], data_version)?;
         writer.add_delete(&old_path, None)?;
         writer.add_create(&new_path, &[], &queue.connection.create_options(CreateMode::Ephemeral))?;
-        // Set the value separately, to get the exact version of this change. Servers before 3.9
-        // omit the stat of a creation in a transaction.
+        // Set the value separately to get the exact version of this change. Servers before 3.9
+        // don't return the stat for a node created in a transaction.
         writer.add_set_data(&new_path, &change.value, None)
     });
     let results = request.write(committed.map_err(Error::from)).await?;

@@ -1,4 +1,4 @@
-//! Waiting for a change of an entry or of a queue.
+//! Waiting for an entry or a queue to change.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::queue::listing::Listing;
 use crate::queue::polled_entries;
 use crate::queue::reader::QueueReader;
 
-/// The reason why a wait for an entry has ended.
+/// Why a caller that was waiting for an entry woke up.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum WakeReason {
     /// An event has reported that the entry left the queue. `owner` is the entry's session.
@@ -88,7 +88,8 @@ pub(crate) async fn queue_changed(
     let watch = watch_retry::register_watch(connection, kind, &directory.path).await?;
 
     let InitialState::Children(children) = &watch.initial else {
-        // There is no directory. Revision 0 stands for this state, and any other means a change.
+        // The directory doesn't exist, which we represent as revision 0. If the caller saw any
+        // other revision, the queue has changed.
         if revision == 0 {
             let watch = watch_retry::register_watch(connection, WatchKind::Creation, &directory.path).await?;
             if matches!(watch.initial, InitialState::Absent) {
@@ -111,7 +112,8 @@ pub(crate) async fn queue_changed(
     tokio::select! {
         biased;
         fired = watch_retry::wait_fired(connection, watch) => drop(fired?),
-        // The server detects missed events by `pzxid`, which is stuck in a saturated directory.
+        // The server detects missed events using `pzxid`, which is stuck in a saturated
+        // directory.
         () = wait_reconnected(connection), if is_saturated => {}
     }
     Ok(())
@@ -131,7 +133,7 @@ async fn wait_reconnected(connection: &Connection) {
     }
 }
 
-/// Lists the queue, and retries without a timeout.
+/// Lists the queue, retrying without a timeout.
 pub(crate) async fn list_with_retry(
     connection: &Connection,
     reader: &Arc<QueueReader>,

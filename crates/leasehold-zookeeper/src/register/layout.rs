@@ -1,10 +1,10 @@
-//! The paths of registers.
+//! Register paths.
 //!
-//! The directory of a kind starts with `!`, which no namespace contains. Otherwise the node of a
-//! nested namespace could not be told from a register.
+//! The directory for each kind starts with `!`, which can't appear in a namespace. Otherwise a
+//! nested namespace's node would be indistinguishable from a register.
 //!
-//! ZooKeeper lists only whole directories. So the registers of a [hashed kind](KeyKind::is_hashed)
-//! are split into 256 *shards* by the first digits of their hash.
+//! Because ZooKeeper can only list whole directories, registers of a [hashed
+//! kind](KeyKind::is_hashed) are split into 256 *shards* by the first digits of their hash.
 
 use leasehold_core::backend::{AttemptId, KeyKind, KeyPath};
 use zookeeper_client::CreateMode;

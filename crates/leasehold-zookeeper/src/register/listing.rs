@@ -1,10 +1,10 @@
-//! The listing of registers.
+//! Listing registers.
 //!
 //! # Implementation
 //!
-//! 1. All requests follow a `sync`, so a listing is as new as a [plain read](super).
-//! 2. The shards are listed in order, and each in full. A shard exists as long as its records, so
-//!    the list of shards covers every record that exists during the whole call.
+//! 1. All requests follow a `sync`, so a listing is as fresh as a [plain read](super).
+//! 2. The shards are listed in order, each in full. A shard exists for as long as it has records,
+//!    so the list of shards covers every record that exists throughout the call.
 //! 3. The first shard is listed together with the list of shards. The records are spread evenly, so
 //!    the sizes of the listed shards predict how many more shards the page needs.
 
@@ -15,8 +15,8 @@ use zookeeper_client::Error;
 use super::layout::{SHARD_DIGITS, kind_directory, shards};
 use crate::connection::{Connection, Request};
 
-/// Returns the next registers after the segment `after`: at least `count`, if there are so many.
-/// The server cannot select by `prefix`, so it sends the remaining names too.
+/// Returns at least `count` registers after the segment `after`, if there are that many. The server
+/// can't filter by `prefix`, so it sends the other names too.
 pub(crate) async fn list(
     connection: &Connection,
     namespace: &Namespace,
@@ -82,7 +82,7 @@ impl RegisterListing<'_> {
         Ok(found)
     }
 
-    /// Lists a shard, without the nodes that belong elsewhere.
+    /// Lists a shard, skipping any nodes that don't belong in it.
     async fn shard(&self, shard: &str) -> Result<Vec<String>, BackendError> {
         let mut names = self.children(format!("{}/{shard}", self.directory)).await?;
         names.retain(|name| name.starts_with(shard));

@@ -2,22 +2,24 @@
 //!
 //! # Implementation
 //!
-//! 1. **Reads.** A server serves reads from its local state, which may be stale. So each read is
-//!    pipelined behind a [`CatchUp`]. A plain read follows a `sync`, and can still be stale. A
-//!    confirmed read follows a transaction.
+//! 1. **Reads.** A server answers reads from its local state, which may be stale, so each read is
+//!    pipelined behind a [`CatchUp`]. A plain read follows a `sync` and can still be stale, whereas
+//!    a confirmed read follows a transaction.
 //! 2. **Versions.** A register's version is the zxid of its last write. Zxids rise across the whole
 //!    ensemble, so versions also rise across deletions.
-//! 3. **Conditions.** A transaction cannot compare a zxid. It can compare the data version, which
-//!    starts again with each new node. So a register is created together with a *marker*: a child
-//!    with a random name. A deletion removes both in a single transaction.
+//! 3. **Conditions.** A transaction can't compare zxids. It can compare the data version, but that
+//!    resets whenever a node is recreated. Each register is therefore created together with a
+//!    *marker*, a child with a random name, and the two are deleted in a single transaction.
 //! 4. The marker and the data version together identify a write, like the zxid. A single listing of
 //!    the node returns all three as a [`Stamp`]. A conditional write or deletion takes the stamp
 //!    with the expected zxid, and requires its marker and its data version in the transaction.
-//! 5. **Cache.** Reads and writes keep their stamps in a [`StampCache`]. An outdated stamp only
-//!    fails its transaction. Without a stamp of the expected zxid, the server is asked, as in 1.
-//! 6. **Refusals.** A later version than the expected one refuses a condition for good, by 2. An
-//!    earlier version or an absent node may be stale, so a confirmed read decides.
-//! 7. A node without a marker was made by hand. Only its data version is required.
+//! 5. **Cache.** Reads and writes keep their stamps in a [`StampCache`]. The worst an outdated
+//!    stamp can do is make its transaction fail. If there is no stamp for the expected zxid, we ask
+//!    the server as in step 1.
+//! 6. **Failed conditions.** If the version is later than expected, then by step 2 the condition
+//!    can never be met. An earlier version or a missing node may just be a stale read, so we check
+//!    with a confirmed read.
+//! 7. A node without a marker was created by hand, and only its data version is checked.
 
 mod layout;
 mod listing;
@@ -184,7 +186,7 @@ impl Registers {
         Ok(Some(stamp))
     }
 
-    /// Reads a stamp that has at least `version`, or else is confirmed.
+    /// Reads the stamp, falling back to a confirmed read if it is missing or older than `version`.
     async fn load_stamp_since(
         &self,
         request: &Request<'_>,
@@ -197,8 +199,8 @@ impl Registers {
         }
     }
 
-    /// Reads and caches the current stamp. Passes the requests to the client when called, so a
-    /// later request is also behind `catch_up`.
+    /// Reads and caches the current stamp. The requests are passed to the client immediately, so
+    /// any later request is also ordered after `catch_up`.
     fn load_stamp<'a>(
         &'a self,
         request: &'a Request<'_>,

@@ -1,4 +1,4 @@
-//! The conditions that stand for a register's version in a transaction.
+//! Stamps, which let a transaction check a register's version.
 
 use std::collections::HashMap;
 
@@ -9,10 +9,10 @@ use zookeeper_client::{Stat, StateWatcher};
 
 use crate::queue::listing::as_unsigned;
 
-/// The number of stamps at which a session's cache is emptied.
+/// A session's cache is cleared when it reaches this many stamps.
 const MAX_STAMPS: usize = 1024;
 
-/// The identity of a write to a register.
+/// Identifies a write to a register.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stamp {
     /// The zxid of the write.
@@ -40,12 +40,13 @@ impl StampCache {
         Self(Mutex::new((HashMap::new(), states)))
     }
 
-    /// Removes a stamp, because every outcome of its transaction makes the stamp useless.
+    /// Takes a stamp out of the cache, since it will be useless whether its transaction succeeds or
+    /// fails.
     pub(super) fn take(&self, path: &str) -> Option<Stamp> {
         self.with_stamps(|stamps| stamps.remove(path))
     }
 
-    /// Keeps a stamp, unless the stamp has no marker and could thus match a later node.
+    /// Caches a stamp, unless it has no marker and could therefore match a recreated node.
     pub(super) fn insert(&self, path: &str, stamp: Stamp) {
         if stamp.marker.is_none() {
             return;
@@ -62,8 +63,9 @@ impl StampCache {
     fn with_stamps<T>(&self, action: impl FnOnce(&mut HashMap<String, Stamp>) -> T) -> T {
         let (stamps, states) = &mut *self.0.lock();
 
-        // After a reconnection the server may run on a backup, and repeat its data versions. An
-        // exhausted task budget would hide the change of state.
+        // After a reconnect, the server may have been restored from a backup and may reuse data
+        // versions. We bypass Tokio's cooperative budget, which could otherwise hide the state
+        // change.
         let new_state = tokio::task::unconstrained(states.changed()).now_or_never();
         if new_state.is_some() {
             stamps.clear();

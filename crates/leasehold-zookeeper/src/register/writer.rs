@@ -1,17 +1,18 @@
-//! The write of a register.
+//! Writing to a register.
 //!
 //! # Implementation
 //!
-//! A guarded write requires the holder's node. A transaction can require a node's name, but not its
-//! creation zxid. The name is enough:
+//! A guarded write requires the holder's node to exist. A transaction can check a node's name but
+//! not its creation zxid. The name is enough, for these reasons:
 //!
 //! 1. The name contains the attempt and the mode. A mode change replaces the node.
-//! 2. The order is compared before the transaction. The attempt table has the order of an own
-//!    entry. For any other entry, the order is read from the server.
-//! 3. A name can repeat, because a new directory starts its sequence at zero. But a delayed
-//!    creation is never applied after the enqueue has returned the order
-//!    ([`attempts`](crate::queue::attempts)), and the engine does not enqueue a placed attempt
-//!    again. So the node is not created again between the comparison and the transaction.
+//! 2. The order is compared before the transaction. It comes from the attempt table for the
+//!    session's own entries, and from the server for any others.
+//! 3. A name can repeat, because a new directory starts its sequence at zero. However, a delayed
+//!    create request is never applied after the enqueue has returned the order
+//!    ([`attempts`](crate::queue::attempts)), and the engine never enqueues an attempt again once
+//!    it is placed. The node therefore can't be recreated between the comparison and the
+//!    transaction.
 
 use leasehold_core::backend::{
     AttemptId, AttemptIds, BackendError, BackendErrorKind, HeldEntry, RegisterWrite, RegisterWriteOutcome,
@@ -27,7 +28,7 @@ use crate::queue::enqueue::{commit, incomplete_response_error};
 use crate::queue::layout::Directory;
 use crate::queue::listing::order;
 
-/// The index of the holder's check in the transaction of a guarded write.
+/// The index of the operation that checks the holder's node in a guarded write.
 const HOLDER_CHECK_INDEX: usize = 0;
 
 /// The operation to try, depending on the expected state of the node.
@@ -52,7 +53,7 @@ impl WriteMode {
         };
 
         match self {
-            // The stat is the marker's, so its data version is not the register's.
+            // This stat describes the marker, so its data version doesn't apply to the register.
             Self::Create { marker } => Ok(Stamp { data_version: 0, ..Stamp::new(Some(marker), stat) }),
             Self::Set { expected: Some(expected) } => Ok(Stamp::new(expected.marker, stat)),
             Self::Set { expected: None } => Ok(Stamp::new(None, stat)),
@@ -60,7 +61,7 @@ impl WriteMode {
     }
 }
 
-/// The outcome of a single try.
+/// The outcome of a single write attempt.
 enum TryOutcome {
     Written { version: u64 },
     NotHeld,
@@ -117,7 +118,8 @@ impl RegisterWriter<'_> {
         }
     }
 
-    /// Returns the outcome for a differing version, which depends only on `if_held`.
+    /// Returns the outcome of a version mismatch, which is `NotHeld` if the `if_held` condition
+    /// fails too.
     async fn differs_unless_not_held(&self) -> Result<RegisterWriteOutcome, BackendError> {
         let Some(held) = &self.write.if_held else { return Ok(RegisterWriteOutcome::VersionDiffers) };
 
@@ -141,7 +143,7 @@ impl RegisterWriter<'_> {
             return Ok(Some(Directory::of(&held.queue).path_of(&name)));
         }
 
-        // The table misses a mode change if the reply was lost.
+        // The attempt table won't know about a mode change whose reply was lost.
         self.listed_entry(held, stale_path).await
     }
 
@@ -217,7 +219,8 @@ impl RegisterWriter<'_> {
                 let marker = self.node.marker_path(marker);
                 writer.add_create(path, value, &CreateMode::Persistent.with_acls(Acls::new(&acl)))?;
                 writer.add_create(&marker, &[], &connection.create_options(CreateMode::Persistent))?;
-                // Many servers return no zxid for a creation in a transaction (ZOOKEEPER-4026).
+                // Many servers don't return a zxid for a node created in a transaction
+                // (ZOOKEEPER-4026).
                 writer.add_set_data(&marker, &[], None)
             }
             WriteMode::Set { expected: Some(expected) } => {

@@ -11,11 +11,11 @@ use crate::error;
 use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, NodeName};
 
-/// The pause after a failed deletion.
+/// The delay before retrying a failed deletion.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The number of unexpected errors in a row that show a client without its task. Such a client has
-/// ended with the application's runtime: it seems connected, and fails each request at once.
+/// After this many unexpected errors in a row, we assume that the client's task died with the
+/// application's runtime. Such a client appears connected but fails every request immediately.
 const MAX_UNEXPECTED_ERRORS: u32 = 5;
 
 /// Deletes the attempts' entries. Retries each deletion until the outcome is definite or the
@@ -60,8 +60,8 @@ pub(crate) async fn delete_entry(
     delete_attempt_nodes(client, directory, attempt).await
 }
 
-/// Deletes all nodes of an attempt, including nodes from pending creations. Returns `true` if any
-/// existed.
+/// Deletes all of an attempt's nodes, including those from pending create requests. Returns `true`
+/// if any existed.
 async fn delete_attempt_nodes(
     client: &Client,
     directory: &Directory,

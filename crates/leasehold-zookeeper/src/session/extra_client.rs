@@ -1,9 +1,9 @@
 //! Extra clients, which renew or close a session while its main client is disconnected.
 //!
-//! A client closes its session when its last handle is dropped. Without a connection, the client
-//! tries for longer than the TTL, then stops. The session may still exist, because a new leader
-//! restarts the TTL of every session. A [`SessionCloser`] can then close the session with a new
-//! client.
+//! A client closes its session when its last handle is dropped. If it is disconnected, it keeps
+//! trying for longer than the TTL before giving up. The session may still exist at that point,
+//! because a new leader restarts every session's TTL. A [`SessionCloser`] can then close it using a
+//! new client.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::connection::spawner::connect_on_tokio;
 enum OnDrop {
     /// The client only disconnects.
     KeepSession,
-    /// The client closes the session at the service.
+    /// The client closes the session on the server.
     CloseSession,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Returns the time after which the client leaves a silent server.
+    /// Returns how long the client waits before giving up on an unresponsive server.
     pub(crate) fn silence_timeout(&self) -> Duration {
         silence_timeout(self.ttl)
     }
@@ -55,7 +55,7 @@ impl Dialer {
         self.settings.connect_to_any(connect).await
     }
 
-    /// Renews the session by connecting and disconnecting at once. Returns the granted TTL.
+    /// Renews the session by connecting and immediately disconnecting. Returns the granted TTL.
     pub(crate) async fn touch(&self, session: SessionInfo) -> Result<Duration, Error> {
         let connecting = timeout(3 * self.silence_timeout(), self.connect(session, OnDrop::KeepSession));
         let client = connecting.await.unwrap_or(Err(Error::Timeout))?;
@@ -71,7 +71,7 @@ impl Dialer {
         }
     }
 
-    /// Returns an error if DNS keeps the client from every server.
+    /// Returns an error if DNS problems prevent the client from reaching any server.
     pub(crate) async fn find_dns_failure(self) -> Option<BackendError> {
         self.settings.find_dns_failure(self.ttl).await
     }
@@ -109,7 +109,7 @@ pub(crate) struct SessionCloser {
 
 /// Closes the client's session. Returns a closer for retrying if the service did not confirm.
 pub(crate) async fn close_session(client: Arc<Client>, dialer: Dialer) -> Option<SessionCloser> {
-    // If its runtime was shut down, the client never reports its end.
+    // If its runtime has shut down, the client never reports that it has terminated.
     let limit = client.session_timeout() * 2;
     let closer = SessionCloser { session: client.session().clone(), dialer };
 

@@ -25,7 +25,7 @@ use crate::queue::layout::{Directory, parse_node};
 use crate::queue::{Observers, ZooKeeperQueue};
 use crate::register::{self, Registers};
 
-/// The number of queues per request of a listing.
+/// How many queues a listing reads per request.
 const QUEUES_PER_READ: usize = 128;
 
 pub(crate) struct ZooKeeperSession {
@@ -104,8 +104,8 @@ impl Session for ZooKeeperSession {
             return None;
         };
 
-        // The table misses a downgrade if the reply was lost. If the table is ahead instead, no
-        // node ever has the new name.
+        // The attempt table won't know about a downgrade whose reply was lost. If instead the table
+        // is newer than `held`, the name we build here will never match a node.
         if name.mode != held.mode {
             name.mode = held.mode;
             name.original_zxid = Some(order.try_into().ok()?);
@@ -170,7 +170,8 @@ impl Session for ZooKeeperSession {
         self.registers.changed(register, seen).await
     }
 
-    /// Does nothing. A watch ends with its last waiter, and each new watch reads the register.
+    /// There is nothing to reload, because a watch is dropped with its last waiter and each new
+    /// watch reads the register.
     async fn reload_register(&self, _register: &KeyPath) {}
 
     async fn close(&self) {
@@ -198,7 +199,7 @@ async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPat
                     found.push(path.clone());
                 }
             }
-            // An empty directory of another user must not fail the listing.
+            // Another user's empty directory must not cause the listing to fail.
             MultiReadResult::Error { err } if err != Error::NoNode => {
                 let stat = request.read(request.client().check_stat(&directory)).await?;
                 if stat.is_some_and(|stat| stat.num_children > 0) {
@@ -213,7 +214,7 @@ async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPat
 
 impl Drop for ZooKeeperSession {
     fn drop(&mut self) {
-        // The cleanup at the service continues in the background.
+        // The server-side cleanup continues in the background.
         self.connection.shut_down(LossReason::ShutDown);
     }
 }

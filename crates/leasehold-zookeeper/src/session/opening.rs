@@ -1,4 +1,4 @@
-//! The checks and the nodes that a session begins with.
+//! Runs the initial checks and creates the nodes for a new session.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use crate::error::{self, Idempotency, UNFIT_REMEDY};
 
 pub(crate) const OPENING: &str = "opening a session";
 
-/// The time that a silent server delays a new session on a fast link.
+/// How long an unresponsive server can delay a new session on a fast link.
 const SURVEY_TIME: Duration = Duration::from_secs(1);
 
 /// The settings that a new session has learned from the servers.
 pub(crate) struct Setup {
     pub(crate) acl: AclPolicy,
-    /// The TTL that the deadline counts.
+    /// The TTL that the deadline is based on.
     pub(crate) ttl: Duration,
     pub(crate) warnings: Vec<Finding>,
 }
@@ -30,7 +30,8 @@ impl Setup {
     pub(crate) async fn read_only(client: &Client, namespace: &Namespace) -> Result<Self, BackendError> {
         let nearest = find_namespace(client, namespace).await?;
 
-        // With the format version of a private namespace, a reader can look at foreign paths.
+        // Even if the namespace is private, a reader that can read its format version can still
+        // inspect foreign paths.
         let format = format!("/{}", KeyPath::format_version(namespace));
         if nearest.stat.is_none() {
             let read = client.get_data(&format).await;
@@ -45,7 +46,7 @@ impl Setup {
             }
         }
 
-        // A reader creates no node, so it need not ask the server about its login.
+        // A reader doesn't create nodes, so there is no need to ask whether it is authenticated.
         let assumes_login = true;
         let acl = AclPolicy::new(&Sharing::With(Vec::new()), assumes_login);
         Ok(Self { acl, ttl: client.session_timeout(), warnings: Vec::new() })
@@ -73,7 +74,7 @@ impl Setup {
         let begun = Instant::now();
         let survey = PendingSurvey::start(settings, options.ttl);
 
-        // A certificate can be a login too.
+        // A client certificate can authenticate the session too.
         let mut is_logged_in = config.login.is_some();
         if !is_logged_in && ensemble.has_tls() {
             is_logged_in = has_login(client).await.map_err(open_error)?;
@@ -83,8 +84,8 @@ impl Setup {
         let (acl, warning) = create_namespace(client, namespace, &acl).await?;
         let node = create_session_node(client, namespace, &acl).await?;
 
-        // The nodes took at least two round trips, and a login takes up to six. No renewal counts
-        // until the session is open.
+        // Creating the nodes took at least two round trips, and authentication takes up to six. The
+        // deadline is not extended until the session is open.
         let usual_time = SURVEY_TIME.min(granted / 8);
         let login_time = begun.elapsed() * 3;
         let max_time = options.connect_timeout.min(granted) / 4;
@@ -108,11 +109,11 @@ pub(crate) fn open_error(error: Error) -> BackendError {
     error::backend_error(OPENING, Idempotency::ReadOnly, error)
 }
 
-/// Returns the namespace's node or its nearest ancestor. Detects a missing root and an unfit
-/// server.
+/// Returns the namespace's node or its nearest ancestor. Fails if the root is missing or the server
+/// is unsupported.
 async fn find_namespace(client: &Client, namespace: &Namespace) -> Result<NearestNode, BackendError> {
     let path = format!("/{}", namespace.as_str());
-    // Older servers do not know this request, nor persistent watches.
+    // Older servers support neither this request nor persistent watches.
     let (probed, found) =
         futures::join!(client.list_ephemerals(&path), NearestNode::find(client, &path, || ()));
 
@@ -120,14 +121,14 @@ async fn find_namespace(client: &Client, namespace: &Namespace) -> Result<Neares
     found.map_err(|error| if error == Error::NoNode { missing_root_error(client) } else { open_error(error) })
 }
 
-/// Converts the failure of the request that only a fit server knows.
+/// Converts an error from the request that only supported servers implement.
 fn probe_error(error: Error) -> BackendError {
     let (kind, message) = match error {
         Error::Unimplemented => (
             BackendErrorKind::Unsupported,
             "the server is too old: it does not support the getEphemerals request",
         ),
-        // A real server can fail at this moment too, so the caller tries again.
+        // A genuine ZooKeeper server can also fail at this point, so let the caller retry.
         Error::ConnectionLoss | Error::Custom(_) | Error::UnexpectedError(_) => (
             BackendErrorKind::Unavailable,
             "the server opened a session but dropped the getEphemerals request, as ClickHouse Keeper does",
@@ -170,7 +171,7 @@ async fn create_namespace(
     Ok((acl, warning))
 }
 
-/// Creates an ephemeral node for the session, and returns its path. This verifies that the session
+/// Creates an ephemeral node for the session and returns its path. This verifies that the session
 /// can create entries in the namespace, and lets administrators list the sessions.
 async fn create_session_node(
     client: &Client,

@@ -1,33 +1,38 @@
-//! Renewal of a session and of its local deadline.
+//! Renews a session and extends its local deadline.
 //!
 //! # Implementation
 //!
 //! 1. One task per session sends one `sync` at a time. Each acknowledgement goes into the
 //!    [`RenewalWindow`], which returns the time the local deadline counts from. The client's own
 //!    pings keep the connection open, but do not count as renewals (see the window).
-//! 2. A disconnected client doubles its pause after each round over the servers. So the pause is
-//!    about as long as the outage so far: after a failure at 5 s, the next try is at 10 s.
-//!    Meanwhile the task renews the session with [short connections](Dialer::touch), which also go
-//!    into the window.
-//! 3. A new connection takes over the session from the previous connection. So short connections
-//!    start only if the client is disconnected, or if a `sync` is so late that locks are at risk. A
+//! 2. A disconnected client doubles its backoff after each pass over the servers, so it waits about
+//!    as long as the outage has lasted: after failing at 5 s, it next tries at 10 s. In the
+//!    meantime, the task renews the session over [short connections](Dialer::touch), which are also
+//!    recorded in the window.
+//! 3. Because a new connection takes the session over from the previous one, short connections are
+//!    only made if the client is disconnected or a `sync` is so late that locks are at risk. A
 //!    pending short connection is dropped when the client reconnects or a `sync` succeeds.
-//! 4. Dropping a `sync` is harmless. A dropped short connection may still take over the session.
-//!    The client then loses its connection, at the latest with its next write, and reconnects.
-//! 5. A disconnection immediately marks the session as suspect, and reads the certificates again
-//!    for the client's next tries. A reconnect immediately sends a `sync`.
-//! 6. The task shuts the session down when the service reports its end, or when the local deadline
-//!    passes. Otherwise the entries of lost locks would keep blocking waiters. The client also
-//!    abandons a session after 7/5 of the TTL without a connection. The service may keep such a
-//!    session until it is [closed](crate::session::extra_client). The task ends with the session.
-//! 7. A restarted server may grant less than the counted TTL. So a reconnection starts a
-//!    [survey](crate::connection::survey). A shorter TTL moves the deadline earlier, and no further
-//!    renewal counts. The next session then has timers that fit the new TTL.
-//! 8. After a failed short connection, a probe looks for the cause. DNS is probed at the
-//!    disconnection, because a slow lookup makes the failure late. A probe delays no renewal.
-//! 9. Short connections can succeed while the client's fail, because they know newer addresses. The
-//!    client then abandons a living session, which ends all holds without a warning. So a renewal
-//!    counts at most 2/5 of the TTL beyond the client's last contact, and the deadline comes first.
+//! 4. Dropping a `sync` is harmless. A dropped short connection may still take over the session, in
+//!    which case the client loses its connection, no later than its next write, and reconnects.
+//! 5. When the client disconnects, the task immediately marks the session as suspect and reloads
+//!    the certificates for the next connection attempts. When it reconnects, the task immediately
+//!    sends a `sync`.
+//! 6. The task shuts the session down when the service reports that it has ended, or when the local
+//!    deadline passes. Otherwise the entries of lost locks would keep blocking waiters. The client
+//!    also abandons a session after 7/5 of the TTL without a connection, though the service may
+//!    keep that session until it is [closed](crate::session::extra_client). The task exits when the
+//!    session ends.
+//! 7. A restarted server may grant a shorter TTL than the deadline assumes, so every reconnect
+//!    starts a [survey](crate::connection::survey). If it finds a shorter TTL, the deadline moves
+//!    earlier and later renewals are ignored. The next session then gets timers that match the new
+//!    TTL.
+//! 8. When a short connection fails, a probe looks for the cause. DNS is probed as soon as the
+//!    client disconnects, because a slow lookup would delay that failure. Probes never hold up a
+//!    renewal.
+//! 9. Short connections use newer addresses, so they can succeed while the client keeps failing to
+//!    connect. The client would then abandon a live session, and every lock would be lost without
+//!    warning. To make sure that the deadline comes first, a renewal's time is capped at 2/5 of the
+//!    TTL after the client's last contact.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,21 +59,22 @@ pub(crate) fn max_tick(ttl: Duration) -> Duration {
     ttl - 2 * (ttl / RENEWALS_PER_TTL)
 }
 
-/// Returns the shortest time until the deadline of a healthy session, without the round trips.
+/// Returns the minimum time that a healthy session has left before its deadline, ignoring round
+/// trips.
 pub(crate) fn min_remaining(ttl: Duration, tick: Duration) -> Duration {
     ttl.saturating_sub(tick + interval(ttl, tick))
 }
 
-/// Returns the renewal interval. The interval divides the tick evenly, because a renewal is proven
-/// by a renewal sent a tick later.
+/// Returns the renewal interval. It divides the tick evenly, because each renewal is proven by the
+/// one sent a tick later.
 fn interval(ttl: Duration, tick: Duration) -> Duration {
     let longest = (ttl / RENEWALS_PER_TTL).as_nanos().max(1);
     let renewals_per_tick = u32::try_from(tick.as_nanos().div_ceil(longest)).unwrap_or(u32::MAX);
     tick / renewals_per_tick.max(1)
 }
 
-/// Renews the session until it ends. `window` has the renewals so far, and the first deadline
-/// counts from `opened_at`.
+/// Renews the session until it ends. `window` contains the renewals so far. The first deadline is
+/// measured from `opened_at`.
 pub(crate) async fn keep_renewed(
     connection: Arc<Connection>,
     ttl: Duration,
@@ -277,8 +283,8 @@ impl RenewalTracker {
     }
 }
 
-/// Proves that an existing client's session is alive. Returns the time the TTL counts from, and the
-/// renewals that will prove the next deadlines.
+/// Proves that an existing client's session is alive. Returns the time from which the TTL is
+/// measured, along with the renewals that later deadlines will be based on.
 ///
 /// Takes a tick and a few round trips.
 pub(crate) async fn prove_alive(

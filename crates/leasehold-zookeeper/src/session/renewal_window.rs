@@ -1,4 +1,4 @@
-//! Calculation of a session's last proven renewal.
+//! Determines a session's last proven renewal.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,22 +9,23 @@ use leasehold_core::backend::Timestamp;
 /// only makes the deadline earlier.
 const CANDIDATES_PER_TICK: u32 = 32;
 
-/// A tracker of the acknowledged requests that have provably reached the leader's session table.
+/// Tracks which acknowledged requests have provably reached the leader's session table.
 ///
 /// A ping reply proves nothing, because the connected server replies locally. A `sync` reply proves
 /// that the server was in contact with its leader. But the leader renews the session only when the
 /// server relays its renewals, twice per tick.
 ///
-/// So a renewal is proven by a later request. The rules cover servers that follow the real leader
-/// or a deposed leader:
+/// It therefore takes a later request to prove a renewal. These rules apply whether the server
+/// follows the real leader or a deposed one:
 ///
 /// 1. The later request is sent at least half a tick after the *reply* to the renewal. The relay
 ///    then precedes the request on the same ordered connection to the leader.
-/// 2. A deposed leader keeps replying for up to a tick after waking from a freeze. So the later
-///    request is also sent at least a tick after *sending* a `sync`. A `sync` delayed by a frozen
-///    leader was sent before a new leader could start, and a new leader restarts every TTL.
-/// 3. A new connection renews the session at the leader before the reply. But a new leader may
-///    already have started when the connection was made. So the tick counts from the reply.
+/// 2. A deposed leader keeps replying for up to a tick after waking from a freeze, so the later
+///    request must also be sent at least a tick after the `sync` was *sent*. A `sync` delayed by a
+///    frozen leader was sent before a new leader could start, and a new leader restarts every TTL.
+/// 3. A new connection renews the session on the leader before the reply is sent. However, a new
+///    leader may already have started when the connection was made, so the tick is measured from
+///    the reply.
 #[derive(Debug)]
 pub(crate) struct RenewalWindow {
     tick: Duration,
@@ -36,7 +37,7 @@ pub(crate) struct RenewalWindow {
 #[derive(Debug)]
 struct Candidate {
     sent_at: Timestamp,
-    /// The earliest send time of a proving request.
+    /// A request can only prove this renewal if it is sent at or after this time.
     provable_from: Timestamp,
 }
 
@@ -49,14 +50,14 @@ impl RenewalWindow {
         self.tick
     }
 
-    /// Records an acknowledged `sync`. Returns the time the TTL counts from, once proven. This time
-    /// never decreases.
+    /// Records an acknowledged `sync`. Once a renewal has been proven, this returns the time from
+    /// which the TTL is measured, which never decreases.
     pub(crate) fn on_synced(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
         let provable_from = (sent_at + self.tick).max(answered_at + self.tick / 2);
         self.on_acknowledged(sent_at, provable_from)
     }
 
-    /// Like [`on_synced`](Self::on_synced), for a new connection of the session.
+    /// Like [`on_synced`](Self::on_synced), but records a new connection to the session.
     pub(crate) fn on_connected(&mut self, sent_at: Timestamp, answered_at: Timestamp) -> Option<Timestamp> {
         self.on_acknowledged(sent_at, answered_at + self.tick)
     }
@@ -90,7 +91,7 @@ mod tests {
         Clock::manual().0.now() + Duration::from_millis(ms)
     }
 
-    /// Acknowledges a request that was answered at once.
+    /// Acknowledges a request that was answered immediately.
     fn acknowledged(window: &mut RenewalWindow, ms: u64) -> Option<Timestamp> {
         window.on_synced(at(ms), at(ms))
     }

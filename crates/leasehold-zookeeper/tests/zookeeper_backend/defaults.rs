@@ -45,7 +45,7 @@ async fn locks_outlive_a_dead_leader() {
     assert!(guards.iter().all(|guard| guard.is_held()));
 }
 
-/// Behind a load balancer, each try may reach a living server.
+/// Behind a load balancer, any attempt may reach a live server.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
 async fn a_single_address_gets_many_tries_in_a_ttl() {

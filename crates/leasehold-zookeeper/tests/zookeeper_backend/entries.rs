@@ -98,7 +98,7 @@ async fn entry_changes_are_reported_and_leave_no_watch() {
     soon(gone).await.unwrap();
     soon(qb.wait(QueueScope::Whole, target(None))).await.unwrap();
 
-    // Dropping a wait removes its watch.
+    // Dropping a waiting call removes its watch.
     let y = enqueue(&*qa, &ids).await;
     attempts(&*qb).await;
     let mut dropped = Box::pin(qb.wait(QueueScope::Whole, entry_target(y)));

@@ -205,7 +205,8 @@ async fn a_thousand_waiters() {
     assert_eq!(connections, 1);
 }
 
-/// A try behind a holder returns `Busy` and leaves no entry, even after a lost reply.
+/// A non-blocking attempt on a held lock returns `Busy` and leaves no entry, even after a lost
+/// reply.
 #[tokio::test]
 async fn try_with_lost_reply_is_decided_by_the_retry() {
     let server = server().await;
@@ -219,7 +220,8 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
     create_directory(&*qa, &ids).await;
 
     let x = ids.next();
-    // Lose the reply to an ordinary enqueue, so that the try finds its node behind a holder.
+    // Lose the reply to an ordinary enqueue request, so that the non-blocking attempt finds its
+    // node behind a holder.
     enqueue_exclusive(&*qb, ids.next()).await;
     let revision = read_queue(&*qb).await.1;
 

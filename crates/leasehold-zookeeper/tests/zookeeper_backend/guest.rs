@@ -17,7 +17,8 @@ use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
 use crate::fixture::*;
 
-/// Connects to the shared server. `rest` is the URL's path and query. An empty user has no login.
+/// Connects to the shared server. `rest` is the URL's path and query. Pass an empty user to skip
+/// authentication.
 async fn connect(user: &str, rest: &str) -> Result<Coordinator, Error> {
     let login = if user.is_empty() { String::new() } else { format!("{user}:pw@") };
     let host = server().await.endpoint();

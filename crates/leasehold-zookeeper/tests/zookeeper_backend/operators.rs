@@ -69,8 +69,8 @@ async fn a_session_with_too_many_locks_is_refused_more_and_does_the_server_no_ha
     let more = coordinator.to_builder().connect().await.unwrap();
     more.mutex("more").lock().await.unwrap().release().await.unwrap();
 
-    // The locks are still held, so the session ends a TTL later, in a single log record with all
-    // its entries.
+    // The locks are still held, so the session expires one TTL later, in a single log record that
+    // contains all its entries.
     coordinator.shutdown(Duration::ZERO).await.unwrap_err();
     soon(async {
         while !more.admin().names(leasehold::admin::Recipe::Mutex, "").await.unwrap().is_empty() {

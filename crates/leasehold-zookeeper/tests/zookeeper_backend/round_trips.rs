@@ -1,7 +1,8 @@
 //! The requests of an operation, in their order.
 //!
-//! On a busy machine, a timer may add a request, such as the watch of a holder. So a test repeats
-//! its operation until the requests are as expected, and fails only after the test timeout.
+//! On a busy machine, a timer may trigger an extra request, such as a holder's watch. Each test
+//! therefore repeats its operation until it sees the expected requests, and fails only after the
+//! test timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,7 +82,7 @@ impl Scenario {
         }
     }
 
-    /// Waits until `node` has sent this many further requests for the data of a node.
+    /// Waits until `node` has sent this many more requests for node data.
     async fn wait_for_reads(&self, count: usize) {
         let mut reads = 0;
         while reads < count {

@@ -156,7 +156,7 @@ async fn a_healthy_session_over_a_client_gets_no_early_warning() {
     futures::future::join_all(holds).await;
 }
 
-/// The client's task ends with its runtime, so every request fails at once.
+/// The client's task is cancelled when its runtime shuts down, so every request fails immediately.
 #[tokio::test]
 async fn a_client_without_its_runtime_does_not_block_the_driver() {
     let endpoint = server().await.endpoint();

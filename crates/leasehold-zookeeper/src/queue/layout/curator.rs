@@ -4,8 +4,9 @@
 //! A semaphore (`InterProcessSemaphoreV2`) has two subdirectories: `locks` for a mutex, and
 //! `leases` with one node per permit.
 //!
-//! Curator treats every child as a contender. It sorts by the text after the recipe's marker, or by
-//! the whole name without a marker. So every node outside the recipe is foreign.
+//! Curator treats every child as a contender, sorting by the text after the recipe's marker, or by
+//! the whole name if there is no marker. Any node that doesn't belong to the recipe is therefore
+//! foreign.
 
 use leasehold_core::backend::{AttemptId, ForeignQueueLayout, KeyKind, Mode};
 

@@ -1,11 +1,11 @@
 //! Kazoo's names: `<uuid>__lock__<sequence>`, and `<uuid>__rlock__<sequence>` for readers.
 //!
 //! Kazoo treats a node as a contender if its name ends in the marker and ten digits, whatever the
-//! prefix. Its plain lock ignores readers. So these nodes are foreign:
+//! prefix, and its plain lock ignores readers. This makes the following nodes foreign:
 //!
 //! - nodes that kazoo counts, but would not create;
 //! - readers, except in a read/write lock;
-//! - all other sequential nodes, which are contenders of another client.
+//! - all other sequential nodes, which are another client's contenders.
 
 use leasehold_core::backend::{AttemptId, Mode};
 

@@ -10,9 +10,10 @@
 //! 2. Numbers repeat, and two kazoo contenders with the same number both hold the lock.
 //! 3. Negative numbers sort first, so a new contender can overtake the whole queue. Kazoo does not
 //!    even recognise the numbers from -999,999,999 to -1.
-//! 4. So other clients might not wait for a node that exists when the counter runs out.
-//! 5. Therefore leasehold deletes its new entry if the sequence has run out, or may run out during
-//!    the entry's lifetime ([`SEQUENCE_HEADROOM`]). Such nodes of other clients count as usual.
+//! 4. As a result, other clients might not wait for a node that exists when the counter runs out.
+//! 5. To be safe, leasehold deletes its new entry if the sequence has run out or may do so during
+//!    the entry's lifetime ([`SEQUENCE_HEADROOM`]). Other clients' nodes in that range are treated
+//!    as usual.
 
 mod curator;
 mod kazoo;
@@ -41,7 +42,7 @@ impl Directory {
         let layout = Layout::of(path.foreign_layout());
         let path = match (layout, path.foreign_layout()) {
             (Layout::Native, _) => format!("/{path}"),
-            // A path of another client is absolute already.
+            // Other clients' paths are already absolute.
             (Layout::Curator(_), Some(foreign)) => format!("{path}{}", curator::subdirectory(foreign)),
             _ => path.to_string(),
         };
@@ -53,7 +54,7 @@ impl Directory {
     }
 }
 
-/// Returns the entry that the node at `path` is in some layout, if any.
+/// Parses the node at `path` as an entry, trying each layout.
 pub(crate) fn parse_node(namespace: &Namespace, path: &str) -> Option<OwnEntry> {
     let (directory, child) = path.rsplit_once('/')?;
     let in_queue = |queue: KeyPath| {
@@ -124,8 +125,8 @@ impl Recipe {
     }
 }
 
-/// The number of creations that a foreign directory must have left. This is less than 1% of the
-/// counter's range, and lasts over four hours at 1,000 acquisitions per second.
+/// How many sequence numbers a foreign directory must have left. This is less than 1% of the
+/// counter's range, but enough for over four hours at 1,000 acquisitions per second.
 const SEQUENCE_HEADROOM: i32 = 1 << 24;
 
 /// The parsed name of an entry's node.
@@ -139,7 +140,8 @@ pub(crate) struct NodeName {
 }
 
 impl NodeName {
-    /// Returns `true` if the counter has run out, so the sequence does not give the order.
+    /// Returns `true` if the counter has run out, so the sequence number no longer reflects the
+    /// order.
     pub(crate) fn is_sequence_saturated(&self) -> bool {
         self.sequence == i32::MAX || self.sequence < 0
     }
@@ -190,7 +192,7 @@ impl Layout {
     /// Returns the name to which the server appends the sequence.
     ///
     /// # Errors
-    /// `Unsupported` if the layout cannot express `mode`.
+    /// Returns `Unsupported` if the layout cannot express `mode`.
     pub(crate) fn name_prefix(self, attempt: AttemptId, mode: Mode) -> Result<String, BackendError> {
         match self {
             Layout::Native => Ok(native::name_prefix(attempt, mode)),

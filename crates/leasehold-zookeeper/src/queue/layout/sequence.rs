@@ -1,16 +1,18 @@
 //! The number that the server appends to the name of a sequential node.
 
-/// Formats like the server: ten characters including the sign, or eleven below -999,999,999.
+/// Formats a sequence number as the server does: ten characters including the sign, or eleven for
+/// numbers below -999,999,999.
 pub(super) fn format(sequence: i32) -> String {
     format!("{sequence:010}")
 }
 
-/// Parses exactly the output of [`format()`].
+/// Parses a sequence number, accepting only what [`format()`] produces.
 pub(super) fn parse(text: &str) -> Option<i32> {
     let sequence = text.parse::<i32>().ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
 
-    // Avoid formatting for a comparison: this runs for every contender in every listing.
+    // This runs for every contender in every listing, so avoid formatting the number just to
+    // compare it.
     let has_only_digits = digits.bytes().all(|byte| byte.is_ascii_digit());
     let has_right_length = text.len() == 10 || (text.len() == 11 && sequence <= -1_000_000_000);
     let has_right_sign = text.starts_with('-') == (sequence < 0);

@@ -35,7 +35,8 @@ pub(super) fn from_attempt(attempt: AttemptId, sequence: i32) -> String {
     }
 }
 
-/// Preserves the variant, and is its own inverse.
+/// Mixes the sequence number into `bits` without changing the variant. This function is its own
+/// inverse.
 fn xor_sequence(bits: u128, sequence: i32) -> u128 {
     bits ^ u128::from(sequence.cast_unsigned())
 }

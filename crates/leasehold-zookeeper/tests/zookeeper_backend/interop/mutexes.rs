@@ -122,7 +122,7 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
 
 /// The table "Roots" of the migration guide.
 async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: ClientLayout) {
-    // The login closes its namespace, so the server cannot be shared.
+    // Authenticating restricts access to the namespace, so the server cannot be shared.
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let outside = raw_client(&server.endpoint()).await;

@@ -92,8 +92,8 @@ async fn real_programs_of_both_libraries_are_not_mixed() {
     }
 }
 
-/// The late client ignores the existing nodes. The holder keeps its lock, but leasehold makes no
-/// further grants.
+/// The late client ignores the existing nodes. The holder keeps its lock, but leasehold stops
+/// granting it to anyone else.
 #[tokio::test]
 #[ignore = "needs Curator or kazoo"]
 async fn real_programs_of_another_library_that_come_later_end_the_wait() {

@@ -135,7 +135,7 @@ async fn a_session_that_ends_in_either_step_is_never_a_grant() {
         format!("{:#x}", stat.ephemeral_owner)
     };
 
-    // End the session of the gate lock's holder twice. Each waiter re-enqueues with a new session.
+    // Expire the gate lock holder's session twice. Each waiter re-enqueues with a new session.
     for _ in 0..2 {
         end_zookeeper_session(&endpoint, &owner("locks").await).await.unwrap();
         wait_for_semaphore_nodes(&outside, &path, 2, 1).await;

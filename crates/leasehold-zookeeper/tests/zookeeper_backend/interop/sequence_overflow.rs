@@ -128,8 +128,8 @@ async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
         }
     }
 
-    // All further numbers are equal. Kazoo finds no predecessor, so both peers hold the lock.
-    // Curator uses the order of the listing.
+    // All subsequent numbers are equal. Kazoo finds no predecessor, so both peers hold the lock,
+    // whereas Curator goes by the listing order.
     let both = first.request(&acquire).await == "got";
     assert!(both || layout == ClientLayout::Curator);
     assert_refused(mutex.lock().await.map(drop).unwrap_err(), &path);
