@@ -50,6 +50,6 @@ pub(crate) enum Command {
     #[cfg(feature = "postgres")]
     Schema(schema::Arguments),
     Completions(completions::Arguments),
-    /// Print the manual page, for man -l or a file in man1
+    /// Print the manual page, to view with man -l or install in man1
     Man,
 }

@@ -1,4 +1,4 @@
-//! The messages that name the holder of an awaited lock.
+//! Messages that tell the user who holds the lock they are waiting for.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::output::{format_duration, note};
 const FIRST_NOTE: Duration = Duration::from_secs(10);
 const MAX_GAP: Duration = Duration::from_secs(3_600);
 
-/// The longest delay of a message by the read of the holders.
+/// How long reading the holders may delay a message.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The source of the holders of an awaited lock.
+/// Looks up who holds the lock that we are waiting for.
 pub(crate) struct Blocker {
     admin: Admin,
     status: StatusReceiver,
@@ -39,7 +39,7 @@ impl Blocker {
         error
     }
 
-    /// Prints a note after 10 s, and whenever the wait has doubled.
+    /// Prints a note after 10 s, and again whenever the total wait doubles.
     pub(crate) async fn keep_noting(&self) -> Infallible {
         let begun = Instant::now();
         loop {
@@ -51,7 +51,7 @@ impl Blocker {
         }
     }
 
-    /// Returns the [`holders_text`], or the reason why the service cannot be asked.
+    /// Returns the [`holders_text`], or the reason why the service cannot be queried.
     async fn read(&self) -> String {
         let status = self.status.borrow();
         if status.state != SessionState::Live {
@@ -68,7 +68,7 @@ impl Blocker {
     }
 }
 
-/// Returns the end of a message that names the holders, or an empty text.
+/// Returns a message suffix that identifies the holders, or an empty string.
 pub(crate) fn holders_text(contenders: &[ContenderInfo]) -> String {
     let mut holders =
         contenders.iter().filter(|contender| contender.holds() && !contender.is_of_this_process());

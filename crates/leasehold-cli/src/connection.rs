@@ -14,20 +14,20 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 const URL_FORMS: &str = "such as etcd://127.0.0.1:2379, or sqlite:///path/to/locks.db for a single machine";
 
-/// The prefix of every scheme.
+/// A prefix that matches every scheme.
 const ANY_SCHEME: &str = "";
 
 /// The service.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionArgs {
-    /// The service, as etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
-    /// redis+sentinel://…, redis+cluster://… or postgres://HOST/DATABASE/NAMESPACE; over TLS
-    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full; in a cluster,
-    /// kubernetes://NAMESPACE/PREFIX; for a single machine
-    /// without a server, sqlite:///PATH?namespace=NAMESPACE
+    /// The service to connect to: etcd://HOST:PORT/NAMESPACE, zookeeper://…, redis://…,
+    /// redis+sentinel://…, redis+cluster://… or postgres://HOST/DATABASE/NAMESPACE. For TLS, use
+    /// etcds://…, zookeepers://…, rediss://… or postgres://…?sslmode=verify-full. In a Kubernetes
+    /// cluster, you can use kubernetes://NAMESPACE/PREFIX, and on a single machine without a
+    /// server, sqlite:///PATH?namespace=NAMESPACE
     ///
-    /// A password on the command line is visible in the process list. Set LEASEHOLD_URL, or use
-    /// ?password_file=PATH or ?password_env=NAME.
+    /// A password on the command line is visible in the process list. To avoid that, set
+    /// LEASEHOLD_URL, or use ?password_file=PATH or ?password_env=NAME.
     #[arg(long, global = true, env = "LEASEHOLD_URL", hide_env_values = true, value_name = "URL", value_parser = parse_url)]
     url: Option<String>,
 }
@@ -67,13 +67,14 @@ impl ConnectionArgs {
 
     /// Creates the backend. `ttl` overrides the URL's TTL, and `purpose` is shown to other clients.
     ///
-    /// Clones of the builder share the backend, and so its login and its last good server.
+    /// Clones of the builder share the backend, including its authentication and its last good
+    /// server.
     pub(crate) fn builder(
         &self,
         ttl: Option<Duration>,
         purpose: Option<&str>,
     ) -> Result<CoordinatorBuilder, CliError> {
-        // If this process is killed, its lock must stay until the watchdog has ended the job.
+        // If this process is killed, its lock must stay until the watchdog has killed the job.
         let builder = leasehold::builder(self.url()?)?.supervised();
         let is_file = builder.backend_name() == "sqlite";
         let mut builder = builder.include_children(is_file);
@@ -87,21 +88,21 @@ impl ConnectionArgs {
         Ok(builder)
     }
 
-    /// Returns the same service, but with a URL that sets nothing up. A new table in PostgreSQL can
-    /// stop the application's logical replication. A recovery directory would belong to the
-    /// operator's user, and not to the application's.
+    /// Returns the same service with a URL that doesn't set anything up. A new table in PostgreSQL
+    /// can break the application's logical replication, and a recovery directory would be owned by
+    /// the operator rather than the application's user.
     pub(crate) fn without_setup(&self) -> Result<Self, CliError> {
         let without_schema = self.with_option("postgres", "create_schema", Some("false"))?;
         without_schema.with_option(ANY_SCHEME, "recovery_dir", None)
     }
 
-    /// Returns the same service, but with a URL that only reads.
+    /// Returns the same service with a read-only URL.
     pub(crate) fn read_only(&self) -> Result<Self, CliError> {
         self.with_option(ANY_SCHEME, "read_only", Some("true"))
     }
 
-    /// Returns the same service. If its URL starts with `scheme`, the option `name` is set to
-    /// `value`, or removed.
+    /// Returns the same service, with the `name` option set to `value` or removed if the URL starts
+    /// with `scheme`.
     fn with_option(&self, scheme: &str, name: &str, value: Option<&str>) -> Result<Self, CliError> {
         let url = self.url()?;
         if !url.to_ascii_lowercase().starts_with(scheme) {
@@ -125,7 +126,7 @@ impl ConnectionArgs {
 
 /// Splits a URL at the `?` before its options.
 fn split_off_options(url: &str) -> (&str, &str) {
-    // After a `?` in a password, the `@` comes before any `=`.
+    // If the `?` is part of a password, an `@` follows it before any `=`.
     let is_in_password = |rest: &str| rest.matches(['@', '=']).next() == Some("@");
 
     let mut splits = url.match_indices('?').map(|(at, _)| (&url[..at], &url[at + 1..]));

@@ -116,7 +116,7 @@ fn claims(contender: &ContenderInfo) -> Option<ClaimsInfo> {
     contender.details.as_ref()?.claims
 }
 
-/// Returns the state and the number of claims of a partition's member.
+/// Returns a partition member's state and claim count.
 fn claims_cells(contender: &ContenderInfo) -> [String; 2] {
     let Some(claims) = claims(contender) else { return ["-", "-"].map(str::to_owned) };
 

@@ -71,7 +71,7 @@ pub(crate) type CliResult = Result<Exit, CliError>;
 pub(crate) enum Exit {
     /// Exit with this status.
     Status(u8),
-    /// Die by this signal, so the parent sees the cause. A shell loop then ends at Ctrl-C.
+    /// Die from this signal so that the parent sees the cause. This lets Ctrl-C break a shell loop.
     Signal(Signal),
 }
 

@@ -1,4 +1,4 @@
-//! The `leasehold` command: runs commands under distributed locks, and lists holders and waiters.
+//! The `leasehold` CLI, which runs commands under distributed locks and lists holders and waiters.
 
 mod args;
 mod blocker;
@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use args::{Cli, Command};
 use exit::{CliError, CliResult, Exit};
 
-/// The number of pipes whose descriptors suffice for the setup of the runtime.
+/// If this many pipes can be opened, there are enough descriptors to set up the runtime.
 const PROBE_PIPES: usize = 4;
 
 fn main() -> ExitCode {

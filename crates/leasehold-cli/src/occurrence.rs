@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::output::{self, format_duration, format_timestamp};
 
-/// The most records of a job that `ls` and `who` print in a table.
+/// The maximum number of records per job that `ls` and `who` print in a table.
 pub(crate) const MAX_SHOWN_RECORDS: usize = 5;
 
 /// Returns a handle to the job `name`, or to its occurrence.
@@ -28,7 +28,7 @@ pub(crate) fn subject(name: &str, occurrence: Option<&str>) -> String {
     }
 }
 
-/// Returns the time of a completed occurrence.
+/// Returns when an occurrence completed, if it has.
 pub(crate) fn completed_at(occurrence: &Occurrence) -> Option<SystemTime> {
     match &occurrence.state {
         OccurrenceState::Completed(completion) => Some(completion.completed_at()),
@@ -36,7 +36,7 @@ pub(crate) fn completed_at(occurrence: &Occurrence) -> Option<SystemTime> {
     }
 }
 
-/// Removes all completed occurrences but the `count` latest, and returns the number removed.
+/// Keeps only the latest `count` completed occurrences, and returns how many were removed.
 pub(crate) fn keep_latest(history: &mut Vec<Occurrence>, count: usize) -> usize {
     // A history starts with the completed occurrences, sorted by time.
     let completed = history.iter().filter_map(completed_at).count();

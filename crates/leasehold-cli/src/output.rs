@@ -2,10 +2,11 @@
 //!
 //! # Implementation
 //!
-//! 1. A write blocks while the reader of a pipe or a terminal does not read. So a process that
-//!    holds a lock leaves its writes to separate threads.
-//! 2. These threads block all signals. So SIGTTOU and SIGXFSZ cannot stop or end the process.
-//! 3. At its exit, the process waits at most [`FLUSH_TIMEOUT`] for the threads.
+//! 1. A write blocks if the other end of the pipe or terminal stops reading, so a process that
+//!    holds a lock does its writing on separate threads.
+//! 2. These threads block all signals, which keeps SIGTTOU and SIGXFSZ from stopping or killing the
+//!    process.
+//! 3. On exit, the process waits at most [`FLUSH_TIMEOUT`] for the threads.
 
 use std::io::{self, Write};
 use std::sync::{OnceLock, mpsc};
@@ -19,10 +20,10 @@ use tokio::sync::oneshot;
 
 use crate::exit::{CliError, OS};
 
-/// The longest wait for blocked output before the process exits.
+/// How long to wait for blocked output before exiting.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The queue of the thread that prints notes, once the thread runs.
+/// The channel to the thread that prints notes, set once that thread has started.
 static NOTES: OnceLock<mpsc::Sender<Print>> = OnceLock::new();
 
 type Print = Box<dyn FnOnce() + Send>;
@@ -78,9 +79,9 @@ pub(crate) async fn line_aside(text: String) -> Result<(), CliError> {
 
 /// Prints a message for the user to stderr. Does not block after [`print_notes_aside`].
 pub(crate) fn note(text: &str) {
-    // A single write keeps the line apart from the output of a command.
+    // A single write keeps the line from being interleaved with the command's output.
     let line = format!("leasehold: {text}\n");
-    // There is no place to report a failure of stderr.
+    // If writing to stderr fails, there is nowhere to report it.
     let print = move || drop(io::stderr().write_all(line.as_bytes()));
 
     match NOTES.get() {
@@ -102,7 +103,7 @@ pub(crate) fn print_notes_aside() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits until all notes are printed, but at most for [`FLUSH_TIMEOUT`].
+/// Waits up to [`FLUSH_TIMEOUT`] for all notes to be printed.
 pub(crate) fn flush_notes() {
     let Some(notes) = NOTES.get() else { return };
 
@@ -126,8 +127,8 @@ pub(crate) fn format_duration(time: Duration) -> String {
     humantime::format_duration(Duration::from_secs(time.as_secs())).to_string()
 }
 
-/// Formats a time like `2026-01-31T12:00:00Z`. The format covers the years 1970 to 9999, so any
-/// other time becomes the nearest limit.
+/// Formats a time like `2026-01-31T12:00:00Z`. Times are clamped to the years 1970 to 9999, which
+/// is the range that the format covers.
 pub(crate) fn format_timestamp(time: SystemTime) -> String {
     let end_of_9999 = SystemTime::UNIX_EPOCH + Duration::from_secs(253_402_300_799);
     humantime::format_rfc3339_seconds(time.clamp(SystemTime::UNIX_EPOCH, end_of_9999)).to_string()

@@ -12,7 +12,7 @@ use crate::output::{self, format_timestamp};
 const HEADERS: [&str; 8] =
     ["NAME", "STATE", "TIMETABLE", "NEXT RUN", "RUNNER", "REPLICAS", "LAST SUCCESS", "LAST FAILURE"];
 
-/// Returns a table, followed by the errors and the skips, which are too long for a column.
+/// Returns a table, followed by any errors and skipped runs, which are too long for a column.
 pub(crate) fn to_text(jobs: &[ScheduleInfo]) -> String {
     let headers = HEADERS.map(str::to_owned).into();
     let rows: Vec<_> = once(headers).chain(jobs.iter().map(row)).collect();
@@ -34,7 +34,7 @@ fn row(job: &ScheduleInfo) -> Vec<String> {
         state.push_str(",failing");
     }
 
-    // Another process wrote the texts, so escape line breaks.
+    // Another process wrote these strings, so escape line breaks.
     let runner = match &job.running {
         Some(run) => run.host.escape_debug().to_string(),
         None => "-".to_owned(),
@@ -137,7 +137,7 @@ fn finished_run(run: &FinishedRun) -> Value {
     })
 }
 
-/// Keeps the milliseconds, because a due time names its occurrence.
+/// Keeps the milliseconds, because an occurrence is identified by its due time.
 fn precise(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }

@@ -15,7 +15,7 @@ pub(crate) struct StoredNames {
 }
 
 impl StoredNames {
-    /// Reads the names that start with `prefix`, of the chosen recipe or of all kinds.
+    /// Reads the names that start with `prefix`, limited to `recipe` if one is given.
     pub(crate) async fn read(admin: &Admin, recipe: Option<RecipeArg>, prefix: &str) -> Result<Self, Error> {
         let kinds: &[Stored] = match recipe {
             None => Stored::ALL,
@@ -42,7 +42,8 @@ impl StoredNames {
         self.names.iter().map(|(kind, name)| json!({ "stored": cli_name(*kind), "name": name }))
     }
 
-    /// Returns a table with a single row for a job with many records, or `None` without names.
+    /// Returns a table, or `None` if there are no names. A job with many records is collapsed into
+    /// one row.
     pub(crate) fn table(&self) -> Option<String> {
         if self.is_empty() {
             return None;

@@ -9,7 +9,7 @@ use crate::args::Cli;
 use crate::exit::{CliError, CliResult, Exit, USAGE};
 use crate::output;
 
-/// Parses the command line. `Err` means the program must exit at once with this result.
+/// Parses the command line. `Err` means the program must exit immediately with this result.
 pub(crate) fn parse_args() -> Result<Cli, CliResult> {
     // The status still tells a script that its arguments were empty.
     if std::env::args_os().len() <= 1 {

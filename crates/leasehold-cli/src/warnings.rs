@@ -1,4 +1,4 @@
-//! Warnings about the setup of the service.
+//! Warnings about how the service is set up.
 
 use humantime::format_duration;
 use leasehold::Coordinator;
@@ -22,7 +22,7 @@ pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
     Some(Finding::new(Severity::Warning, what, remedy))
 }
 
-/// Prints the present warnings to stderr, and later ones as they come.
+/// Prints the current warnings to stderr, and later ones as they arrive.
 pub(crate) fn print(coordinator: &Coordinator) {
     let mut printed = Vec::new();
     let mut print_new = move |warnings: &[Finding]| {
@@ -45,7 +45,8 @@ pub(crate) fn print(coordinator: &Coordinator) {
     });
 }
 
-/// Prints each new problem with the service, and its end. For a process that waits out problems.
+/// Reports when a problem with the service appears and when it clears. This is for processes that
+/// keep retrying.
 pub(crate) fn print_problems(coordinator: &Coordinator) {
     let mut status = coordinator.status();
     tokio::spawn(async move {

@@ -12,20 +12,22 @@ use crate::output::{self, Format};
 
 /// Ask the holder of a lock to release it
 ///
-/// Asks once and does not wait. A command under leasehold run is sent SIGTERM,
-/// unless it was started with --on-asked ignore. leasehold elect without a
-/// command releases the leadership. In an application, a leader loop and an item
-/// of a partition stop their work and start it again; any other holder decides
-/// by itself. leasehold force-release takes the lock from a holder that does not
-/// release it. The exit status is 1 if the lock has no holder.
+/// Sends a single request and exits without waiting for the release. The exit status is 1 if the
+/// lock has no holder.
 ///
-/// For a job of leasehold once, NAME selects the running occurrence. If several
-/// are running, give NAME/OCCURRENCE.
+/// A command running under leasehold run receives SIGTERM, unless it was started with --on-asked
+/// ignore, and leasehold elect without a command steps down. In an application, leader loops and
+/// partition items stop their work and restart it, while any other holder decides for itself what
+/// to do. If the holder does not release the lock, you can take it away with leasehold
+/// force-release.
+///
+/// For a leasehold once job, NAME selects the running occurrence. If several are running, specify
+/// NAME/OCCURRENCE.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// The recipe, if several recipes of this name have a holder
+    /// The recipe to act on, if several recipes with this name have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     #[command(flatten)]

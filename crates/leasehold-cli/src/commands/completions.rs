@@ -7,12 +7,12 @@ use crate::args::Cli;
 use crate::exit::{CliResult, Exit};
 use crate::output;
 
-/// Print the completions for a shell
+/// Print a shell completion script
 ///
 /// For bash: leasehold completions bash > /etc/bash_completion.d/leasehold
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The shell
+    /// The shell to generate completions for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -3,15 +3,15 @@
 //! # Implementation
 //!
 //! 1. [`Schedule::run`] drops its work when the lock is lost, but a command needs a grace period.
-//!    So the work only hands out the run and waits for the result. The command is supervised
-//!    outside.
-//! 2. The schedule is not polled while the command runs. So this process neither records nor
-//!    campaigns before the whole job has ended.
-//! 3. A signal during a run cancels the schedule's token before the work gets its result. So the
-//!    run counts as stopped, and not as failed. A stop request that has not ended the job excuses
-//!    no failure.
-//! 4. The watchdog writes no record for the fast recovery, because the record of an earlier run
-//!    would free the lock during a later run.
+//!    The closure therefore only hands out the run and waits for the result, while the command is
+//!    supervised outside it.
+//! 2. The schedule is not polled while the command runs, so this process neither records a result
+//!    nor campaigns until the whole job has exited.
+//! 3. A signal during a run cancels the schedule's token before the closure gets its result, which
+//!    makes the run count as stopped rather than failed. A stop request does not excuse a failure
+//!    unless it actually terminated the job.
+//! 4. The watchdog does not write a record for fast recovery, because the record from an earlier
+//!    run would free the lock during a later one.
 
 use std::ffi::OsString;
 use std::iter::successors;
@@ -35,23 +35,25 @@ use crate::output::{self, note};
 use crate::supervise::{JobPolicy, Limits, Outcome, Signals, find_executable, supervise};
 use crate::warnings;
 
-/// Run a command periodically, on one of several machines
+/// Run a command periodically on one of several machines
 ///
-/// Start the same line on each machine, for example as a service of systemd. Each due time then
-/// runs on one of them, under a lock that prevents an overlap. The process goes on through failures
-/// of the command and outages of the service, until a signal ends it with the status 0.
+/// Start the same command line on every machine, for example as a systemd service. Whenever the job
+/// is due, one of the machines runs it under a lock that keeps runs from overlapping. leasehold
+/// carries on through command failures and service outages until a signal stops it, and then
+/// exits with status 0.
 ///
-/// A run succeeds if the command exits with 0. A command that is interrupted by a signal to this
-/// process, or by leasehold ask, never succeeds. It starts again without spending an attempt,
-/// except with --attempts 1. A command that dies by a SIGKILL from elsewhere has always failed. To
-/// let a run finish in a deploy, set --finish.
+/// A run succeeds if the command exits with 0. If the command is interrupted by a signal to
+/// leasehold or by leasehold ask, the run never counts as successful. Instead, it is restarted
+/// without using up an attempt, unless you set --attempts 1. A command killed by a SIGKILL from
+/// elsewhere always counts as failed. Use --finish to let a run complete during a deployment.
 ///
-/// The command is supervised as in leasehold run. It gets the due time in LEASEHOLD_DUE, by RFC
-/// 3339 in the zone of the timetable, and the number of the attempt in LEASEHOLD_ATTEMPT. If a
-/// machine dies, its run is repeated, so make the command idempotent.
+/// The command is supervised in the same way as with leasehold run. It receives the due time in
+/// LEASEHOLD_DUE (RFC 3339, in the timetable's time zone) and the attempt number in
+/// LEASEHOLD_ATTEMPT. Make the command idempotent, because a run is repeated if its machine dies.
 ///
-/// leasehold schedule lists, starts and pauses the jobs. leasehold run with the same name takes a
-/// different lock, so use leasehold schedule run-now for a run by hand.
+/// Use leasehold schedule to list, start and pause jobs. To trigger a run manually, use leasehold
+/// schedule run-now rather than leasehold run, which takes a different lock even if the name is the
+/// same.
 #[derive(Debug, Args)]
 #[command(
     override_usage = USAGE,
@@ -62,44 +64,45 @@ pub(crate) struct Arguments {
     /// The name of the job
     #[arg(required_unless_present = "next")]
     name: Option<String>,
-    /// The due times as in a crontab: minute, hour, day of the month, month and weekday
+    /// When to run, in crontab syntax: minute, hour, day of month, month and day of week
     #[arg(long, value_name = "EXPRESSION", requires = "zone")]
     schedule: Option<String>,
-    /// The time zone of --schedule, such as Europe/Berlin or UTC
+    /// The time zone for --schedule, such as Europe/Berlin or UTC
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     zone: Option<String>,
-    /// A fixed period, counted from 1970 in UTC: 1h is due at each full hour
+    /// Run at a fixed interval, aligned to the Unix epoch in UTC. For example, 1h runs on the hour
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     every: Option<Duration>,
-    /// Print the next N due times and exit; needs no service
+    /// Print the next N due times and exit, without connecting to a service
     #[arg(long, value_name = "N")]
     next: Option<usize>,
     /// With --next: print JSON, one document per line
     #[arg(long, requires = "next")]
     json: bool,
-    /// The number of tries per due time. With 1, a due time starts at most once
+    /// The maximum number of attempts per occurrence. With 1, each occurrence starts at most once
     #[arg(long, value_name = "N", default_value_t = Schedule::DEFAULT_ATTEMPTS, value_parser = value_parser!(u32).range(1..))]
     attempts: u32,
-    /// The pause before the second attempt; each further pause doubles, up to 1h
+    /// The delay before the second attempt. It doubles with each further attempt, up to 1h
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "30s")]
     backoff: Duration,
-    /// The number of missed due times that still run; older ones are skipped
+    /// How many missed occurrences to catch up on. Older ones are skipped
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     catch_up: u32,
-    /// Skip a run that would start later than this after its due time
+    /// Skip a run that would start more than this long after its due time
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     max_delay: Option<Duration>,
-    /// At SIGTERM, start no further run, and let the command finish within this time. A second
-    /// signal stops the command. The supervisor must wait longer, and signal only leasehold
+    /// On SIGTERM, stop starting new runs and give the command this long to finish. A second signal
+    /// stops the command. Your process supervisor must wait longer than this, and must signal only
+    /// leasehold
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "0s")]
     // The last value wins, so that a job can override the default of its systemd unit.
     #[arg(overrides_with = "finish")]
     finish: Duration,
-    /// Print nothing about the next due time, and the start and the success of runs
+    /// Do not report the next due time, or when runs start and succeed
     #[arg(short, long)]
     quiet: bool,
-    /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
-    /// (30s on ZooKeeper)
+    /// How long it takes for an unresponsive process to lose the lock. Defaults to the URL's TTL,
+    /// or 15s (30s on ZooKeeper)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -190,7 +193,7 @@ impl Arguments {
     }
 }
 
-/// Prints the alerts of the schedule. They come from a thread of their own, so also during a run.
+/// Prints the schedule's alerts. They arrive on their own thread, so this works even during a run.
 fn print_alerts(timetable: Timetable) -> Alerts {
     Alerts::new(move |alert| match alert {
         Alert::OccurrenceFailed { name, due, .. } => {
@@ -215,7 +218,7 @@ fn report_start(schedule: &Schedule, arguments: &Arguments) {
         note(&format!("{name:?}: the next due time is {}", timetable.format_time(due)));
     }
 
-    // No error, because a deploy or a mount may still bring the program.
+    // This is only a warning, because a deployment or a mount may still provide the program.
     let program = arguments.command.first().and_then(|program| program.to_str());
     if let Some(program) = program
         && find_executable(program).is_none()
@@ -239,7 +242,7 @@ fn print_next(timetable: &Timetable, count: usize, as_json: bool) -> CliResult {
     Ok(Exit::SUCCESS)
 }
 
-/// Runs the command for each run of this process, until a signal.
+/// Executes the command for each run that falls to this process, until a signal arrives.
 async fn take_part(schedule: &Schedule, arguments: &Arguments, signals: &mut Signals) -> CliResult {
     let (hand_out, mut runs) = mpsc::unbounded_channel();
     let (stop, running) = schedule.run_with_token(async |run| {
@@ -263,7 +266,7 @@ async fn take_part(schedule: &Schedule, arguments: &Arguments, signals: &mut Sig
             Some((run, finish)) = runs.recv() => {
                 let result = run_and_report(schedule, run, arguments, signals).await;
 
-                // The work is gone if the lock is lost.
+                // If the lock was lost, the closure has already been dropped.
                 let _ = finish.send(result);
             }
             _ = signals.next_terminating(|| ()) => {}
@@ -293,7 +296,7 @@ async fn run_and_report(
     result
 }
 
-/// Supervises the command, and returns the reason unless it has succeeded.
+/// Supervises the command, and returns the reason if it didn't succeed.
 async fn run_command(
     run: &Run,
     due: &str,

@@ -22,24 +22,24 @@ use crate::output::{FLUSH_TIMEOUT, Format, line_aside};
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::supervise::{self, Hold, Limits, Signals};
 
-/// Campaign in an election, and lead
+/// Campaign in an election and act as its leader
 ///
-/// Waits to become the leader of the election NAME, and publishes a value for leasehold leader.
-/// With a command: runs the command while leading, releases the leadership, and exits with the
-/// command's status. Without a command: leads until a signal arrives, and prints a line on winning,
-/// losing and releasing the leadership.
+/// Waits to become the leader of the election NAME and publishes a value that others can read with
+/// leasehold leader. If you specify a command, leasehold runs it as the leader, then steps down and
+/// exits with the command's status. Otherwise, it remains the leader until it receives a signal,
+/// and prints a line when it wins, loses or releases leadership.
 ///
-/// The command is supervised as in leasehold run. If the leadership is lost, the command is
-/// terminated and the exit status is 74. Run leasehold elect again to campaign again.
+/// The command is supervised in the same way as with leasehold run. If leadership is lost, the
+/// command is terminated and the exit status is 74. To campaign again, rerun leasehold elect.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// The leader's public value, such as an address
+    /// The value to publish as the leader, such as an address
     #[arg(long, value_name = "TEXT")]
     value: String,
-    /// Time until an unresponsive process loses the leadership; defaults to the URL's TTL, or 15s
-    /// (30s on ZooKeeper)
+    /// How long it takes for an unresponsive process to lose leadership. Defaults to the URL's TTL,
+    /// or 15s (30s on ZooKeeper)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -85,7 +85,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     outcome
 }
 
-/// Resolves when a signal ends this process, or another process asks for the leadership.
+/// Resolves when a terminating signal arrives or another process asks us to step down.
 async fn wait_for_signal_or_release_request(leadership: &AnyGuard, signals: &mut Signals) {
     tokio::select! {
         _ = signals.next_terminating(|| ()) => {}
@@ -104,7 +104,7 @@ async fn lead(name: &str, leadership: AnyGuard, format: Format, signals: &mut Si
         tokio::select! {
             biased;
             printed = &mut leading => if let Err(error) = printed {
-                // The caller cannot learn of the leadership, so release.
+                // The caller has no way to find out that we are the leader, so step down.
                 leadership.release().await?;
                 return Err(error);
             },

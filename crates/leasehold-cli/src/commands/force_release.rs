@@ -15,26 +15,28 @@ use crate::exit::{CliError, CliResult, Exit};
 use crate::lock::target::LockTarget;
 use crate::output::{self, Format};
 
-/// Take a lock from its holder
+/// Take a lock away from its holder
 ///
-/// First asks the holder, like leasehold ask, and waits up to the grace period. Then takes the
-/// lock, and reports the result. A disconnected or paused holder notices the loss late, so the
-/// protected resource must reject its fencing token. Clients of other libraries cannot be asked, so
-/// their locks are taken at once.
+/// Asks the holder to release the lock, as leasehold ask does, takes the lock away if it is still
+/// held after the grace period, and reports the result. Clients of other libraries cannot be asked,
+/// so they lose the lock immediately.
 ///
-/// For a job of leasehold once, NAME selects the running occurrence. If several are running, give
+/// A disconnected or paused holder only finds out later that it has lost the lock, which means that
+/// the protected resource must reject its fencing token.
+///
+/// For a leasehold once job, NAME selects the running occurrence. If several are running, specify
 /// NAME/OCCURRENCE.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// The recipe, if several recipes of this name have a holder
+    /// The recipe to act on, if several recipes with this name have a holder
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
-    /// Do not ask for a confirmation
+    /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// Time for the holder to finish its work; with 0s the holder is not asked
+    /// How long the holder has to finish its work. With 0s, the holder is not asked first
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
     grace: Duration,
     #[command(flatten)]

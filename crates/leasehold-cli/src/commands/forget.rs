@@ -7,18 +7,19 @@ use crate::exit::{CliError, CliResult, Exit, NO_RECORD};
 use crate::occurrence::{self, subject};
 use crate::output;
 
-/// Delete the record of a completed job, so the job can run again
+/// Delete a job's completion record so that it can run again
 ///
-/// Deletes a single record of leasehold once, also a damaged record. The next caller then runs the
-/// job. The exit status is 1 if there is no record, and 75 if the occurrence is running.
+/// Deletes a single record written by leasehold once, even if it is damaged, so that the next
+/// caller runs the job. The exit status is 1 if there is no record, and 75 if the occurrence is
+/// running.
 ///
-/// Repeat an earlier occurrence with --retention. Otherwise the record of the current occurrence
-/// expires after 7 days.
+/// When you rerun an earlier occurrence, pass --retention to leasehold once. Otherwise, the current
+/// occurrence's record will expire after 7 days.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the job
     name: String,
-    /// The occurrence, as leasehold history shows it. Omit it for a job without occurrences
+    /// The occurrence, as shown by leasehold history. Omit this for a job without occurrences
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
 }

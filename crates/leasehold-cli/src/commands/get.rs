@@ -10,16 +10,16 @@ use crate::connection::{ConnectionArgs, close_session};
 use crate::exit::{CliError, CliResult, Exit, NO_REGISTER};
 use crate::output::{self, Format};
 
-/// Print the value of a register or a counter
+/// Print the value of a register or counter
 ///
-/// Prints the stored bytes unchanged, such as a checkpoint. On a terminal, escapes control
-/// characters and adds a line break. With --json, also prints the version. A value that is not
-/// UTF-8 is then null, and the field hex has its bytes.
+/// Prints a stored value, such as a checkpoint, byte for byte. On a terminal, control characters
+/// are escaped and a newline is added. The --json output also includes the version. If the bytes
+/// are not valid UTF-8, its value field is null and its hex field contains them instead.
 ///
-/// leasehold ls lists the names. The exit status is 1 if there is no such register.
+/// Use leasehold ls to list the names. The exit status is 1 if there is no such register.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The name of the register or the counter
+    /// The name of the register or counter
     name: String,
     #[command(flatten)]
     format: Format,
@@ -54,7 +54,7 @@ fn hex(value: &Bytes) -> String {
     value.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Escapes what could control a terminal. Another process wrote the value.
+/// Escapes terminal control characters, because the value comes from another process.
 fn printable(value: &[u8]) -> String {
     let mut text = String::new();
     for chunk in value.utf8_chunks() {

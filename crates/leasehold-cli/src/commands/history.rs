@@ -13,25 +13,25 @@ use crate::output::{self, Format, format_duration};
 
 /// List the completed and running occurrences of a job
 ///
-/// Prints the completed occurrences of leasehold once, oldest first, with the time of completion,
-/// the host, the duration and the record's expiry. Damaged records and running occurrences follow.
-/// For a running occurrence, the time and the duration count from the runner's request for the
-/// lock. A failed or interrupted run leaves no record, and is not listed.
+/// Lists the completed occurrences of a leasehold once job, oldest first, with the completion time,
+/// host, duration and expiry of each record. Damaged records and running occurrences come last. The
+/// time and duration of a running occurrence are based on when its runner requested the lock.
+/// Failed and interrupted runs are not listed, because they do not leave a record.
 ///
-/// An empty list gives the exit status 1. With --occurrence or --within, the status shows whether
-/// the job has finished: 0 if a completion is listed, otherwise 75 if an occurrence is running,
-/// otherwise 1. With --occurrence, a damaged record gives 70.
+/// The exit status is 1 if the list is empty. With --occurrence or --within, the status tells you
+/// whether the job has finished. It is 0 if a completion is listed, 75 if there is none but an
+/// occurrence is running, and 1 otherwise. With --occurrence, it is 70 if the record is damaged.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the job
     name: String,
-    /// Only this occurrence
+    /// Show only this occurrence
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
-    /// Only the completions within this time before now, such as 26h
+    /// Omit completions older than this, for example 26h
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     within: Option<Duration>,
-    /// Only the latest N completions
+    /// Show only the last N completions
     #[arg(long, value_name = "N")]
     last: Option<usize>,
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     let coordinator = connection.read_only()?.connect().await?;
     let history = occurrence::select(&coordinator, name, occurrence.as_deref()).history().await;
     let schedule = match &history {
-        // Only for a hint, so an error does not count.
+        // This is only used for a hint, so ignore errors.
         Ok(history) if history.is_empty() => coordinator.admin().schedule(name).await.unwrap_or(None),
         _ => None,
     };

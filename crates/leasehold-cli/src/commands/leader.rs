@@ -16,7 +16,7 @@ use crate::output::{self, Format, format_timestamp};
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Also print each change of the leader or the value, until interrupted
+    /// Keep printing whenever the leader or its value changes, until interrupted
     #[arg(long)]
     watch: bool,
     #[command(flatten)]

@@ -24,28 +24,29 @@ const CONCURRENT_READS: usize = 16;
 
 /// List the names that have a holder, a waiter or stored data
 ///
-/// Shows the first holder of each name, the time since it joined the queue, and the number of
-/// waiters. A running job of leasehold once is named NAME/OCCURRENCE.
+/// For each name, shows the first holder, how long ago it joined the queue, and the number of
+/// waiters. A running leasehold once job appears as NAME/OCCURRENCE.
 ///
-/// A second table shows the stored data: registers (also of counters), barriers, latches and the
-/// records of completed jobs. A job with more than 5 records gets a single line, except with
-/// --json. leasehold get prints the value of a register.
+/// A second table shows the stored data: registers (including counters), barriers, latches and the
+/// records of completed jobs. A job with more than 5 records is summarised on one line unless you
+/// pass --json. Use leasehold get to see a register's value.
 ///
-/// Lists only the URL's namespace. Other programs' locks (--path and --layout) cannot be listed,
-/// because nothing marks them as locks.
+/// Only the URL's namespace is listed. Other programs' locks (--path and --layout) cannot be
+/// listed, because nothing marks them as locks.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Only names that begin with this text
+    /// List only names that start with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
-    /// Only names of this recipe
+    /// List only names that use this recipe
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     /// Omit the stored data
     #[arg(long)]
     no_stored: bool,
-    /// Read all holders and waiters every second, until interrupted. On a terminal, shows a live
-    /// view. Otherwise prints the list when it has changed, with --json as a single array
+    /// Poll all holders and waiters every second until interrupted. On a terminal, this shows a
+    /// live view. Otherwise, the list is printed whenever it changes (as a single array with
+    /// --json)
     #[arg(long)]
     watch: bool,
     /// Always refused: other programs' locks cannot be listed
@@ -64,7 +65,7 @@ struct Queue {
 /// The parts that `--watch` compares. The ages are left out, because they always change.
 #[derive(PartialEq)]
 enum Fingerprint {
-    /// Each contender's entry and token, and whether it holds.
+    /// Each contender's entry and token, and whether it holds the lock.
     Entries(Vec<(String, FencingToken, bool)>),
     /// The read has failed.
     Unreadable,
@@ -132,7 +133,7 @@ async fn list(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     Ok(Exit::SUCCESS)
 }
 
-/// Names the namespace, which may be mistyped.
+/// Mentions the namespace, in case it was mistyped.
 fn note_empty(coordinator: &Coordinator, arguments: &Arguments) {
     let Arguments { prefix, recipe, no_stored, watch, .. } = arguments;
     let is_filtered = !prefix.is_empty() || recipe.is_some() || *no_stored || *watch;

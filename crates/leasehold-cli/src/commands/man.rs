@@ -1,4 +1,4 @@
-//! `leasehold man`: one page with all subcommands, from the same source as the help.
+//! `leasehold man`, which generates a single page for all subcommands from the help text.
 
 use std::io;
 

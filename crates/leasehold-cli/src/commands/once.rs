@@ -2,12 +2,14 @@
 //!
 //! # Implementation
 //!
-//! 1. [`Once::run`] drops its work when the lock is lost, but a command needs a grace period. So
-//!    the work only hands out the hold and waits for the result. The command is supervised outside.
+//! 1. [`Once::run`] drops its work when the lock is lost, but a command needs a grace period. The
+//!    closure therefore only hands out the hold and waits for the result, while the command is
+//!    supervised outside it.
 //! 2. [`Once::run`] is not polled while the command runs. The future keeps the lock, and the
 //!    library renews the session on its own thread.
-//! 3. A signal or a timeout drops the future only before the command starts. Neither interrupts the
-//!    recording, which ends when it succeeds or the lock is lost.
+//! 3. A signal or timeout only drops the future before the command starts. Recording the completion
+//!    is not subject to the timeout, and continues until it succeeds, the lock is lost, or
+//!    [`RECORD_GRACE`] has passed since a signal.
 
 use std::ffi::OsString;
 use std::future::pending;
@@ -32,43 +34,43 @@ use crate::lock::request::AnyGuard;
 use crate::output::{format_timestamp, note};
 use crate::supervise::{JobPolicy, Limits, Outcome, Signals, supervise};
 
-/// Run a job unless a machine has completed it
+/// Run a job unless it has already been completed on any machine
 ///
-/// Runs the command, and records the completion if the command exits with 0. If the job is already
-/// complete, exits with 0 without running the command. If another process is running the job,
-/// waits, and takes over if that process fails or dies. A command that is interrupted by a signal
-/// or by leasehold ask is never recorded as complete.
+/// Runs the command and records the job as complete if the command exits with 0. If the job is
+/// already complete, leasehold exits with 0 without running anything. If another process is running
+/// the job, leasehold waits, and takes over should that process fail or die. A command that is
+/// interrupted by a signal or by leasehold ask is never recorded as complete.
 ///
-/// The command runs again if this process dies or loses the lock between the command's end and the
-/// record. Make the command idempotent. The command gets the occurrence in LEASEHOLD_OCCURRENCE,
-/// and is supervised as in leasehold run.
+/// Make the command idempotent: it will run again if leasehold dies or loses the lock after the
+/// command exits but before the record is written. The command receives the occurrence in
+/// LEASEHOLD_OCCURRENCE and is supervised in the same way as with leasehold run.
 ///
-/// In other subcommands, the name of the lock is NAME/OCCURRENCE, as ls shows it.
+/// Other subcommands refer to the job's lock as NAME/OCCURRENCE, which is how ls shows it.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The name of the job
     name: String,
-    /// The occurrence, such as the date in cron's time zone; must be the same on all machines.
-    /// Without an occurrence, a completed job never runs again
+    /// The occurrence to run, such as the date in cron's time zone. It must be the same on all
+    /// machines. Without an occurrence, a completed job never runs again
     #[arg(long, value_name = "TEXT")]
     occurrence: Option<String>,
-    /// Time to remember a completed occurrence; by default until 7d after the job's next
-    /// completion. Set it for backfills, and for occurrences that run side by side
+    /// How long to remember a completed occurrence. By default, it is kept until 7d after the job
+    /// next completes. Set this for backfills and for occurrences that run concurrently
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "occurrence")]
     retention: Option<Duration>,
-    /// Maximum time to wait for another runner, and for an unreachable service; by default the
-    /// wait for another runner is unlimited. The first try always gets the request timeout
+    /// How long to wait for another runner or an unreachable service. By default, leasehold waits
+    /// indefinitely for another runner. The first attempt always gets the full request timeout
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Exit with 75 if another process is running the job
     #[arg(long)]
     no_wait: bool,
-    /// Print nothing about a job that is complete or running elsewhere, so cron sends no mail.
-    /// Errors are still printed
+    /// Do not report that the job is complete or running elsewhere, so that cron does not send
+    /// mail. Errors are still printed
     #[arg(short, long)]
     quiet: bool,
-    /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
-    /// (30s on ZooKeeper)
+    /// How long it takes for an unresponsive process to lose the lock. Defaults to the URL's TTL,
+    /// or 15s (30s on ZooKeeper)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -117,19 +119,19 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
     outcome
 }
 
-/// The time that the record of a finished job still gets after a signal.
+/// How long to keep trying to record a finished job after a signal.
 const RECORD_GRACE: Duration = Duration::from_secs(5);
 
-/// The behaviour of a call while another process runs the job.
+/// What a call does if another process is running the job.
 #[derive(Clone, Copy)]
 enum IfBusy {
-    /// It waits for that run to end.
+    /// Wait for that run to finish.
     Wait,
-    /// It returns [`CallOutcome::Busy`].
+    /// Return [`CallOutcome::Busy`].
     Return,
 }
 
-/// The outcome of a call of the job. Only after `Ended` may the command have run.
+/// The outcome of calling the job. The command can only have run if this is `Ended`.
 enum CallOutcome {
     /// The job is complete, the command has run, or a signal has arrived.
     Ended(Exit),
@@ -137,11 +139,11 @@ enum CallOutcome {
     Busy,
     /// The service has failed, but a retry may succeed.
     Unavailable(CliError),
-    /// The time of `--wait` has passed.
+    /// The `--wait` timeout has elapsed.
     TimedOut,
 }
 
-/// Waits out other runners and outages, like the wait for a lock.
+/// Waits for other runners and retries during outages, just as acquiring a lock does.
 async fn run_within(
     job: &Once,
     blocker: &Blocker,
@@ -149,7 +151,8 @@ async fn run_within(
     timeout: AcquireTimeout,
     signals: &mut Signals,
 ) -> CliResult {
-    // Try first, so that status 75 always means another runner, and never a slow service.
+    // Start with a non-blocking attempt, so that status 75 always means another runner and never a
+    // slow service.
     let mut outcome = call_job(job, arguments, IfBusy::Return, pending(), signals).await?;
 
     let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
@@ -251,7 +254,7 @@ async fn call_job(
     Ok(CallOutcome::Ended(exit))
 }
 
-/// Waits until the completion is recorded, but at most for [`RECORD_GRACE`] after a signal.
+/// Waits until the completion is recorded, giving up [`RECORD_GRACE`] after a signal.
 async fn wait_for_record<T>(
     completion: impl Future<Output = Result<T, Error>>,
     signals: &mut Signals,

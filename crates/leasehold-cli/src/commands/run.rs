@@ -19,54 +19,58 @@ use crate::supervise::{self, Limits, Signals};
 /// Run a command under a lock
 ///
 /// Waits for the lock NAME, runs the command, releases the lock, and exits with the command's
-/// status. SIGTERM and SIGINT are forwarded to all processes of the command, also in
-/// different groups and sessions, and the lock is kept until the last process has exited. Further
-/// signals go to the command's process group. After a normal exit, daemons keep running.
+/// status. If the command exits normally, any daemons it started keep running.
 ///
-/// The command gets the fencing token in LEASEHOLD_TOKEN and the name in LEASEHOLD_NAME. Pass the
-/// token to the protected resource, and make the resource reject lower tokens: on a suspended
-/// machine, a command cannot notice the loss of its lock.
+/// SIGTERM and SIGINT are forwarded to all of the command's processes, even those in other process
+/// groups or sessions, and the lock is then held until the last one has exited. Other signals are
+/// forwarded to the command's process group.
 ///
-/// If the lock is lost, or is about to expire in an outage, all processes of the command are
-/// terminated and the exit status is 74. If this process is killed, they are killed too. If it is
-/// stopped, as by Ctrl-Z, a watchdog process kills them when the lock expires, except with
-/// --on-lost warn. Processes of another user cannot be killed. Except on Linux, only the command's
-/// process group is reached.
+/// The command receives the fencing token in LEASEHOLD_TOKEN and the lock name in LEASEHOLD_NAME. A
+/// command on a suspended machine cannot tell that it has lost the lock, so pass the token to the
+/// protected resource and have the resource reject lower tokens.
+///
+/// If the lock is lost, or is about to expire during an outage, all of the command's processes are
+/// terminated and the exit status is 74. If leasehold is killed, they are killed too. If it is
+/// stopped, for example by Ctrl-Z, a watchdog process kills them when the lock expires, unless you
+/// set --on-lost warn. leasehold cannot kill processes that belong to another user, and on systems
+/// other than Linux it can only signal the command's process group.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Maximum time to wait for the lock, and for an unreachable service; by default the wait for
-    /// the lock is unlimited
+    /// How long to wait for the lock or an unreachable service. By default, leasehold waits
+    /// indefinitely for the lock
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
-    /// Do not wait at all
+    /// Exit with 75 instead of waiting if the lock is taken
     #[arg(long)]
     no_wait: bool,
-    /// Print nothing about a taken lock, so cron sends no mail. The exit status is still 75, and
-    /// errors are still printed
+    /// Do not report that the lock is taken, so that cron does not send mail. The exit status is
+    /// still 75, and errors are still printed
     #[arg(short, long)]
     quiet: bool,
-    /// Keep the lock for at least this time, even if the command exits earlier. With --no-wait, a
-    /// machine with a late clock then skips the job. A signal or leasehold ask ends the hold early
+    /// Hold the lock for at least this long, even if the command exits sooner. Combined with
+    /// --no-wait, this makes a machine whose clock is behind skip the job. A signal or leasehold
+    /// ask cuts the extra time short
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     min_hold: Option<Duration>,
-    /// Time until an unresponsive process loses the lock; defaults to the URL's TTL, or 15s
-    /// (30s on ZooKeeper)
+    /// How long it takes for an unresponsive process to lose the lock. Defaults to the URL's TTL,
+    /// or 15s (30s on ZooKeeper)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
-    /// Acquire the read/write lock NAME as a reader, shared with other readers. The plain lock of
-    /// the same name is a separate lock
+    /// Acquire the read/write lock NAME as a reader, sharing it with other readers. This lock is
+    /// independent of the plain lock with the same name
     #[arg(long, conflicts_with_all = ["exclusive", "permits"])]
     shared: bool,
     /// Acquire the read/write lock NAME as a writer
     #[arg(long, conflicts_with = "permits")]
     exclusive: bool,
-    /// Acquire K of the N permits of the semaphore NAME; if N differs, the smallest applies
+    /// Acquire K of the N permits of the semaphore NAME. If contenders disagree on N, the smallest
+    /// value applies
     #[arg(long, value_name = "K/N", value_parser = parse_permits)]
     permits: Option<Permits>,
-    /// Description shown with the lock; defaults to the command's name. Another program's layout
-    /// cannot store it
+    /// A description to show with the lock. Defaults to the command's name, and cannot be stored in
+    /// another program's layout
     #[arg(long, value_name = "TEXT", conflicts_with = "layout")]
     purpose: Option<String>,
     #[command(flatten)]

@@ -12,8 +12,8 @@ use crate::schedule_listing;
 
 /// List, start, pause and delete scheduled jobs
 ///
-/// Acts on the jobs of leasehold cron, and on the schedules of programs. The exit status is 1 if
-/// there is no job of the given name.
+/// Manages both leasehold cron jobs and the schedules that applications run. The exit status is 1
+/// if there is no job with the given name.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
@@ -22,45 +22,46 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// List the jobs, and check that they work
+    /// List the jobs and check their health
     ///
     /// Prints each job's state, timetable, next run, current runner, number of replicas, last
-    /// success and last failure. Needs only the right to read.
+    /// success and last failure. This only requires read permission.
     ///
     /// The exit status is 2 if a listed job is overdue or failing. A job is overdue if a run is due
-    /// and no replica lives, or if the run has not started for a minute. A run in progress excuses
-    /// this delay until it has lasted a minute longer than twice the last success. The due times of
-    /// a paused job do not count.
+    /// and either no replica is alive or the run still has not started after a minute. That delay
+    /// is tolerated while another run is in progress, until that run has taken twice as long as the
+    /// last successful one, plus a minute. A paused job's due times are ignored.
     ///
-    /// A job is failing from a failed attempt, a skip for --max-delay, or the skip of a due time
-    /// that had started, until its next success. It is also failing while its stored state is
-    /// unreadable. Replicas with different timetables are listed, and do not change the status.
+    /// A job is marked as failing when an attempt fails, a run is skipped because of --max-delay,
+    /// or an occurrence that had already started is skipped. It stays that way until it next
+    /// succeeds. A job is also failing while its stored state is unreadable. Replicas with
+    /// different timetables are listed, but do not affect the exit status.
     #[command(alias = "list")]
     Ls {
-        /// Only this job
+        /// Show only this job
         name: Option<String>,
         #[command(flatten)]
         format: Format,
     },
-    /// Start an extra run, also during a pause
+    /// Start an extra run, even if the job is paused
     ///
-    /// A run in progress finishes first. If the job waits for a retry, this retry starts instead.
-    /// Exits without waiting for the run.
+    /// Requests a run and exits without waiting for it. Any run in progress finishes first. If the
+    /// job is waiting to retry, that retry starts instead of an extra run.
     RunNow(Target),
-    /// Start no further run; a run in progress finishes
+    /// Stop starting new runs, but let a run in progress finish
     Pause(Target),
-    /// End a pause, and catch up as after an outage
+    /// Resume a paused job, which catches up as it would after an outage
     Resume {
         #[command(flatten)]
         target: Target,
-        /// Drop the due runs, a waiting retry and a waiting run-now instead. A run in progress
-        /// stays
+        /// Instead of catching up, discard the runs that are due and any pending retry or run-now
+        /// request. A run in progress is not affected
         #[arg(long)]
         skip: bool,
     },
-    /// Delete a job that is no longer deployed, or an unreadable state
+    /// Delete a job that is no longer deployed or whose state is unreadable
     ///
-    /// The exit status is 75 if the job has living replicas, and its state is readable.
+    /// The exit status is 75 if the job still has live replicas and its state is readable.
     Delete(Target),
 }
 

@@ -8,19 +8,19 @@ use crate::output;
 
 /// Print the SQL that sets up a PostgreSQL database
 ///
-/// The SQL creates the missing parts of the schema leasehold: the tables of the locks, and the
-/// fence that rejects stale tokens. Existing parts stay unchanged. Add the SQL to a migration, or
-/// run as the database's owner:
+/// The SQL creates any missing parts of the leasehold schema, which consists of the lock tables and
+/// the fence that rejects stale tokens. Existing parts are left unchanged. Add the SQL to a
+/// migration, or run the following as the database owner:
 ///
 /// leasehold schema --grant app | psql -v ON_ERROR_STOP=1 DATABASE
 ///
-/// This command needs no URL and no server.
+/// You do not need a URL or a server to print the SQL.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// Only the fence, for locks on a different service
+    /// Create only the fence, for use with locks on another service
     #[arg(long)]
     fence_only: bool,
-    /// Also grant the needed rights to this role; can be repeated
+    /// Also grant the required permissions to this role. Can be repeated
     #[arg(long, value_name = "ROLE")]
     grant: Vec<String>,
 }

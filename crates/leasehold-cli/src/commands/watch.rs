@@ -19,18 +19,18 @@ use crate::status_line::truncate_to_width;
 /// Interval for updating the displayed ages.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Show a queue and its changes
+/// Watch a queue for changes
 ///
-/// On a terminal, shows a live view that is cut to the window. Otherwise prints the queue after
-/// each change. Without --recipe, shows the name's queue of any recipe, as leasehold who does.
-/// Reads each queue twice per second, and runs until interrupted.
+/// On a terminal, shows a live view that is truncated to fit the window. Otherwise, the queue is
+/// printed whenever it changes. Like leasehold who, this covers every recipe with the given name
+/// unless you pass --recipe. It reads each queue twice a second and runs until interrupted.
 ///
-/// For a job of leasehold once, NAME selects the occurrences that are running at the start.
+/// For a leasehold once job, NAME selects the occurrences that are running when you start watching.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Only the queue of this recipe
+    /// Show only this recipe's queue
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     #[command(flatten)]
@@ -119,7 +119,7 @@ fn render_queue(arguments: &Arguments, Queue { kind, name, contenders }: &Queue)
     }
 }
 
-/// Returns output that replaces the screen with `text`, cut to the terminal's size.
+/// Returns output that replaces the screen with `text`, truncated to fit the terminal.
 pub(super) fn frame(text: &str, size: Option<Winsize>) -> String {
     let (rows, columns) = match size {
         Some(size) => (usize::from(size.ws_row), size.ws_col),

@@ -13,23 +13,26 @@ use crate::lock::target::LockTarget;
 use crate::occurrence::{self, MAX_SHOWN_RECORDS};
 use crate::output::{self, Format};
 
-/// Show the holders and waiters of a name
+/// Show who holds a lock and who is waiting for it
 ///
-/// Prints the queue: each contender's host, process id, mode, token and purpose, as stated by the
-/// contender. WAIT+HOLD is the time since it joined the queue, so a holder may have spent most of
-/// this time waiting. Each recipe (lock, read/write lock, semaphore and so on) has its own queue
-/// for a name. Empty queues are omitted. A redis-py key shows only the holder's token and the
-/// expiry. The exit status is 1 if there is no holder.
+/// Prints the queue, with the host, process id, mode, token and purpose that each contender
+/// reports. WAIT+HOLD is the time since the contender joined the queue, so a holder may have spent
+/// most of it waiting. The exit status is 1 if there is no holder.
 ///
-/// For the group of a partition, also prints each member's state and its number of claimed items.
+/// A name has a separate queue for each recipe (lock, read/write lock, semaphore and so on), and
+/// empty queues are omitted. For a redis-py key, only the holder's token and the expiry are
+/// available.
 ///
-/// For a job of leasehold once, prints the queue of each running occurrence, and the latest 5
-/// records. NAME/OCCURRENCE selects a single occurrence.
+/// For a partition's group, the output also includes each member's state and how many items it has
+/// claimed.
+///
+/// For a leasehold once job, the output includes the queue of each running occurrence and the last
+/// 5 records. Use NAME/OCCURRENCE to select a single occurrence.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     lock_target: LockTarget,
-    /// Only the queue of this recipe
+    /// Show only this recipe's queue
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     #[command(flatten)]
@@ -94,7 +97,7 @@ async fn show(coordinator: &Coordinator, arguments: &Arguments) -> CliResult {
     Ok(exit_for(is_held))
 }
 
-/// Reads the history of the job `name`, and of the occurrence with the lock `name`.
+/// Reads the history for `name`, treating it both as a job name and as an occurrence's lock name.
 async fn read_jobs(coordinator: &Coordinator, name: &str) -> Result<Vec<(String, Vec<Occurrence>)>, Error> {
     let history = read_history(coordinator, name, None).await?;
     let mut jobs = vec![(name.to_owned(), history)];
@@ -114,7 +117,7 @@ async fn read_history(
     occurrence: Option<&str>,
 ) -> Result<Vec<Occurrence>, Error> {
     match occurrence::select(coordinator, job, occurrence).history().await {
-        // A valid name of a lock can be invalid for a job.
+        // A valid lock name is not necessarily a valid job name.
         Err(error) if error.kind() == ErrorKind::InvalidName => Ok(Vec::new()),
         history => history,
     }

@@ -12,19 +12,21 @@ use crate::contender::{RecipeArg, contender_json, describe};
 use crate::exit::{CliError, CliResult, Exit, NO_HOLDER};
 use crate::output::{self, Format};
 
-/// Explain a wait, and find a deadlock
+/// Explain what is blocking a lock, and look for deadlocks
 ///
-/// Follows NAME to its holder, the holder to the locks that its process waits for, and so on. The
-/// commands under a leasehold run count as one job. A cycle that is unchanged after two seconds is
-/// reported as a possible deadlock, with the command that would end it.
+/// Finds the holder of NAME, then the locks that the holder's process is waiting for, then their
+/// holders, and so on. Commands under the same leasehold run are treated as one job. A cycle that
+/// is unchanged after two seconds is reported as a possible deadlock, along with the command that
+/// would break it.
 ///
-/// Only reads: all locks of the URL's namespace, if NAME is held. A campaign in an election does
-/// not count as a wait. The exit status is 1 if there is no holder.
+/// This does not modify anything, but it reads every lock in the URL's namespace if NAME is held.
+/// Campaigning in an election does not count as waiting. The exit status is 1 if there is no
+/// holder.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The name; for a job of leasehold once also NAME/OCCURRENCE
+    /// The name of the lock. For a leasehold once job, you can also use NAME/OCCURRENCE
     name: String,
-    /// Only the queue of this recipe
+    /// Start only from this recipe's queue
     #[arg(long, value_enum, value_name = "RECIPE")]
     recipe: Option<RecipeArg>,
     #[command(flatten)]

@@ -12,10 +12,10 @@ use crate::warnings;
 /// Minimum timeout for connecting, even if the timeout for the lock is shorter.
 const MIN_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time for opening an SQLite file without `--wait`. Simultaneous jobs open the file in turn.
+/// The timeout for opening an SQLite file without `--wait`. Concurrent jobs open the file in turn.
 const FILE_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum wait for a lock.
+/// How long to wait for a lock.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum AcquireTimeout {
     Never,
@@ -24,7 +24,7 @@ pub(crate) enum AcquireTimeout {
 }
 
 impl AcquireTimeout {
-    /// Starts the time of `--wait`.
+    /// Starts the `--wait` timer.
     pub(crate) fn start(wait: Option<Duration>, no_wait: bool) -> Self {
         match wait {
             Some(limit) => Self::After(Wait { limit, begun: Instant::now() }),
@@ -55,7 +55,7 @@ impl AcquireTimeout {
         Ok(coordinator)
     }
 
-    /// Returns the time for connecting, or `None` if the connect timeout applies.
+    /// Returns the time allowed for connecting, or `None` if the connect timeout applies.
     pub(crate) fn connect_limit(self) -> Option<Duration> {
         match self {
             Self::After(wait) => Some(wait.limit.max(MIN_CONNECT_TIMEOUT)),
@@ -87,7 +87,8 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    /// Returns the time left. After a late connection, leaves enough time to acquire a free lock.
+    /// Returns the time left. If connecting was slow, this still allows enough time to acquire an
+    /// uncontended lock.
     pub(crate) fn remaining(self) -> Duration {
         const LAST_TRY: Duration = Duration::from_millis(250);
 

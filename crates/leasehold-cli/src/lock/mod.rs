@@ -1,7 +1,7 @@
-//! The way from the command line to a lock.
+//! Acquiring the lock that the command line specifies.
 //!
-//! The options name a [`target`]. The target selects the kind of [`service`] to connect to, and
-//! becomes a [`request`]. The [`acquire_timeout`] limits both connecting and acquiring.
+//! The options specify a [`target`], which determines the kind of [`service`] to connect to and is
+//! then turned into a [`request`]. The [`acquire_timeout`] covers both connecting and acquiring.
 
 pub(crate) mod acquire_timeout;
 pub(crate) mod request;

@@ -1,4 +1,4 @@
-//! Connection and output for a Redis key shared with redis-py.
+//! Connecting to and displaying a Redis lock that is shared with redis-py.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Selection of a lock: a name in the URL's namespace, or a path in another client's layout.
+//! Selecting a lock, either by name in the URL's namespace or by path in another client's layout.
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -34,15 +34,16 @@ enum Layout {
 /// The selected lock.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LockTarget {
-    /// The name
+    /// The name of the lock or other recipe
     #[arg(required_unless_present = "path")]
     name: Option<String>,
-    /// Another program's exact path or key, instead of a name; contenders are shown as for a mutex
-    /// unless a recipe is given
+    /// Use another program's exact path or key instead of a name. Its contenders are shown as those
+    /// of a mutex unless you specify a recipe
     #[arg(long, value_name = "PATH", conflicts_with = "name", requires = "layout")]
     path: Option<String>,
-    /// The layout at PATH: etcdctl and Go's client for etcd, Curator or kazoo for ZooKeeper,
-    /// redis-py for Redis. A redis-py key is a single lock without a queue or fencing tokens
+    /// The layout used at PATH: that of etcdctl and the Go client for etcd, Curator or kazoo for
+    /// ZooKeeper, or redis-py for Redis. A redis-py key is a single lock with no queue or fencing
+    /// tokens
     #[arg(long, requires = "path", value_parser = layout_parser())]
     layout: Option<Layout>,
 }
@@ -50,7 +51,7 @@ pub(crate) struct LockTarget {
 /// A lock with its holders.
 pub(crate) struct HeldLock {
     pub(crate) kind: RecipeArg,
-    /// For a job of `Once`, the name includes the occurrence.
+    /// For a `Once` job, the name includes the occurrence.
     pub(crate) name: String,
     pub(crate) holders: Vec<ContenderInfo>,
 }
@@ -148,8 +149,8 @@ impl LockTarget {
         }
     }
 
-    /// Returns the recipe and the name of each lock that the target can mean. The name of a job
-    /// also means its running occurrences.
+    /// Returns the recipe and name of each lock that the target may refer to. A job's name also
+    /// covers its running occurrences.
     pub(crate) async fn locks(
         &self,
         admin: &Admin,
@@ -169,7 +170,7 @@ impl LockTarget {
     /// Returns the held lock among [`LockTarget::locks`], or `None` if all are free.
     ///
     /// # Errors
-    /// If several such locks are held.
+    /// Fails if more than one of them is held.
     pub(crate) async fn held_lock(
         &self,
         admin: &Admin,
@@ -200,8 +201,8 @@ impl LockTarget {
         Err(CliError::usage(message))
     }
 
-    /// Returns the chosen recipe, or all recipes. At a path all recipes share a queue, so the
-    /// default there is the mutex.
+    /// Returns the chosen recipe, or all recipes if none was chosen. With `--path`, all recipes
+    /// share a queue, so the default is just the mutex.
     pub(crate) fn recipes(&self, chosen: Option<RecipeArg>) -> Vec<RecipeArg> {
         match self.layout {
             Some(_) => vec![chosen.unwrap_or(RecipeArg::Mutex)],

@@ -2,18 +2,18 @@
 //!
 //! # Implementation
 //!
-//! 1. A message is an absolute time on [`Clock::system`], which both processes share. So a message
-//!    that waits in the pipe extends no deadline. The latest message counts, also if its time is
-//!    earlier. Without any message, there is no deadline.
-//! 2. The kernel writes and reads so short a message as a whole.
-//! 3. Sending never blocks. The sender has both ends, and makes room in a full pipe by reading the
-//!    oldest messages. So the latest deadline also reaches a watchdog that has not read for long.
-//! 4. The receiver reads the clock, then all pending messages, and then compares. So a message that
-//!    was sent before the deadline always counts.
-//! 5. Timers stop while the machine is suspended, but the clock runs on. So the receiver sleeps at
-//!    most for [`MAX_SLEEP`].
-//! 6. Only the sender has the end for writing. So the receiver sees the exit of the sender's
-//!    process as the end of the stream.
+//! 1. Each message is an absolute time on [`Clock::system`], which both processes share, so time
+//!    spent in the pipe does not extend a deadline. The most recent message wins, even if it
+//!    specifies an earlier time. Until a message arrives, there is no deadline.
+//! 2. Messages are short enough for the kernel to write and read them atomically.
+//! 3. Sending never blocks, because the sender has both ends of the pipe and makes room by reading
+//!    the oldest messages when it is full. The latest deadline therefore reaches even a watchdog
+//!    that hasn't read for a long time.
+//! 4. The receiver reads the clock first, then all pending messages, and only then compares them.
+//!    This ensures that a message sent before the deadline always takes effect.
+//! 5. The receiver sleeps for at most [`MAX_SLEEP`], because timers stop while the machine is
+//!    suspended but the clock keeps running.
+//! 6. Only the sender has the write end, so the receiver sees EOF when the sender's process exits.
 
 use std::future::pending;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
@@ -34,7 +34,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 /// The nanoseconds from the clock's origin to a deadline.
 type Message = [u8; size_of::<u64>()];
 
-/// The end of the pipe in leasehold.
+/// leasehold's end of the pipe.
 pub(super) struct DeadlineSender {
     writer: PipeWriter,
     reader: PipeReader,
@@ -43,7 +43,7 @@ pub(super) struct DeadlineSender {
 }
 
 impl DeadlineSender {
-    /// Creates the pipe, and sends the present deadline of `session`. Without a session, the job
+    /// Creates the pipe, and sends the current deadline of `session`. Without a session, the job
     /// has no deadline.
     pub(super) fn new(session: Option<watch::Receiver<Liveness>>) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
@@ -66,10 +66,10 @@ impl DeadlineSender {
         Ok(self.reader.try_clone()?.into())
     }
 
-    /// Waits for a change of the session, and sends its deadline.
+    /// Waits for the session to change, then sends its deadline.
     ///
     /// # Cancel safety
-    /// Dropping the future loses no change.
+    /// No change is lost if the future is dropped.
     pub(super) async fn forward_change(&mut self) {
         let Some(session) = &mut self.session else { return pending().await };
         let Ok(()) = session.changed().await else { return pending().await };
@@ -77,12 +77,12 @@ impl DeadlineSender {
         let state = *session.borrow_and_update();
         match state {
             Liveness::Live { until } | Liveness::Suspect { until } => self.send(until),
-            // The last deadline stays, until the supervisor has decided on a grace period.
+            // Keep the last deadline until the supervisor has decided on a grace period.
             Liveness::Lost(_) => {}
         }
     }
 
-    /// Sends a last deadline, which no renewal moves.
+    /// Sends a final deadline that renewals cannot move.
     pub(super) fn send_final(&mut self, remaining: Duration) {
         self.session = None;
         self.send(Clock::system().now() + remaining);
@@ -98,7 +98,7 @@ impl DeadlineSender {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     let _ = (&self.reader).read(&mut Message::default());
                 }
-                // A pipe with an open reader has no further errors.
+                // A pipe with an open reader cannot fail in any other way.
                 _ => return,
             }
         }
@@ -108,14 +108,14 @@ impl DeadlineSender {
 /// The state of the deadline, as the watchdog sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DeadlineState {
-    /// The job may run for this time.
+    /// The job may run for this much longer.
     Ahead(Duration),
     Passed,
     /// leasehold has exited, or has dropped the job.
     Abandoned,
 }
 
-/// The end of the pipe in the watchdog.
+/// The watchdog's end of the pipe.
 pub(super) struct DeadlineReceiver {
     reader: PipeReader,
     clock: Clock,
@@ -144,7 +144,7 @@ impl DeadlineReceiver {
         if now < self.latest { DeadlineState::Ahead(self.latest - now) } else { DeadlineState::Passed }
     }
 
-    /// Blocks until the deadline is no longer ahead.
+    /// Blocks until the deadline passes or leasehold abandons the job.
     pub(super) fn wait(&mut self) -> DeadlineState {
         loop {
             match self.check() {

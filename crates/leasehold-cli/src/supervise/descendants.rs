@@ -1,19 +1,22 @@
-//! The processes of a job, and signals to all of them.
+//! Finding and signalling all of a job's processes.
 //!
 //! # Implementation
 //!
-//! 1. The root is a subreaper: an orphan of the job becomes a child of the root. So the job is the
-//!    tree below the root, whatever its processes do with groups, sessions and environments.
-//! 2. A walk lists the tree before the first signal is sent. So a process that a signal handler
-//!    starts for its cleanup gets no signal.
-//! 3. A group that the job has created gets a single signal as a whole. The kernel then includes a
-//!    child that is being forked. A process that has joined a foreign group is signalled alone.
-//! 4. A walk can miss a process that forks or moves, and `hidepid` can hide its parent. But after
-//!    the parent is killed, the process is a child of the root, which is never hidden. So
-//!    repeated rounds of SIGKILL reach every process. Only the root's `wait` proves the end.
-//! 5. Ids are signalled directly after the walk that found them. Linux assigns ids in a cycle, so
-//!    a reuse within this time would need a whole cycle of new processes.
-//! 6. Without Linux's `/proc`, the job is the first group and the own group of the first process.
+//! 1. The root is a subreaper, which means that it adopts the job's orphans. The job is therefore
+//!    the tree below the root, whatever its processes do with groups, sessions and environments.
+//! 2. The tree is walked before the first signal is sent, so a cleanup process started by a signal
+//!    handler is not signalled.
+//! 3. A group that the job created is signalled once, as a whole, which makes the kernel include
+//!    any child that is being forked. A process that has joined an outside group is signalled
+//!    individually.
+//! 4. A walk can miss a process that forks or moves, or whose parent is hidden by `hidepid`. Once
+//!    the parent is killed, however, the process becomes a child of the root, which is never
+//!    hidden. Repeated rounds of SIGKILL therefore reach every process. Only the root's `wait`
+//!    proves that none is left.
+//! 5. Process ids are signalled right after the walk that found them. Linux assigns ids cyclically,
+//!    so it would take a full cycle of new processes for one to be reused in between.
+//! 6. Without Linux's `/proc`, the job consists of the initial group and the first process's own
+//!    group.
 
 use std::collections::HashSet;
 use std::io;
@@ -37,7 +40,7 @@ pub(super) fn become_subreaper() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the present descendants of this process.
+/// Returns the current descendants of this process.
 pub(super) fn own_descendants() -> Vec<ProcId> {
     let Some(root) = own_id() else { return Vec::new() };
     walk(&ProcessTree::open(), root, &[]).unwrap_or_default()
@@ -47,11 +50,11 @@ pub(super) fn own_descendants() -> Vec<ProcId> {
 pub(super) struct Descendants {
     /// The subreaper above the job.
     pub(super) root: Option<ProcId>,
-    /// Descendants of the root that are no part of the job. Their descendants are spared too.
+    /// Descendants of the root that are not part of the job. Their descendants are spared too.
     pub(super) strangers: Vec<ProcId>,
     /// The first process.
     pub(super) first: Pid,
-    /// The group in which the first process has started. The group witness is its leader.
+    /// The group in which the first process started. The group witness is its leader.
     pub(super) group: Pid,
 }
 
@@ -92,7 +95,8 @@ impl Descendants {
         }
     }
 
-    /// Returns `true` if the system refuses signals to a process, for example after sudo.
+    /// Returns `true` if we aren't permitted to signal one of the processes, for example after
+    /// `sudo`.
     pub(super) fn is_out_of_reach(&self) -> bool {
         match self.members(&[]) {
             Some(members) => members.iter().any(|member| test_kill_process(member.pid) == Err(Errno::PERM)),
@@ -100,7 +104,7 @@ impl Descendants {
         }
     }
 
-    /// Returns `false` if the first process is known to run, or to have exited.
+    /// Returns `false` if the first process is known to be running or to have exited.
     pub(super) fn is_first_stopped(&self) -> bool {
         let tree = ProcessTree::open();
         let Some(root) = self.root else { return true };
@@ -125,7 +129,7 @@ impl Descendants {
             return self.groups().filter(|group| !spared.contains(group)).map(Target::Group).collect();
         };
 
-        // The group witness would report the signal as the terminal's.
+        // The group witness would report the signal as coming from the terminal.
         members.retain(|member| is_kill || member.pid != self.group);
 
         let leaders: HashSet<_> = members.iter().map(|member| member.pid).chain(self.groups()).collect();
@@ -151,7 +155,8 @@ impl Descendants {
         let tree = ProcessTree::open();
         let our_session = unistd::getsid(None);
 
-        // Unlike rustix, nix allows the id 0 of a group or session in an outer PID namespace.
+        // A group or session in an outer PID namespace has id 0, which nix allows but rustix
+        // doesn't.
         let member = |id| {
             let pid = tree.pid(id)?;
             let process = Some(unistd::Pid::from_raw(pid.as_raw_pid()));

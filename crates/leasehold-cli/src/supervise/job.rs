@@ -1,29 +1,33 @@
-//! A running job, and its end.
+//! Running a job and terminating it.
 //!
 //! # Implementation
 //!
-//! 1. A job is *interrupted* once SIGTERM or SIGINT is on its way to all its [`Descendants`].
-//!    A first process that exits normally before then ends the supervision, and daemons survive.
-//!    An exit by a signal, or after a signal to a [witness](super::witness), interrupts the rest.
-//! 2. An interrupted job ends only when the [watchdog](super::watchdog) has no children.
-//! 3. `kill_at` is the time of the next SIGKILL. [`Job::terminate`] and the exit of an interrupted
-//!    first process set the time, and can only make it earlier. SIGKILL repeats until the end.
-//! 4. systemd signals this process and then all processes of the unit. An outer leasehold does the
-//!    same. So an incoming signal waits for [`WITNESS_DELAY`], and is not forwarded if the same
-//!    signal ends the signal witness. The job counts as interrupted during the wait, because the
-//!    job may already have the signal.
-//! 5. If the watchdog dies, its children become children of this process, which is a subreaper too.
-//!    The job is then killed, because nothing would kill the job after this process. The
-//!    descendants from before the job's start are spared.
+//! 1. A job is *interrupted* once SIGTERM or SIGINT is on its way to all its [`Descendants`]. If
+//!    the first process exits normally before then, supervision stops and daemons survive. If it
+//!    dies from a signal, or exits after a [witness](super::witness) was signalled, the remaining
+//!    processes are interrupted.
+//! 2. An interrupted job is only over when the [watchdog](super::watchdog) has no children left.
+//! 3. `kill_at` is the time of the next SIGKILL. It is set by [`Job::terminate`] and when an
+//!    interrupted first process exits, both of which can only bring it forward. SIGKILL is repeated
+//!    until the job is gone.
+//! 4. systemd signals this process and then every process in the unit, and an outer leasehold does
+//!    the same. An incoming signal is therefore held for [`WITNESS_DELAY`], and is not forwarded if
+//!    the same signal kills the signal witness. In the meantime the job counts as interrupted,
+//!    because it may already have received the signal.
+//! 5. If the watchdog dies, its children are adopted by this process, which is also a subreaper.
+//!    The job is then killed, because nothing would be left to kill it if this process died.
+//!    Descendants that predate the job are spared.
 //! 6. No method blocks on output, and all state is in the [`Job`]. Dropping the job closes the
 //!    link, so the watchdog kills the job.
-//! 7. A stopped process renews no lock. So this process stops the whole job before stopping itself.
-//!    The reports of this stop arrive after the job has continued, so the state is checked first.
-//! 8. The watchdog reports its kill at the [deadline](super::deadline) before the resulting exits.
-//!    So a job that ends by this kill always ends as *expired*.
-//! 9. A job with a time to [finish](Finish) is not interrupted by the first SIGTERM. The signal is
-//!    held back until this time ends, a further signal arrives, or a witness shows that the job has
-//!    the signal. The watchdog's SIGTERM is never a further signal, because `pkill -f` sends both.
+//! 7. A stopped process cannot renew its lock, so this process stops the whole job before stopping
+//!    itself. The resulting reports only arrive after the job has resumed, which is why its actual
+//!    state is checked first.
+//! 8. When the watchdog kills the job at the [deadline](super::deadline), it reports that before
+//!    the resulting exits. A job that dies this way is therefore always treated as *expired*.
+//! 9. A job that is allowed time to [finish](Finish) is not interrupted by the first SIGTERM. The
+//!    signal is held back until that time runs out, a second signal arrives, or a witness shows
+//!    that the job has already received it. A SIGTERM sent to the watchdog never counts as the
+//!    second signal, because `pkill -f` signals both processes.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -45,11 +49,11 @@ use super::signals::EXIT_SIGNALS;
 use super::terminal::Terminal;
 use crate::exit::{CliError, Exit, LOST};
 
-/// The time that a sender has to signal the witness after this process.
+/// How long a sender has to signal the witness after signalling this process.
 const WITNESS_DELAY: Duration = Duration::from_millis(200);
 
-/// The longest time between the end of the witness and the same signal for this process. Also the
-/// longest wait for the exit of a dismissed witness.
+/// The maximum time between a signal killing the witness and the same signal reaching this process.
+/// This is also how long to wait for a dismissed witness to exit.
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A year. A much longer grace period would overflow the clock.
@@ -64,7 +68,7 @@ pub(super) enum JobEvent {
     },
     /// The first process has exited. Call [`Job::handle_exit`].
     Exited { exit: Exit, by_signal: bool },
-    /// The system has refused SIGKILL for a process. Reported once.
+    /// We were not permitted to send SIGKILL to a process. This is only reported once.
     OutOfReach,
     /// The watchdog has died, and the job is being killed.
     WatchdogDied,
@@ -72,20 +76,20 @@ pub(super) enum JobEvent {
     Gone,
 }
 
-/// The circumstances of a job's end.
+/// How a job ended.
 pub(super) struct JobEnd {
     /// `true` if the job was told to stop.
     pub(super) is_interrupted: bool,
-    /// `true` if the watchdog has killed the job at the deadline.
+    /// `true` if the watchdog killed the job at the deadline.
     pub(super) is_expired: bool,
     /// `true` if a process could not be killed.
     pub(super) is_out_of_reach: bool,
 }
 
-/// A job's right to finish after SIGTERM.
+/// Whether a job is allowed to finish after SIGTERM.
 #[derive(Clone, Copy)]
 enum Finish {
-    /// No signal has asked for an exit yet.
+    /// No exit signal has arrived yet.
     Allowed(Duration),
     /// SIGTERM is held back until this time.
     Until(Instant),
@@ -98,17 +102,17 @@ impl Finish {
     }
 }
 
-/// An incoming signal that waits for [`WITNESS_DELAY`].
+/// An incoming signal that is being held for [`WITNESS_DELAY`].
 #[derive(Clone, Copy)]
 struct DelayedSignal {
     signal: Signal,
     forward_at: Instant,
 }
 
-/// The end of the signal witness.
+/// How and when the signal witness terminated.
 #[derive(Clone, Copy)]
 struct WitnessEnd {
-    /// The signal that ended the witness, or 0 for an exit.
+    /// The signal that killed the witness, or 0 if it exited.
     signal: i32,
     reported_at: Instant,
 }
@@ -118,7 +122,7 @@ pub(super) struct Job {
     control: JobControl,
     link: Link,
     descendants: Descendants,
-    /// The descendants of this process from before the job's start.
+    /// The descendants of this process that predate the job.
     inherited: Vec<ProcId>,
     grace: Duration,
     finish: Finish,
@@ -127,7 +131,7 @@ pub(super) struct Job {
     delayed: Option<DelayedSignal>,
     kill_at: Option<Instant>,
     is_interrupted: bool,
-    /// `true` if a witness has received a signal that asks for an exit.
+    /// `true` if a witness has received an exit signal.
     is_signalled: bool,
     is_first_running: bool,
     /// `true` while reports can arrive. Afterwards the remaining processes are polled.
@@ -214,7 +218,7 @@ impl Job {
         }
     }
 
-    /// Gives the sender of a signal the time to reach the witness too.
+    /// Gives a signal's sender time to signal the witness too.
     pub(super) async fn wait_for_witness(&mut self) {
         let ended = async {
             while self.witness.is_some() && self.is_watched {
@@ -240,7 +244,7 @@ impl Job {
                 self.interrupt(signal)
             }
             Signal::INT | Signal::TERM => self.interrupt_after_delay(signal),
-            // A stop would waste the grace period.
+            // Stopping would waste the grace period.
             Signal::TSTP if self.kill_at.is_some() => {}
             // The id of an empty group can be reused.
             _ if !self.is_first_running => {}
@@ -258,7 +262,7 @@ impl Job {
         self.interrupt_except(signal, None);
     }
 
-    /// Ends the job: SIGTERM, unless a grace period has begun, and SIGKILL after `grace`.
+    /// Sends SIGTERM, unless a grace period has already begun, followed by SIGKILL after `grace`.
     pub(super) fn terminate(&mut self, grace: Duration) {
         if self.kill_at.is_none() {
             self.interrupt(Signal::TERM);
@@ -318,7 +322,7 @@ impl Job {
     /// Waits for the next change, and sends the signals that become due.
     ///
     /// # Cancel safety
-    /// Dropping the future loses no event.
+    /// No event is lost if the future is dropped.
     pub(super) async fn next_event(&mut self) -> JobEvent {
         loop {
             if self.is_delayed_signal_witnessed() {
@@ -356,8 +360,8 @@ impl Job {
         }
     }
 
-    /// Ends the supervision, and leaves the remaining processes running. `exit` is `None` if this
-    /// process has terminated the job.
+    /// Stops supervising and leaves any remaining processes running. `exit` is `None` if this
+    /// process terminated the job.
     pub(super) async fn finish(mut self, exit: Option<Exit>) -> JobEnd {
         self.link.dismiss_witness();
 
@@ -385,7 +389,8 @@ impl Job {
         }
     }
 
-    /// Returns `true` if the delayed signal has just ended the witness, so the job has it too.
+    /// Returns `true` if the delayed signal just killed the witness, which means that the job
+    /// received it too.
     fn is_delayed_signal_witnessed(&self) -> bool {
         let Some(delayed) = self.delayed else { return false };
         let Some(end) = self.witness_end else { return false };
@@ -393,7 +398,7 @@ impl Job {
         end.signal == delayed.signal.as_raw() && end.reported_at.elapsed() < WITNESS_TIMEOUT
     }
 
-    /// Returns the time to forward a SIGTERM that is held back.
+    /// Returns when to forward a SIGTERM that is being held back.
     fn finish_end(&self) -> Option<Instant> {
         match self.finish {
             Finish::Until(_) if self.is_signalled => Some(Instant::now()),
@@ -433,15 +438,15 @@ impl Job {
         None
     }
 
-    /// Handles a stop of the first process.
+    /// Handles the first process being stopped.
     fn handle_stop(&mut self, signal: i32) -> Option<JobEvent> {
-        // A stop would waste the grace period.
+        // Stopping would waste the grace period.
         if self.kill_at.is_some() {
             self.control.signal_group(Signal::CONT);
             return None;
         }
 
-        // A stop of this process would hold the signal back, as after `kill %1`.
+        // Stopping this process would hold the signal back, for example after `kill %1`.
         if self.delayed.is_some() {
             self.forward_delayed();
             return None;
@@ -504,7 +509,7 @@ impl Job {
             return None;
         }
 
-        // SIGSTOP may be the echo of `suspend`.
+        // A SIGSTOP may have come from our own call to `suspend`.
         if signal == Signal::TSTP {
             self.control.pass_on(signal);
         }
@@ -515,11 +520,11 @@ impl Job {
         }
     }
 
-    /// Sends `signal` to all processes after [`WITNESS_DELAY`], unless it ends the witness.
+    /// Sends `signal` to all processes after [`WITNESS_DELAY`], unless it kills the witness.
     fn interrupt_after_delay(&mut self, signal: Signal) {
         self.is_interrupted = true;
 
-        // Only one signal can wait.
+        // Only one signal can be delayed at a time.
         if self.delayed.is_some_and(|earlier| earlier.signal != signal) {
             self.forward_delayed();
         }
@@ -550,7 +555,7 @@ impl Job {
     }
 }
 
-/// Waits until `time`, or for ever.
+/// Waits until `time`, or forever if it is `None`.
 pub(super) async fn sleep_until_some(time: Option<Instant>) {
     match time {
         Some(time) => sleep_until(time).await,

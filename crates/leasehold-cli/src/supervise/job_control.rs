@@ -1,19 +1,20 @@
-//! Ctrl-C, Ctrl-Z and `fg` for the process group of the command.
+//! Ctrl-C, Ctrl-Z and `fg` for the command's process group.
 //!
 //! # Implementation
 //!
-//! 1. The [terminal](super::terminal) module chooses the foreground group, which alone receives
-//!    Ctrl-C and Ctrl-Z. This process forwards its own signals. Either way, each process receives a
-//!    signal once.
-//! 2. When Ctrl-Z stops the command, this process stops too, so the shell takes over. Both continue
-//!    together, unless the lock was lost meanwhile. SIGSTOP counts as Ctrl-Z only together with a
-//!    stop signal for the whole group, as in `top` and `nano`. The two reports come in any order.
-//! 3. When the terminal stops or interrupts the command's group, this process also stops or
-//!    interrupts its own group. Without the separate group for the command, the terminal would have
-//!    done so directly. So a calling script stops and exits with the command.
-//! 4. The first process may move to its own group. The terminal stays with the
-//!    [group witness](super::witness), and its signals are passed on, until the first process takes
-//!    the terminal or stops for lack of the terminal.
+//! 1. The [terminal](super::terminal) module chooses the foreground group, which is the only one to
+//!    receive Ctrl-C and Ctrl-Z. If this process receives them, it forwards them. Either way, each
+//!    process gets a signal once.
+//! 2. When Ctrl-Z stops the command, this process stops too so that the shell takes over. Both
+//!    resume together, unless the lock was lost in the meantime. SIGSTOP is only treated as Ctrl-Z
+//!    if the whole group also receives a stop signal, as happens with `top` and `nano`. The two
+//!    reports can arrive in either order.
+//! 3. When the terminal stops or interrupts the command's group, this process does the same to its
+//!    own group, just as the terminal would have if the command didn't have a separate one. As a
+//!    result, a calling script stops and exits along with the command.
+//! 4. The first process may move to a group of its own. In that case the terminal stays with the
+//!    [group witness](super::witness), whose signals are passed on, until the first process takes
+//!    the terminal or stops because it needs it.
 
 use nix::unistd;
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -22,10 +23,10 @@ use super::signals::{is_orphaned, signal_our_group, stop_our_group, stop_ourselv
 use super::terminal::Terminal;
 use crate::exit::Exit;
 
-/// A shell reports the death by a signal with a status from this one on.
+/// Shells use statuses from this value upwards for processes killed by a signal.
 const FIRST_SIGNAL_STATUS: u8 = 128;
 
-/// This process's response to a stop of the command.
+/// What this process does when the command stops.
 #[derive(Clone, Copy)]
 pub(super) enum StopResponse {
     /// It stops too, so that the shell takes over.
@@ -34,15 +35,15 @@ pub(super) enum StopResponse {
     KeepRunning,
 }
 
-/// The job control of the command's process group.
+/// Job control for the command's process group.
 pub(super) struct JobControl {
     first: Pid,
-    /// The group in which the first process has started.
+    /// The group in which the first process started.
     group: Pid,
     /// The group that gets the terminal: `group` or `first`.
     foreground: Pid,
     terminal: Option<Terminal>,
-    /// `true` if the first process is stopped, and this process has not followed.
+    /// `true` if the first process is stopped but this process hasn't stopped with it.
     is_first_stopped: bool,
     /// `true` if `group` has received a stop signal.
     is_group_stopped: bool,
@@ -50,7 +51,7 @@ pub(super) struct JobControl {
     stop_requested: bool,
     /// `true` if the command stopped because it needs the terminal.
     lacks_terminal: bool,
-    /// `true` if the command had the terminal at its exit.
+    /// `true` if the command owned the terminal when it exited.
     had_terminal: bool,
 }
 
@@ -115,7 +116,7 @@ impl JobControl {
         let _ = kill_process_group(self.present_group(), signal);
     }
 
-    /// Passes on a signal of the terminal if the first process has left its group.
+    /// Passes on a signal from the terminal if the first process has left its group.
     pub(super) fn pass_on(&mut self, signal: Signal) {
         if self.present_group() == self.group {
             return;
@@ -134,7 +135,7 @@ impl JobControl {
         if self.is_first_stopped && wants_terminal { StopResponse::Follow } else { StopResponse::KeepRunning }
     }
 
-    /// Forgets the earlier stops.
+    /// Clears the record of earlier stop signals.
     pub(super) fn handle_continue(&mut self) {
         self.is_first_stopped = false;
         self.is_group_stopped = false;
@@ -145,7 +146,7 @@ impl JobControl {
         std::mem::take(&mut self.stop_requested)
     }
 
-    /// Handles a stop of the first process. `requested` is `true` if this process has forwarded
+    /// Handles the first process being stopped. `requested` is `true` if this process has forwarded
     /// SIGTSTP.
     pub(super) fn handle_stop(&mut self, signal: Option<Signal>, requested: bool) -> StopResponse {
         let group = self.present_group();
@@ -159,18 +160,18 @@ impl JobControl {
 
         self.is_first_stopped = true;
 
-        // The `suspend` of a shell sends SIGSTOP to a group without a witness.
+        // A shell's `suspend` builtin sends SIGSTOP to a group that has no witness.
         let is_by_key =
             signal == Some(Signal::TSTP) || self.is_group_stopped || terminal.is_foreground(Some(self.first));
         if requested || (is_by_key && terminal.is_wanted_by_child()) {
             StopResponse::Follow
         } else {
-            // A different process has stopped the command, and will continue the command.
+            // Another process stopped the command and will resume it.
             StopResponse::KeepRunning
         }
     }
 
-    /// Handles a stop of the first process, which is in `group`, for lack of the terminal.
+    /// Called when the first process, which is in `group`, stops because it needs the terminal.
     fn handle_terminal_request(&mut self, group: Pid) -> StopResponse {
         let is_in_foreground = self.move_terminal_to(group);
         if is_in_foreground {
@@ -189,8 +190,8 @@ impl JobControl {
         StopResponse::Follow
     }
 
-    /// Takes the terminal back after the exit of the first process. Returns the signal of the key
-    /// that has probably caused the exit.
+    /// Takes the terminal back after the first process exits. If a keypress probably caused the
+    /// exit, returns the corresponding signal.
     pub(super) fn handle_exit(&mut self, exit: Exit) -> Option<Signal> {
         self.had_terminal = self.take_terminal_back();
         self.key_signal(exit)
@@ -212,7 +213,7 @@ impl JobControl {
         }
     }
 
-    /// Returns the signal of the key that has probably caused `exit`, such as Ctrl-C.
+    /// If a keypress such as Ctrl-C probably caused `exit`, returns the corresponding signal.
     fn key_signal(&self, exit: Exit) -> Option<Signal> {
         match exit {
             Exit::Signal(signal @ (Signal::INT | Signal::QUIT)) if self.had_terminal => Some(signal),
@@ -220,7 +221,7 @@ impl JobControl {
         }
     }
 
-    /// Returns the present group of the first process.
+    /// Returns the first process's current group.
     fn present_group(&self) -> Pid {
         let first = unistd::Pid::from_raw(self.first.as_raw_pid());
         let has_own_group = unistd::getpgid(Some(first)) == Ok(first);

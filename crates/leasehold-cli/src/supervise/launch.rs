@@ -1,12 +1,14 @@
-//! The launcher: a process of this program that replaces itself with the command.
+//! The launcher, an instance of this program that replaces itself with the command.
 //!
 //! # Implementation
 //!
-//! 1. The launcher asks the kernel for SIGKILL when its parent, the [watchdog](super::watchdog),
-//!    exits. So the first process dies even if leasehold and the watchdog are killed at once. The
-//!    setting survives `exec`. The kernel tracks the spawning thread, which is the main thread.
+//! 1. The launcher asks the kernel to send it SIGKILL when its parent, the
+//!    [watchdog](super::watchdog), exits. This way the first process dies even if leasehold and the
+//!    watchdog are killed at the same time. The setting survives `exec`. The kernel tracks the
+//!    spawning thread, which is the main thread.
 //! 2. The parent may have exited before step 1, so the launcher then checks its parent's id.
-//! 3. The launcher unblocks all signals, which it has inherited as blocked from the watchdog.
+//! 3. The launcher unblocks all signals, because it inherits the watchdog's mask, which blocks
+//!    them.
 //!
 //! Steps 1 and 2 need Linux.
 
@@ -28,7 +30,7 @@ pub(crate) const LAUNCH_ARG: &str = "__launch";
 pub(super) fn own_command() -> io::Result<Command> {
     let program = match std::env::current_exe() {
         Ok(program) => program,
-        // Linux needs `/proc` for the answer.
+        // On Linux, finding our own executable requires `/proc`.
         Err(error) => return std::env::args_os().next().map(Command::new).ok_or(error),
     };
 
@@ -38,7 +40,8 @@ pub(super) fn own_command() -> io::Result<Command> {
 
     let is_loader = program.file_name().is_some_and(|name| name.as_bytes().starts_with(b"ld"));
     if is_loader {
-        // After `ld.so OPTIONS leasehold`, the file is the loader, which has hidden its arguments.
+        // If we were started as `ld.so OPTIONS leasehold`, the executable is the loader, which
+        // hides its own arguments from us.
         let line = fs::read("/proc/self/cmdline").unwrap_or_default();
         let words: Vec<_> = line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
         let hidden_end = words.len().saturating_sub(std::env::args_os().len());
@@ -83,7 +86,7 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
         return error.to_string();
     }
 
-    // The file exists, so the missing file is the program that runs it.
+    // The file exists, so it must be its interpreter that is missing.
     if let Some(file) = find_executable(&text) {
         let content = fs::read(file).unwrap_or_default();
         let Some(script) = content.strip_prefix(b"#!") else {
@@ -101,7 +104,8 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
         return format!("command not found; to run the file in this directory, use ./{text}");
     }
 
-    // A file name with spaces looks like a command line, so the hint has a condition.
+    // This could be a file name with spaces rather than a command line, so the hint is phrased
+    // conditionally.
     if text.contains(' ') {
         let quoted = text.replace('\'', r"'\''");
         return format!(
@@ -112,7 +116,7 @@ fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
     error.to_string()
 }
 
-/// Returns the executable file of this name in `PATH`, or at this path.
+/// Finds the executable for `program`, which is either a path or a name to look up in `PATH`.
 pub(crate) fn find_executable(program: &str) -> Option<PathBuf> {
     // `exec` has the same default.
     let path = std::env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());

@@ -2,15 +2,16 @@
 //!
 //! # Implementation
 //!
-//! 1. The socket is the watchdog's stdin. Only this process has the opposite end, so each side
-//!    sees the exit of the peer as the end of the stream.
-//! 2. This process sends a single [`Order`]. The command is no argument of the watchdog, so
-//!    `pkill -f COMMAND` does not kill the watchdog.
+//! 1. The socket is the watchdog's stdin. Only this process has the other end, so each side sees
+//!    EOF when its peer exits.
+//! 2. This process sends a single [`Order`]. The command is kept out of the watchdog's arguments so
+//!    that `pkill -f COMMAND` does not kill the watchdog.
 //! 3. The watchdog and the [group witness](super::witness) send a line per [`Report`]. The witness
 //!    exits with the watchdog.
-//! 4. A stopped watchdog would report nothing, so this process continues the watchdog at SIGCHLD.
+//! 4. A stopped watchdog would not report anything, so this process resumes it on SIGCHLD.
 //! 5. The [deadlines](super::deadline) have a pipe of their own. The first deadline is sent before
-//!    the order. Each wait for a report forwards the later deadlines, and forwards them first.
+//!    the order. Later ones are forwarded whenever this process waits for a report, and take
+//!    priority over reports.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut, PipeWriter, Read, Write};
@@ -50,7 +51,8 @@ pub(super) struct Order {
 }
 
 impl Order {
-    /// Sends the descriptors with a single byte, the length of the command, and its words.
+    /// Sends a single byte that carries the descriptors, followed by the command's length and its
+    /// words.
     fn send(&self, mut socket: &UnixStream) -> io::Result<()> {
         let descriptors = [self.stdin.as_fd(), self.witness_stdin.as_fd(), self.deadlines.as_fd()];
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(3))];
@@ -92,7 +94,8 @@ impl Order {
 /// A message from the watchdog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Report {
-    /// The job runs. The first process starts in `group`. `witness` is the signal witness.
+    /// The job is running, and its first process started in `group`. `witness` is the signal
+    /// witness.
     Started { first: Pid, group: Pid, witness: Option<Pid>, watchdog: Option<ProcId> },
     /// The job cannot be started.
     Failed { errno: i32 },
@@ -102,9 +105,9 @@ pub(super) enum Report {
     Continued,
     /// The first process has exited.
     Exited { status: i32 },
-    /// A signal has ended the first process.
+    /// The first process was killed by a signal.
     Killed { signal: i32 },
-    /// The signal witness has ended. The signal is 0 for an exit.
+    /// The signal witness has terminated. The signal is 0 if it exited normally.
     WitnessEnded { signal: i32 },
     /// The group witness has received a signal.
     GroupSignalled { signal: i32 },
@@ -167,7 +170,7 @@ impl Report {
     }
 }
 
-/// This process's handle to the watchdog. A drop makes the watchdog kill the job.
+/// This process's handle to the watchdog. Dropping it makes the watchdog kill the job.
 pub(super) struct Link {
     process: Child,
     reports: Lines<BufReader<tokio::net::UnixStream>>,
@@ -220,7 +223,7 @@ impl Link {
     /// Waits for the next report. Returns `None` if the watchdog has died.
     ///
     /// # Cancel safety
-    /// Dropping the future loses no report.
+    /// No report is lost if the future is dropped.
     pub(super) async fn next_report(&mut self) -> Option<Report> {
         loop {
             tokio::select! {
@@ -237,7 +240,7 @@ impl Link {
         }
     }
 
-    /// Makes the watchdog kill the job after `remaining`, and no longer at the session's deadline.
+    /// Makes the watchdog kill the job after `remaining` instead of at the session's deadline.
     pub(super) fn set_final_deadline(&mut self, remaining: Duration) {
         self.deadlines.send_final(remaining);
     }

@@ -1,7 +1,7 @@
-//! Supervision of a command while a lock is held.
+//! Supervising a command while a lock is held.
 //!
-//! The *job* is the command's *first process* with all its descendants. When this process ends a
-//! job, the whole job has ended before the lock is released.
+//! The *job* is the command's *first process* together with all its descendants. When this process
+//! terminates a job, it doesn't release the lock until the whole job has exited.
 //!
 //! ```text
 //! leasehold ── watchdog ─┬─ first process ── its descendants
@@ -11,10 +11,10 @@
 //!
 //! | Module | Task |
 //! |---|---|
-//! | [`supervisor`] | decides when a job must end |
-//! | [`job`] | ends a job |
+//! | [`supervisor`] | decides when to terminate a job |
+//! | [`job`] | terminates a job |
 //! | [`descendants`] | finds and signals the processes of a job |
-//! | [`watchdog`], [`link`], [`launch`] | start a job, reap it, and kill it after this process |
+//! | [`watchdog`], [`link`], [`launch`] | start a job, reap it, and kill it if this process dies |
 //! | [`deadline`] | tells the watchdog when to kill a job without this process |
 //! | [`witness`] | shows the signals that a job receives |
 //! | [`job_control`], [`terminal`], [`signals`] | Ctrl-C, Ctrl-Z and incoming signals |

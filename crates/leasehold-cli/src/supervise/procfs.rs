@@ -1,7 +1,8 @@
-//! Reading of Linux's `/proc`. A system without these files yields no information.
+//! Reads Linux's `/proc`. On systems that lack these files, no information is returned.
 //!
-//! `/proc` may belong to an outer PID namespace, as after `unshare --pid --fork`. Its ids then
-//! differ from the ids of system calls. So its ids have their own type.
+//! The ids in `/proc` have their own type because `/proc` may belong to an outer PID namespace, for
+//! example after `unshare --pid --fork`. In that case they differ from the ids that system calls
+//! use.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -10,10 +11,10 @@ use std::path::Path;
 
 use rustix::process::{Pid, Signal};
 
-/// The name of a process in `/proc`.
+/// A process's directory name in `/proc`.
 pub(super) type ProcId = i32;
 
-/// Returns the name of this process.
+/// Returns this process's id in `/proc`.
 pub(super) fn own_id() -> Option<ProcId> {
     fs::read_link("/proc/self").ok()?.to_str()?.parse().ok()
 }
@@ -23,7 +24,7 @@ pub(super) fn set_own_name(name: &str) {
     let _ = fs::write("/proc/self/comm", name);
 }
 
-/// Returns a field of the file `status`. The kernel escapes line breaks in the process name.
+/// Returns a field of the `status` file. The kernel escapes line breaks in the process name.
 pub(super) fn status_field(process: impl Display, name: &str) -> Option<String> {
     let status = fs::read(format!("/proc/{process}/status")).ok()?;
     let status = String::from_utf8_lossy(&status);
@@ -45,7 +46,7 @@ pub(super) fn is_ignored_by(process: impl Display, signal: Signal) -> bool {
 pub(super) struct ProcessTree {
     /// The number of PID namespaces between `/proc` and this process.
     depth: usize,
-    /// The children of all processes, if the kernel has no files named `children`.
+    /// The children of every process, for kernels that don't provide `children` files.
     scanned: Option<HashMap<ProcId, Vec<ProcId>>>,
 }
 

@@ -1,19 +1,19 @@
-//! Receives signals for forwarding, and stops or ends this process by signal.
+//! Receiving signals to forward, and stopping or killing this process with a signal.
 //!
 //! # Implementation
 //!
-//! 1. A signal that is ignored at startup (`nohup`, a shell's `&`) stays ignored, also in the
+//! 1. A signal that is ignored at startup (`nohup`, a shell's `&`) stays ignored, including in the
 //!    command. The exception is SIGTERM, which the command must be able to receive from this
 //!    process. A signal that is blocked at startup is unblocked.
 //! 2. SIGCONT cancels an earlier stop request, as the kernel does for undelivered signals (POSIX,
 //!    *Signal Generation and Delivery*). The listener may be slower than the shell, which may
-//!    already have seen another process of our group stop, and run `fg`. So the handlers record
-//!    which of the two signals came last.
+//!    already have seen another process of our group stop, and run `fg`. The handlers therefore
+//!    record which of the two signals came last.
 //! 3. Ctrl-Z does not stop an orphaned process group, because no shell would continue it. This
-//!    process stops itself with SIGSTOP, which would stop even an orphaned group. So it sends the
-//!    signal only if its group is not orphaned.
-//! 4. Waiting for a signal also reaps all children. As the first process of a container or as a
-//!    subreaper, this process gets children that it has not started.
+//!    process stops itself with SIGSTOP, which would stop even an orphaned group, so it first
+//!    checks that its group is not orphaned.
+//! 4. Waiting for a signal also reaps all children, because as a container's init process or as a
+//!    subreaper, this process inherits children that it didn't start.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ const FORWARDED_SIGNALS: [Signal; 8] = [
     Signal::WINCH,
 ];
 
-/// The signals that ask for an exit.
+/// The signals that ask a process to exit.
 pub(super) const EXIT_SIGNALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
 
 const STOP: usize = 1;
@@ -57,7 +57,7 @@ pub(crate) struct Signals {
     last: Arc<AtomicUsize>,
     /// Set by the handlers, because the streams may report a signal after its effect on the job.
     exit_requested: Arc<AtomicBool>,
-    /// The latest of these signals, until its stream reports the signal. Otherwise 0.
+    /// The latest exit signal that its stream hasn't reported yet, or 0 if there is none.
     unreported: Arc<AtomicUsize>,
     child_changes: unix::Signal,
 }
@@ -111,7 +111,7 @@ impl Signals {
         self.exit_requested.load(Ordering::SeqCst)
     }
 
-    /// Returns `true` if a request to exit has arrived, but not yet in [`Signals::next`].
+    /// Returns `true` if an exit signal has arrived but [`Signals::next`] hasn't returned it yet.
     pub(super) fn is_exit_unreported(&self) -> bool {
         self.unreported.load(Ordering::SeqCst) != 0
     }
@@ -125,7 +125,7 @@ impl Signals {
     /// Waits for the next signal.
     ///
     /// # Cancel safety
-    /// Dropping the future loses no signal.
+    /// No signal is lost if the future is dropped.
     pub(crate) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
             while self.child_changes.poll_recv(context).is_ready() {
@@ -192,7 +192,7 @@ pub(super) fn stop_our_group() {
     }
 }
 
-/// Repeats a terminal signal for our process group, which would normally own the terminal.
+/// Relays a terminal signal to our process group, which would normally own the terminal.
 pub(super) fn signal_our_group(signal: Signal) {
     let _ = kill_current_process_group(signal);
 }
@@ -225,7 +225,8 @@ fn if_known(parent: unistd::Pid) -> Option<unistd::Pid> {
     if parent.as_raw() == 0 { None } else { Some(parent) }
 }
 
-/// Ends this process by `signal`. Returns on failure, and in the first process of a container.
+/// Kills this process with `signal`. Returns if that fails, or if this is a container's init
+/// process.
 pub(crate) fn exit_by_signal(signal: Signal) {
     // The kernel would ignore the signal, and `signal_hook` would then abort.
     if rustix::process::getpid().is_init() {

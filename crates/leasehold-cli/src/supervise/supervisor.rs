@@ -1,27 +1,28 @@
-//! The decision when a job must end.
+//! Deciding when to terminate a job.
 //!
 //! # Implementation
 //!
-//! 1. A single loop runs until the job has ended. So a loss or the deadline still takes effect
-//!    during a grace period.
+//! 1. A single loop runs until the job is over, so losing the lock or reaching the deadline still
+//!    takes effect during a grace period.
 //! 2. Each branch signals the job first. Its message is printed by a separate thread
-//!    ([`print_notes_aside`](crate::output::print_notes_aside)), so a full stderr delays nothing.
-//! 3. After the local deadline, the next holder may run. So the grace period of an outage lies
-//!    before the deadline, and the deadline brings SIGKILL. The early SIGTERM is final, because the
-//!    job cannot be told to continue.
-//! 4. The job's events come first: if the command exited while this process was stopped, the loss
-//!    did not end the command. [`run`] checks for a loss afterwards.
-//! 5. A job that is retried is ended as a whole if its first process fails. Otherwise its workers
-//!    would run beside the retry.
-//! 6. This process may be stopped at any time, so the watchdog has a [deadline](super::deadline)
-//!    too. While the lock is held, this is the local deadline, also in the grace period after a
-//!    signal or `--max-hold`. After a loss, it is the end of the grace period. With
-//!    `--on-lost warn` there is none.
-//! 7. The watchdog's kill counts as a loss even if the lock is still held. This happens if a
-//!    renewal was in time, but this process was too late to forward it.
-//! 8. A job that may finish can exit with 0 for a signal that has not reached the witness yet. So
-//!    after SIGTERM, the loop waits briefly for the witness before it judges the exit. The watchdog
-//!    keeps the deadline meanwhile.
+//!    ([`print_notes_aside`](crate::output::print_notes_aside)), which keeps a full stderr from
+//!    causing delays.
+//! 3. The next holder may be running once the local deadline has passed. During an outage, the
+//!    grace period therefore comes before the deadline, and SIGKILL is sent at the deadline. The
+//!    early SIGTERM is final, because there is no way to tell the job to carry on.
+//! 4. The job's events take priority: if the command exited while this process was stopped, losing
+//!    the lock is not what terminated it. [`run`] checks afterwards whether the lock was lost.
+//! 5. If a job will be retried and its first process fails, the whole job is terminated. Otherwise
+//!    its workers would keep running alongside the retry.
+//! 6. Because this process may be stopped at any time, the watchdog has a
+//!    [deadline](super::deadline) too. While the lock is held, this is the local deadline, even
+//!    during the grace period after a signal or `--max-hold`. Once the lock is lost, it is the end
+//!    of the grace period. With `--on-lost warn` there is no deadline.
+//! 7. If the watchdog kills the job, the lock is treated as lost even if it is still held. This
+//!    happens when a renewal succeeded in time but this process forwarded it too late.
+//! 8. A job that is allowed to finish can exit with 0 in response to a signal that hasn't reached
+//!    the witness yet. After SIGTERM, the loop therefore waits briefly for the witness before
+//!    classifying the exit. The watchdog enforces the deadline in the meantime.
 
 use std::ffi::OsString;
 use std::ops::ControlFlow;
@@ -40,12 +41,12 @@ use super::signals::Signals;
 use crate::exit::{CliError, CliResult, Exit, LOST, OS};
 use crate::output::note;
 
-/// The end of a command that this process has not terminated.
+/// The outcome of a command that this process did not terminate.
 pub(crate) struct Outcome {
-    /// The exit of the first process.
+    /// How the first process exited.
     pub(crate) exit: Exit,
-    /// `true` if a signal or a request for the lock has told the command to stop, and the command
-    /// has not failed by itself.
+    /// `true` if the command was told to stop by a signal or a release request, and did not fail on
+    /// its own.
     pub(crate) is_interrupted: bool,
 }
 
@@ -68,7 +69,7 @@ pub(crate) async fn run(
     let mut outcome = supervised.map(|ended| ended.exit);
     let was_lost = policy.needs_lock() && !guard.is_held();
 
-    // `Mutex::min_hold` would cover only mutexes, and a signal could not end its wait.
+    // `Mutex::min_hold` would only cover mutexes, and a signal could not interrupt it.
     if let Some(rest) = min_hold.checked_sub(acquired.elapsed())
         && matches!(outcome, Ok(Exit::Status(_)))
         && !signals.is_exit_requested()
@@ -102,8 +103,8 @@ pub(crate) async fn run(
 }
 
 /// Runs the command while the lock is held. Sets the `variables`, or removes them if they are
-/// `None`. Dropping the future kills the job. If this process dies, the watchdog records the end
-/// of the job in the lock file `record`.
+/// `None`. Dropping the future kills the job. If this process dies, the watchdog notes in the
+/// `record` lock file when the job is gone.
 pub(crate) async fn supervise(
     name: &str,
     guard: &impl Hold,
@@ -131,7 +132,7 @@ pub(crate) async fn supervise(
     Supervisor::new(name, guard, policy, job).run(signals).await
 }
 
-/// The state of a supervision.
+/// The state needed to supervise a job.
 struct Supervisor<'a, H> {
     name: &'a str,
     guard: &'a H,
@@ -139,13 +140,13 @@ struct Supervisor<'a, H> {
     job: Job,
     /// The first reason to terminate the job.
     cause: Option<CliError>,
-    /// The exit of the first process, once it is reported.
+    /// How the first process exited, once that has been reported.
     exit: Exit,
-    /// `true` if the first process has failed by itself, and not because it was told to stop.
+    /// `true` if the first process failed on its own rather than because it was told to stop.
     has_failed: bool,
-    /// The end of `--max-hold`, until it has passed.
+    /// When `--max-hold` expires. Cleared once that time has passed.
     max_hold_at: Option<Instant>,
-    /// `true` after the early warning of the deadline.
+    /// `true` once we have been warned that the deadline is near.
     is_expiring: bool,
     is_lost: bool,
     is_asked: bool,
@@ -196,7 +197,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         self.finish().await
     }
 
-    /// Breaks if the supervision is over.
+    /// Returns `Break` when supervision is over.
     async fn handle_event(&mut self, event: JobEvent, signals: &Signals) -> ControlFlow<()> {
         match event {
             JobEvent::Exited { exit, by_signal } => return self.handle_exit(exit, by_signal, signals).await,
@@ -211,7 +212,8 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         ControlFlow::Continue(())
     }
 
-    /// Judges the exit of the first process. Breaks if the remaining processes may survive.
+    /// Classifies the first process's exit. Returns `Break` if the remaining processes may keep
+    /// running.
     async fn handle_exit(&mut self, exit: Exit, by_signal: bool, signals: &Signals) -> ControlFlow<()> {
         self.exit = exit;
 
@@ -245,7 +247,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         if requested && !signals.is_stop_requested() {
             return self.job.resume();
         }
-        // A stop of this process would hold the signal back, as after `kill %1`.
+        // Stopping this process would hold the signal back, for example after `kill %1`.
         if signals.is_exit_unreported() {
             return self.job.resume();
         }
@@ -253,7 +255,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         self.job.suspend();
         signals.mark_continued();
 
-        // If the lock has expired during the stop, the next round handles the loss.
+        // If the lock expired while we were stopped, the next iteration handles it.
         if !self.policy.needs_lock() || self.guard.is_held() {
             self.job.resume();
         }
@@ -281,7 +283,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         self.policy.limits.on_lost == OnLost::Term && !self.is_expiring && !self.is_lost
     }
 
-    /// Starts the grace period that lies before the deadline.
+    /// Starts the grace period that precedes the deadline.
     async fn handle_early_warning(&mut self) {
         if !self.guard.is_held() {
             let loss = self.guard.lost().await;
@@ -346,13 +348,13 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         }
     }
 
-    /// Reports the reason why the job is being terminated. The first reason decides the exit.
+    /// Reports why the job is being terminated. The first reason determines the exit status.
     fn record(&mut self, status: u8, why: String) {
         note(&format!("{why}; terminating the command"));
         self.cause.get_or_insert(CliError::new(status, why));
     }
 
-    /// Ends the supervision. Fails if this process or the watchdog has terminated the job.
+    /// Stops supervising. Fails if the job was terminated by this process or the watchdog.
     async fn finish(self) -> Result<Outcome, CliError> {
         let own_exit = if self.cause.is_none() { Some(self.exit) } else { None };
         let end = self.job.finish(own_exit).await;
@@ -371,17 +373,17 @@ impl<'a, H: Hold> Supervisor<'a, H> {
     }
 }
 
-/// Returns `true` for an end of the first process that no stop explains.
+/// Returns `true` if the first process died in a way that a stop request doesn't explain.
 fn has_crashed(exit: Exit, by_signal: bool, job: &Job) -> bool {
-    // A process without memory dies slowly, so the supervisor's SIGTERM can overtake its exit. A
-    // shell passes the kill on as its status.
+    // A process that runs out of memory dies slowly, so the supervisor's SIGTERM can arrive before
+    // it exits. A shell reports the SIGKILL through its own exit status.
     let is_killed = exit == Exit::from_signal(Signal::KILL.as_raw());
 
     let is_by_exit_signal = matches!(exit, Exit::Signal(_));
     is_killed || (by_signal && !is_by_exit_signal && !job.is_interrupted())
 }
 
-/// Returns the reason for a kill by the watchdog.
+/// Explains why the watchdog killed the job.
 async fn explain_expiry(name: &str, guard: &impl Hold) -> CliError {
     let why = if guard.is_held() {
         "this process did not run in time to pass a renewal to its watchdog; look for a suspended \

@@ -2,8 +2,9 @@
 //!
 //! # Implementation
 //!
-//! 1. The command gets the terminal at once if no other process of our group can need it: a shell
-//!    started this process as its own job, and stdin and stdout are the terminal.
+//! 1. The command gets the terminal immediately if no other process in our group can need it. That
+//!    is the case when a shell started this process as a job of its own, and both stdin and stdout
+//!    are the terminal.
 //! 2. In a script or pipeline our group keeps the terminal, so Ctrl-C and Ctrl-Z reach the whole
 //!    group. The command gets the terminal on demand: SIGTTIN or SIGTTOU stops a background process
 //!    that reads or configures the terminal.
@@ -58,7 +59,8 @@ impl Terminal {
     /// foreground.
     pub(super) fn give_to(&self, group: Pid) -> bool {
         if self.is_foreground(self.own_group) {
-            // On failure, the group and this process stop when the group reads.
+            // If this fails, the group stops as soon as it reads from the terminal, and so does
+            // this process.
             let _ = tcsetpgrp(&self.terminal, group);
         }
         self.is_foreground(Some(group))

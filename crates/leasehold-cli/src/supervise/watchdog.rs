@@ -1,36 +1,37 @@
-//! The watchdog: a process of this program that is the parent of the job.
+//! The watchdog, an instance of this program that acts as the job's parent.
 //!
 //! # Implementation
 //!
-//! 1. The watchdog is a subreaper, and starts nothing but the job and witnesses. So every process
-//!    of the job stays below the watchdog, and the job has ended when `wait` finds no child.
-//!    leasehold could not play this part: its orphans would escape when leasehold is killed, and
-//!    leasehold may have inherited children.
-//! 2. A thread reaps the children, and sends [reports](Report) to leasehold, which decides and
-//!    sends the signals.
+//! 1. The watchdog is a subreaper and starts nothing but the job and the witnesses. All of the
+//!    job's processes therefore stay below it, and the job is over when `wait` finds no children.
+//!    leasehold could not do this itself, because its orphans would escape if it were killed, and
+//!    because it may have inherited children.
+//! 2. A thread reaps the children and sends [reports](Report) to leasehold, which makes the
+//!    decisions and sends the signals.
 //! 3. When leasehold exits for any reason, its pipe and its socket close. The watchdog then kills
 //!    the job. To let daemons survive, leasehold kills the watchdog first.
-//! 4. The watchdog has its own process group and name, and blocks all signals. So the watchdog
-//!    survives a signal to leasehold's group or control group, and `killall -9 leasehold`. Neither
-//!    the terminal nor SIGSTOP for leasehold's group stops the watchdog.
-//! 5. The threads and the [witnesses](super::witness) start before the job. So a lack of resources
-//!    ends no running job.
-//! 6. The exit of the first process is reported after the exit of the group witness. So a Ctrl-C is
-//!    reported first.
-//! 7. leasehold may have stopped together with the job. So when any process continues the first
-//!    process, the watchdog continues leasehold.
-//! 8. The watchdog inherits the file lock of a session on SQLite, and exits only after the job. So
-//!    the lock of a killed leasehold is not free while its job runs.
-//! 9. With a recovery directory, the death of leasehold counts only with the watchdog's record that
-//!    no process of the job is left. Only a subreaper can know this, so the record needs Linux.
-//! 10. leasehold may be stopped or stuck. So the main thread kills the job at the latest
-//!     [deadline](super::deadline), and starts no job after it.
-//! 11. A stopped leasehold reads no reports, so the socket can be full. The main thread therefore
-//!     leaves the report of its kill to the reaper, and hands it over before the first signal. The
-//!     reaper sends this report before that of the next exit. So leasehold never takes the kill for
-//!     the command's own end.
-//! 12. After its kill, the watchdog stays until leasehold exits, because leasehold looks for the
-//!     job below the watchdog's id.
+//! 4. The watchdog has its own process group and name, and blocks all signals. This lets it survive
+//!    both `killall -9 leasehold` and a signal to leasehold's process group or control group. It
+//!    isn't stopped by the terminal either, nor by a SIGSTOP sent to leasehold's group.
+//! 5. The threads and [witnesses](super::witness) start before the job, so a lack of resources
+//!    never terminates a running job.
+//! 6. The first process's exit is only reported once the group witness has exited, which ensures
+//!    that a Ctrl-C is reported first.
+//! 7. Whenever anything resumes the first process, the watchdog resumes leasehold, which may have
+//!    stopped along with the job.
+//! 8. On SQLite, the watchdog inherits the session's file lock and only exits after the job does.
+//!    As a result, killing leasehold doesn't free its lock while its job is still running.
+//! 9. With a recovery directory, leasehold is only considered dead once the watchdog has recorded
+//!    that none of the job's processes is left. Only a subreaper can know that, so the record
+//!    requires Linux.
+//! 10. Because leasehold may be stopped or stuck, the main thread kills the job at the most
+//!     recently received [deadline](super::deadline), and never starts a job after it.
+//! 11. The socket can fill up, since leasehold doesn't read reports while it is stopped. When the
+//!     main thread kills the job, it therefore leaves the reporting to the reaper, handing the
+//!     report over before it sends the first signal. The reaper sends that report before reporting
+//!     the next exit, so leasehold never mistakes a killed command for one that exited on its own.
+//! 12. After killing the job, the watchdog stays alive until leasehold exits, because leasehold
+//!     looks for the job below the watchdog's process id.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -61,7 +62,7 @@ pub(crate) fn run_watchdog(record: Option<OsString>) -> CliResult {
     let socket = socket.map_err(|error| CliError::os("cannot read standard input", error))?;
     let socket = Arc::new(UnixStream::from(socket));
 
-    // Without a record, the lock is free after the TTL.
+    // Without a record, the lock is freed when the TTL expires.
     let record = match record {
         Some(path) if cfg!(target_os = "linux") => JobRecord::open(path.as_ref()).ok(),
         _ => None,
@@ -82,7 +83,7 @@ pub(crate) fn run_watchdog(record: Option<OsString>) -> CliResult {
     Ok(Exit::SUCCESS)
 }
 
-/// Returns `Ok` only when no process of the job is left.
+/// Returns `Ok` only once all of the job's processes are gone.
 fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     SigSet::all().thread_block()?;
     become_subreaper()?;
@@ -104,7 +105,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
         }
     })?;
 
-    // A job that sends SIGTERM to its parent means leasehold.
+    // A job that sends SIGTERM to its parent intends it for leasehold.
     thread::Builder::new().spawn(move || {
         while SigSet::from(SIGTERM).wait().is_ok() {
             Report::Terminate.send(&requests);
@@ -129,7 +130,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     let job = Descendants { root: own_id(), strangers: Vec::new(), first, group };
     let deadline = deadlines.wait();
 
-    // The signal witness outlasts a job that has ended by itself.
+    // The signal witness outlives a job that exited on its own.
     if deadline == DeadlineState::Passed && !job.is_empty(witness.as_slice()) {
         let _ = announce.send(Report::Expired);
     }
@@ -148,8 +149,8 @@ fn kill(job: &Descendants, reaper: &JoinHandle<()>) {
     }
 }
 
-/// Reaps children until none is left, and reports the changes of the first process and witnesses.
-/// The `announced` reports precede the report of the next change.
+/// Reaps children until none is left, reporting state changes in the first process and the
+/// witnesses. Any `announced` reports are sent before the next change is reported.
 fn reap(
     first: Pid,
     mut witness: Option<Pid>,
@@ -157,7 +158,7 @@ fn reap(
     announced: &mpsc::Receiver<Report>,
     socket: &UnixStream,
 ) {
-    // An id is forgotten after the exit, because a later process of the job may get the same id.
+    // Forget each id once its process exits, because a later process in the job may reuse it.
     let mut first = Some(first);
     let mut leader = Some(Pid::from_child(&group_witness));
     let mut exit = None;
@@ -204,7 +205,7 @@ fn reap(
             };
         }
 
-        // The exit waits for the end of the group witness, so that a Ctrl-C is reported first.
+        // Hold this back until the group witness is gone, so that a Ctrl-C is reported first.
         if leader.is_some() {
             continue;
         }

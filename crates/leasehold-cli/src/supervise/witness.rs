@@ -1,19 +1,21 @@
-//! The witnesses: idle processes beside the job, which show the signals that the job receives.
+//! The witnesses, idle processes that run alongside the job and reveal which signals it receives.
 //!
 //! # Implementation
 //!
-//! 1. The *signal witness* is a shell in its own group. A signal to all processes, as from systemd,
-//!    ends the shell too. leasehold then knows that the job already has the signal. The shell is a
-//!    different program, so `kill $(pidof leasehold)` misses the shell like the job. Without a
-//!    shell, leasehold forwards every signal.
-//! 2. The *group witness* is a process of this program, and leads the group in which the first
-//!    process starts. A leader could not call `setsid`, and the tool `setsid` would fork and exit.
-//! 3. A terminal signals only its foreground group. The group witness reports these signals, also
-//!    if the first process has left the group, as `timeout` does. An interactive shell takes the
+//! 1. The *signal witness* is a shell in its own group. A signal sent to all processes, for example
+//!    by systemd, also kills the shell, which tells leasehold that the job has already received it.
+//!    Because the shell is a different program, `kill $(pidof leasehold)` misses it just as it
+//!    misses the job. If there is no shell, leasehold forwards every signal.
+//! 2. The *group witness* is an instance of this program that leads the group in which the first
+//!    process starts. If the first process were the leader, it could not call `setsid`, and the
+//!    `setsid` tool would fork and exit.
+//! 3. A terminal signals only its foreground group. The group witness reports these signals even if
+//!    the first process has left the group, as `timeout` does. An interactive shell takes the
 //!    terminal to a new group, so Ctrl-C at its prompt is not reported.
-//! 4. The group witness inherits all signals as blocked, so no signal is lost during its start.
-//! 5. At the end of its input, the group witness sends itself [`LAST_SIGNAL`]. The kernel delivers
-//!    lower numbers first, so all earlier signals are reported before the exit.
+//! 4. The group witness inherits a mask that blocks all signals, so none is lost while it starts
+//!    up.
+//! 5. On EOF, the group witness sends itself [`LAST_SIGNAL`]. The kernel delivers lower-numbered
+//!    signals first, so all earlier signals are reported before the witness exits.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -34,20 +36,20 @@ use crate::exit::{Exit, OS};
 /// Internal argument that starts this program as the group witness of a command.
 pub(crate) const WITNESS_ARG: &str = "__witness";
 
-/// The command of the signal witness, which ends at SIGINT, SIGTERM or the end of its input.
+/// The command for the signal witness, which exits on SIGINT, SIGTERM or EOF.
 const SIGNAL_WITNESS: [&str; 4] =
     ["/bin/sh", "-c", "trap '' HUP QUIT USR1 USR2 TSTP TTIN TTOU; read -r line", "signal-witness"];
 
 /// The signals that a terminal sends to its foreground group.
 const TERMINAL_SIGNALS: [Signal; 5] = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TSTP, Signal::WINCH];
 
-/// The signal that ends the group witness.
+/// The signal that makes the group witness exit.
 const LAST_SIGNAL: Signal = Signal::PROF;
 
 /// Starts the signal witness, which exits when `input` ends.
 pub(super) fn spawn_signal_witness(input: OwnedFd) -> io::Result<Pid> {
     let mut witness = launch::command(&SIGNAL_WITNESS.map(Into::into))?;
-    // A variable such as `TMOUT` could end the shell.
+    // A variable such as `TMOUT` could make the shell exit.
     witness.env_clear().process_group(0).stdin(input).stdout(Stdio::null()).stderr(Stdio::null());
 
     let witness = witness.spawn()?;
@@ -67,7 +69,7 @@ pub(super) fn spawn_group_witness(socket: &UnixStream) -> io::Result<Child> {
     let Some(mut ready) = witness.stderr.take() else { return Err(Errno::AGAIN.into()) };
     match ready.read_exact(&mut [0]) {
         Ok(()) => Ok(witness),
-        // The witness has found no room for its thread.
+        // The witness lacked the resources to start its thread.
         Err(_) => Err(Errno::AGAIN.into()),
     }
 }
@@ -84,7 +86,7 @@ fn report_signals() -> io::Result<()> {
     set_own_name("lh-witness");
     let socket = UnixStream::from(io::stdout().as_fd().try_clone_to_owned()?);
 
-    // The job ignores the same signals, as under `nohup`.
+    // Skip ignored signals (under `nohup`, for example), since the job ignores them too.
     let heard = TERMINAL_SIGNALS.into_iter().filter(|kind| !is_ignored_by("self", *kind));
     let awaited = heard.chain([LAST_SIGNAL]).map(|kind| signal::Signal::try_from(kind.as_raw()));
     let awaited = awaited.collect::<Result<SigSet, _>>()?;

@@ -18,7 +18,7 @@ const OCCURRENCES: usize = 300;
 const PERIOD: Duration = Duration::from_millis(400);
 const TTL: Duration = Duration::from_secs(3);
 
-/// A fault follows after this number of further occurrences.
+/// How many more occurrences pass before each fault.
 const FAULT_EVERY: usize = 30;
 
 const CRON_LINE: &str =
@@ -127,7 +127,8 @@ fn assert_no_overlap(runs: &[Line]) {
     }
 }
 
-/// Asserts that each occurrence has ended or was skipped, and that only a fault has repeated one.
+/// Asserts that every occurrence finished or was skipped, and that any repeats were caused by a
+/// fault.
 fn assert_accounted_for(runs: &[Line], notes: &str, faults: usize) {
     let parse_range = |note: &str| {
         let (first, last) = note.split_once("skipped the due times from ")?.1.split_once(" to ")?;

@@ -14,7 +14,7 @@ use crate::support::{check, spawn_cli, wait_for_exit_code, wait_until_exited};
 const UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron.service");
 const TEMPLATE_UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron@.service");
 
-/// Runs the command from its input, and exits with 0 at SIGTERM.
+/// Runs a command read from stdin, and exits with 0 on SIGTERM.
 const OBEDIENT: &str = "trap 'exit 0' TERM; echo pid $$; read end; eval $end";
 
 /// Starts a run on `replica`, and returns the process id of the command.
@@ -56,7 +56,7 @@ async fn check_rolling_restart(url: &str) {
     assert_eq!(wait_for_exit_code(&mut runner).await, Some(0));
     replacements.push(start_replica(url, 3, options, OBEDIENT).await);
 
-    // A further start would wait for its input.
+    // If the job started again, it would block waiting for input.
     let job = wait_for_job(url, |job| job["last_success"]["attempt"] == 1).await;
     assert!(job["state"] == "waiting" && job["last_failure"].is_null(), "{job}");
 }

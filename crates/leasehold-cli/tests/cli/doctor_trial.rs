@@ -14,7 +14,7 @@ use tokio::process::Command;
 use crate::doctor::{count, run_doctor};
 use crate::support::{is_running, spawn_cli, spawn_holder, text, wait_for_exit_code};
 
-/// Asserts the exit status, and the check, the cause and the remedy of the last problem.
+/// Asserts the exit status, along with the check, cause and fix reported for the last problem.
 async fn assert_fails(url: &str, status: i32, [check, cause, remedy]: [&str; 3]) {
     let (findings, exit) = run_doctor(url, &[]).await;
     let problem = findings.iter().rfind(|finding| finding["severity"] == "problem");

@@ -44,7 +44,7 @@ async fn check_elections(url: &str) {
     assert_eq!(wait_for_exit_code(&mut third).await, Some(0));
     watcher.expect("-").await;
 
-    // The leadership ends with the command, and the command's status is passed on.
+    // The leader steps down when the command exits, and the exit status is passed on.
     let command = ["--", "sh", "-c", "echo in $LEASEHOLD_NAME; read line; exit 4"];
     let mut led = spawn_cli(url, &[&["elect", "boss", "--value", "c"][..], &command].concat());
     assert_eq!(led.expect("in ").await, "boss");

@@ -58,7 +58,7 @@ async fn with_a_frozen_driver_the_job_ends_before_the_next_job_starts() {
     }
 }
 
-/// The job ends before the deadline, so the release waits for the frozen driver.
+/// The job exits before the deadline, so the release waits for the frozen driver.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the right to trace, and an idle machine"]
 async fn with_a_frozen_driver_leasehold_exits_after_its_job() {

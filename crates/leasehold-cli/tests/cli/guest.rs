@@ -1,4 +1,5 @@
-//! The command on a cluster that others operate: a read-only role, an election and a full service.
+//! The CLI on a cluster that someone else operates: a read-only role, an election and a service
+//! that is out of space.
 
 use futures_util::future::join_all;
 use leasehold_fixtures::servers::{
@@ -37,7 +38,7 @@ async fn a_reader_can_look_at_zookeeper() {
     a_reader_can_look("zookeeper", &server.endpoint()).await;
 }
 
-/// The election cannot end until a second server is back.
+/// The election cannot complete until a second server is back.
 async fn thirty_jobs_wait_out_an_election<S: Service>(scheme: &str) {
     let cluster = Cluster::<S>::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;

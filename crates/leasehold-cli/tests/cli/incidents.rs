@@ -70,8 +70,8 @@ async fn a_shared_recovery_directory_is_refused_only_for_holding() {
     assert!(!text(&output(url, &["doctor"]).await.stdout).contains("recovery_dir"));
 }
 
-/// Returns the message of a command that does not get its lock. Repeats the command while a busy
-/// machine keeps it from reading the holder.
+/// Returns the message that the CLI prints when it cannot get the lock. Retries if the machine is
+/// too busy for it to look up the holder.
 pub(crate) async fn message_of_a_refusal(url: &str, arguments: &[&str]) -> String {
     let mut message = String::new();
     for _ in 0..5 {

@@ -1,4 +1,5 @@
-//! Signals that reach the job without passing through leasehold: keys, a hangup and stops.
+//! Signals that reach the job without passing through leasehold: keyboard signals, hangups and stop
+//! signals.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The command as a CronJob, and the rights of its service account.
+//! The CLI as a CronJob, and the permissions its service account needs.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ async fn over_kubernetes() {
     }
     assert_eq!(json_output(url, &["history", "backup", "--json"]).await["state"], "completed");
 
-    // No session sees these holders die. Their TTL exceeds the wait and the request timeout.
+    // No session sees these holders die. Their TTL exceeds the waiting time and the request
+    // timeout.
     for wait in ["--no-wait", "--wait=2s"] {
         spawn_holder(url, "cron", &["--ttl", "7s"]).await.0.kill().await;
         tokio::time::sleep(Duration::from_secs(9)).await;
@@ -35,7 +36,7 @@ async fn over_kubernetes() {
     tokio::time::sleep(Duration::from_secs(9)).await;
     assert_eq!(status(url, &["history", "dead"]).await, Some(1), "the job is not running");
 
-    // The child keeps the output open, so the command reaps the plugin first.
+    // The child keeps the output open, so the CLI reaps the plugin first.
     let script = r#"echo '{"status": {"token": "app"}}'; sleep 0.3 &"#;
     let user = serde_json::json!({"exec": {"command": "sh", "args": ["-c", script]}});
     let with_plugin = server.kubeconfig_with(&format!("https://{}", server.endpoint()), user);

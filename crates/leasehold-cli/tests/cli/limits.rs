@@ -1,4 +1,5 @@
-//! Termination of the command after a loss or `--max-hold`, and locks with several holders.
+//! Terminating the command when the lock is lost or `--max-hold` expires, and locks with several
+//! holders.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

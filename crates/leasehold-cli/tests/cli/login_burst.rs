@@ -17,7 +17,8 @@ fn etcdctl(cluster: &EtcdCluster, arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs all jobs at once. Returns the number of successes and of logins.
+/// Runs all jobs concurrently. Returns the number of successful jobs and the number of
+/// authentication requests.
 async fn burst(cluster: &EtcdCluster, job: impl Fn(&str) -> Command) -> (usize, usize) {
     let logins = async || {
         let all = join_all(cluster.nodes().iter().map(|member| member.metrics())).await;

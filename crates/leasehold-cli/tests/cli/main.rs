@@ -1,4 +1,4 @@
-//! The command itself, over real servers and on a terminal.
+//! Tests of the CLI binary, against real servers and on a terminal.
 
 #![cfg(target_os = "linux")]
 

@@ -1,4 +1,4 @@
-//! Error messages: each states the cause once, and a remedy.
+//! Error messages: each one states the cause once and suggests a fix.
 
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 

@@ -106,7 +106,7 @@ async fn a_key_is_kept_lost_and_given_up() {
     assert_eq!(wait_for_exit_code(&mut lost).await, Some(74));
     wait_until_exited(child).await;
 
-    // SIGKILL: the command dies at once, and the lock is free within the TTL.
+    // SIGKILL: the command dies immediately, and the lock is free within the TTL.
     let mut killed = spawn_cli(url, &args_with_target("run", &hold));
     let child = killed.expect("pid ").await.parse().unwrap();
     let mut next = spawn_cli(url, &args_with_target("run", &["--", "echo", "in"]));

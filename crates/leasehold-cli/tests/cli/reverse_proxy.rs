@@ -8,7 +8,7 @@ use leasehold_fixtures::servers::{
 use crate::job::Job;
 use crate::support::wait_for_exit_code;
 
-/// The first job, after the restart. It runs until its input ends.
+/// The first job, after the restart. It runs until its input is closed.
 struct Restarted {
     job: Job,
     run: Worker,
@@ -27,7 +27,7 @@ impl Restarted {
         Self { job, run, url }
     }
 
-    /// The first job may keep its lock, or be ended. The second job waits for two TTLs.
+    /// The first job may either keep its lock or be terminated. The second waits for two TTLs.
     async fn check_no_overlap(self) {
         let mut next = self.job.start_next(&self.url, "run a --wait 30s");
         while let Some(line) = next.line().await {

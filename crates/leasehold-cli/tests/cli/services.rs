@@ -59,7 +59,7 @@ pub(crate) async fn check_common_behaviour(url: &str) {
     let names = text(&output(url, &["ls", "ta"]).await.stdout);
     assert!(names.contains("mutex") && names.contains("taken"), "{names}");
 
-    // SIGKILL: the command dies at once, and the lock is free within the TTL.
+    // SIGKILL: the command dies immediately, and the lock is free within the TTL.
     let mut next = spawn_cli(url, &["run", "taken", "--", "echo", "in"]);
     wait_until_queued(url, "taken", 2).await;
     first.kill().await;

@@ -1,4 +1,4 @@
-//! The command on a machine without any server.
+//! The CLI on a machine with no server.
 
 use std::fs;
 

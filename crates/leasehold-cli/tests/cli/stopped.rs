@@ -1,4 +1,4 @@
-//! The watchdog's deadline, which ends the job of a stopped leasehold.
+//! The watchdog's deadline, at which it kills the job if leasehold is stopped.
 
 use futures_util::future::join_all;
 use leasehold_fixtures::process::Worker;
@@ -13,10 +13,11 @@ use crate::support::{check, wait_for_exit_code, wait_until_exited};
 /// Long enough for a session to survive a stall of a busy machine.
 pub(crate) const TTL: &str = "--ttl 10s";
 
-/// A wait that outlasts [`TTL`].
+/// A timeout longer than [`TTL`].
 pub(crate) const BEYOND_TTL: &str = "--wait 11s";
 
-/// A script that ignores SIGTERM, with an orphan in a new session. A line of input ends the script.
+/// A script that ignores SIGTERM and leaves an orphan in a new session. It exits when it reads a
+/// line of input.
 pub(crate) const DEAF_SCRIPT: &str = "trap '' TERM; (setsid sleep 100 &); echo ready; read line";
 
 /// A script that ignores SIGTERM, and exits with 7 after a line of input.

@@ -15,7 +15,7 @@ pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_leasehold");
 /// Longer than any expected wait in these tests.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the command with an empty stdin.
+/// Returns a command that runs the CLI with empty stdin.
 pub(crate) fn command(url: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(arguments).env("LEASEHOLD_URL", url).stdin(Stdio::null()).kill_on_drop(true);
@@ -45,7 +45,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// Runs the command and parses its output as a single JSON document.
+/// Runs the CLI and parses its output as a single JSON document.
 pub(crate) async fn json_output(url: &str, arguments: &[&str]) -> Value {
     let output = output(url, arguments).await;
     assert_eq!(output.status.code(), Some(0), "{arguments:?}: {}", text(&output.stderr));

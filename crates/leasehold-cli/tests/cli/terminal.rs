@@ -110,7 +110,7 @@ async fn a_command_in_a_new_pid_namespace_reads_the_terminal() {
     assert_eq!(shell.status().0, 0);
 }
 
-/// Checks that Ctrl-C ends a shell loop, as without leasehold.
+/// Checks that Ctrl-C breaks out of a shell loop, just as it would without leasehold.
 async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);

@@ -61,7 +61,7 @@ impl Shell {
         let writer = seen.clone();
         std::thread::spawn(move || {
             let mut bytes = [0; 4096];
-            // Reading ends when the last process closes the terminal.
+            // Reading stops when the last process closes the terminal.
             while let Ok(count @ 1..) = reader.read(&mut bytes) {
                 writer.0.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..count]));
                 writer.1.notify_all();

@@ -1,4 +1,5 @@
-//! Servers that cannot keep the guarantees. The nightly step `unfit-servers` installs them.
+//! Unsupported servers, which cannot uphold the guarantees. The nightly `unfit-servers` step
+//! installs them.
 
 use std::process::Stdio;
 
@@ -12,7 +13,7 @@ use tokio::process::{Child, Command};
 use crate::doctor::{count, run_doctor};
 use crate::support::{check, status};
 
-/// Asserts that no job runs, and that `run` and `doctor` both name the finding and the remedy.
+/// Asserts that no job runs, and that both `run` and `doctor` report the problem and how to fix it.
 async fn assert_refused(url: &str, found: &str, remedy: &str) {
     let message = check(url, "run job --wait 20s -- echo granted", 70).await;
     assert!(message.contains(found) && message.contains(remedy), "{message}");

@@ -88,7 +88,7 @@ async fn invalid_names_and_ttls_exit_64_with_one_line() {
     }
 }
 
-/// Runs the command with arguments that need not be UTF-8.
+/// Runs the CLI with arguments that need not be UTF-8.
 async fn run_with_os_args(arguments: &[&OsStr], url: &OsStr) -> Output {
     let mut command = command("", &[]);
     command.args(arguments).env("LEASEHOLD_URL", url).env("RUST_BACKTRACE", "1");
@@ -140,7 +140,7 @@ async fn unrunnable_command_exits_126_or_127_and_releases_lock() {
     }
 }
 
-/// Runs the command with stdout redirected to `place`.
+/// Runs the CLI with stdout redirected to `place`.
 async fn printing_to(place: Stdio, url: &str, arguments: &[&str]) -> Output {
     let mut command = command(url, arguments);
     let child = command.stdout(place).stderr(Stdio::piped()).spawn().unwrap();

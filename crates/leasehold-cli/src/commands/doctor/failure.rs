@@ -1,4 +1,4 @@
-//! A failed step of `leasehold doctor`, with the remedy for its cause.
+//! A failed step of `leasehold doctor`, and how to fix it.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use leasehold::{Error, ErrorKind};
 
 use crate::exit::{CliError, SOFTWARE};
 
-/// A step of an application's use of a lock.
+/// A step that an application goes through when it uses a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Opening a session, although no server has reported its version.
+    /// Opening a session when no server has reported its version.
     Reach,
     Open,
     OpenSecond,
@@ -23,7 +23,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// Returns the name of the check in the JSON output, and the action in words.
+    /// Returns the check's name for the JSON output and a human-readable description of the action.
     fn check_and_action(self) -> (&'static str, &'static str) {
         match self {
             Step::Reach | Step::Open => ("reach", "open a session"),
@@ -36,14 +36,14 @@ impl Step {
         }
     }
 
-    /// Creates the failure for a cause without an error.
+    /// Creates a failure that has no underlying error.
     pub(super) fn problem(self, cause: &str, remedy: &str) -> Failure {
         let (check, action) = self.check_and_action();
         let finding = Finding::new(Severity::Problem, format!("cannot {action}: {cause}"), remedy);
         Failure { check, finding, status: SOFTWARE }
     }
 
-    /// Creates the failure for the error of a call.
+    /// Creates a failure from the error that a call returned.
     pub(super) fn failed(self, error: Error) -> Failure {
         let error = refusal_behind(error);
         let (cause, remedy) = cause_and_remedy(&error, self);
@@ -60,7 +60,8 @@ pub(super) struct Failure {
     pub(super) status: u8,
 }
 
-/// Returns the refusal behind a timeout, or else `error`. A release is retried after any error.
+/// Returns the refusal that caused a timeout, or `error` if there was none. A refused release shows
+/// up as a timeout because releases are retried after any error.
 fn refusal_behind(error: Error) -> Error {
     let cause = error.source().and_then(|source| source.downcast_ref::<BackendError>());
     let Some(cause) = cause else { return error };
@@ -72,7 +73,7 @@ fn refusal_behind(error: Error) -> Error {
     Error::from_backend("doctor", Arc::new(cause.duplicate())).with_backend(backend)
 }
 
-/// Returns the cause and the backend's remedy. Without a remedy, the error's kind decides.
+/// Returns the cause and the backend's suggested fix, falling back to one based on the error kind.
 pub(super) fn cause_and_remedy(error: &Error, step: Step) -> (&str, &str) {
     let detail = error.detail();
     if let Some(remedy) = error.remedy()
@@ -83,7 +84,8 @@ pub(super) fn cause_and_remedy(error: &Error, step: Step) -> (&str, &str) {
     }
 
     let remedy = match error.kind() {
-        // The script of each step reads, writes and publishes, so the step names no right.
+        // Every script reads, writes and publishes, so the step doesn't tell us which permission is
+        // missing.
         ErrorKind::PermissionDenied if error.backend() == Some("redis") => redis_rights(detail),
         kind => remedy_of(kind, step),
     };
@@ -101,7 +103,7 @@ fn redis_rights(refusal: &str) -> &'static str {
     }
 }
 
-/// Returns an empty text if no remedy is known.
+/// Returns an empty string if there is no known fix.
 fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
     use ErrorKind::{Indeterminate, PermissionDenied, Unavailable};
     match (kind, step) {
@@ -141,7 +143,7 @@ fn remedy_of(kind: ErrorKind, step: Step) -> &'static str {
     }
 }
 
-/// Returns the remedy for missing notifications.
+/// Returns the fix for missing notifications.
 pub(super) fn notification_remedy(backend: &str) -> &'static str {
     match backend {
         "redis" => {

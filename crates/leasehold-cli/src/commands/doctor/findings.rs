@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::exit::CliError;
 use crate::output::{self, Format};
 
-/// A printer of findings, with a summary of the findings so far.
+/// Prints findings and keeps a running summary of them.
 pub(super) struct Findings {
     format: Format,
     pub(super) worst: Option<Severity>,

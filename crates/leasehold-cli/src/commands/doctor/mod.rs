@@ -26,22 +26,22 @@ use crate::warnings;
 /// A smaller clock skew does not matter for displayed times.
 const CLOCK_SKEW_THRESHOLD: Duration = Duration::from_secs(1);
 
-/// Check the service for problems, and suggest remedies
+/// Check the service for problems and suggest fixes
 ///
 /// Checks the connection, the servers' versions, known bugs and guarantees, the granted TTL, and
-/// the clock skew to this machine. Then tries what an application does: takes a private lock, and
-/// hands the lock to a second session, which a notification must wake.
+/// the clock skew between the servers and this machine. It then does what an application would do:
+/// it takes a private lock and hands it to a second session, which must be woken by a notification.
+/// Use your application's URL so that the checks run with the same permissions.
 ///
-/// The lock and the sessions are removed, also after a failure or Ctrl-C. A new namespace is set up
-/// as by any first session, and stays. A missing schema in PostgreSQL is reported, and not created.
-/// Use the application's URL, to check its user's rights.
+/// The lock and sessions are cleaned up afterwards, even after a failure or Ctrl-C. If the
+/// namespace is new, it is set up as usual and left in place. A missing PostgreSQL schema is
+/// reported but not created.
 ///
-/// The exit status is 0 if there are only notes and warnings. A failed request gives its usual
-/// status, such as 69 or 77. Any other problem gives 70.
+/// The exit status is 0 if there are only notes and warnings. A failed request results in its usual
+/// status, such as 69 or 77, and any other problem results in 70.
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The TTL to request; defaults to the URL's TTL, or 15s
-    /// (30s on ZooKeeper)
+    /// The TTL to request. Defaults to the URL's TTL, or 15s (30s on ZooKeeper)
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     ttl: Option<Duration>,
     #[command(flatten)]
@@ -58,7 +58,8 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: &Arguments) -> C
         signal = signals.next_terminating(|| ()) => Ok(Exit::Signal(signal)),
     };
 
-    // A further signal does not end this short wait, because `timeout` sends its signal twice.
+    // Another signal doesn't interrupt this brief cleanup, because `timeout` sends its signal
+    // twice.
     let is_clean = sessions.close().await;
     let exit = checked?;
 
@@ -88,7 +89,7 @@ async fn run_checks(
     let coordinator = match sessions.open(builder).await {
         Ok(coordinator) => coordinator,
         Err(error) if findings.server_responded => return report_failure(Step::Open.failed(error), findings),
-        // The server reports have named the problem.
+        // The server reports have already identified the problem.
         Err(error) if findings.worst == Some(Severity::Problem) => {
             return Ok(Exit::Status(CliError::from(error).status));
         }
@@ -142,7 +143,7 @@ fn report_failure(failure: Failure, findings: &mut Findings) -> CliResult {
 fn report_server(backend: &str, server: &ServerReport, findings: &mut Findings) -> Result<(), CliError> {
     let endpoint = &server.endpoint;
 
-    // An unfit version is not "ok". Its problem names it instead.
+    // An unsupported version is not "ok", and is mentioned in the problem instead.
     let is_fit = |version: &str| {
         let mut problems = server.findings.iter().filter(|finding| finding.severity == Severity::Problem);
         !problems.any(|problem| problem.description.contains(&format!("version {version}")))
@@ -178,7 +179,7 @@ fn report_clock(server: &ServerReport, findings: &mut Findings) -> Result<(), Cl
     findings.report("clock", &Finding::new(Severity::Note, what, remedy))
 }
 
-/// Reports the session's warnings that no server report has named.
+/// Reports the session's warnings, except those already covered by a server report.
 fn report_setup(
     warnings: &[Finding],
     servers: &[ServerReport],
@@ -236,7 +237,7 @@ fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), 
 }
 
 /// Warns if a ZooKeeper ensemble with the usual settings needs more than the TTL to replace a dead
-/// leader. By default, a server does not tell its settings.
+/// leader. By default, a server does not reveal its settings.
 fn report_ensemble_ttl(
     coordinator: &Coordinator,
     servers: &[ServerReport],

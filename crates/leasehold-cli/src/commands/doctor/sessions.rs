@@ -1,12 +1,12 @@
-//! The sessions of `leasehold doctor`, which are closed however the checks end.
+//! The sessions that `leasehold doctor` opens, which are closed whatever happens to the checks.
 //!
 //! # Implementation
 //!
 //! 1. Every entry belongs to a session, so closing the sessions removes the entries.
-//! 2. A signal drops the checks at any await. Their guards and waits then withdraw their entries,
-//!    and [`Sessions::close`] waits for these withdrawals.
-//! 3. A dropped connect leaves its session until the TTL has passed. So [`Sessions`] owns
-//!    the running connect, and `close` waits for the result.
+//! 2. A signal can drop the checks at any await point. Their guards and pending acquisitions then
+//!    withdraw their entries, and [`Sessions::close`] waits for them to do so.
+//! 3. Dropping a connection attempt would leave its session behind until the TTL expires. To avoid
+//!    that, [`Sessions`] owns the pending attempt, and `close` waits for its result.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use leasehold::{Coordinator, CoordinatorBuilder, Error};
 use tokio::time::timeout;
 
-/// The time for a running connect, and then for the withdrawals.
+/// How long to wait for a pending connection attempt, and then for the withdrawals.
 const GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]

@@ -1,14 +1,17 @@
-//! The trial of a lock: acquisitions, and a handoff to a second session.
+//! Tries out a lock by acquiring it repeatedly and then handing it to a second session.
 //!
 //! # Implementation
 //!
 //! 1. The lock's name contains the id of the holder's session, so no other process uses the lock.
-//! 2. A waiter can learn of a release without a notification in two ways. The trial excludes both:
-//!    - Its first reads can see the release. So the holder keeps the lock for [`SETTLE_TIME`] after
-//!      the entry has appeared, plus the time of a connect, which a watch may need.
-//!    - Its session compares itself with the service, first after a third of the TTL. So the waiter
-//!      has a new session with a long TTL, and must be granted long before then.
-//! 3. See [`super::sessions`] for the effect of a drop.
+//! 2. There are two ways for a waiter to discover a release without being notified, and the trial
+//!    rules out both:
+//!    - Its initial reads may see the release. To prevent this, the holder keeps the lock for
+//!      [`SETTLE_TIME`] after the entry appears, plus the time it takes to connect, which a watch
+//!      may need to do.
+//!    - Its session reconciles its state with the service, starting after a third of the TTL. The
+//!      waiter therefore gets a new session with a long TTL, and must be granted the lock well
+//!      before then.
+//! 3. See [`super::sessions`] for what happens if the trial is dropped.
 
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -29,7 +32,7 @@ const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 
 const MIN_WAITER_TTL: Duration = Duration::from_secs(60);
 
-/// The time for a notification, unless the service grants only a short TTL.
+/// How long to wait for a notification, unless the service only grants a short TTL.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -62,7 +65,8 @@ impl Trial {
         Ok(times)
     }
 
-    /// Hands the lock to a second session, which then releases. Returns the time of the handoff.
+    /// Hands the lock to a second session, which then releases it. Returns how long the handoff
+    /// took.
     pub(super) async fn hand_over(&self, sessions: &mut Sessions) -> Result<Duration, Failure> {
         let ttl = self.holder.status().borrow().requested_ttl.max(MIN_WAITER_TTL);
         let begun = Instant::now();
@@ -113,7 +117,8 @@ impl Trial {
     }
 
     async fn lock(&self) -> Result<MutexGuard, Failure> {
-        // Longer than a request, so the error of a slow request names the server.
+        // Wait longer than the request timeout, so that a slow request fails with an error that
+        // names the server.
         let locked = self.mutex.try_lock_for(self.request_timeout.saturating_mul(2)).await;
         match locked.optional() {
             Ok(Some(guard)) => Ok(guard),
