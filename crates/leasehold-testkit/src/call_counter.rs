@@ -1,4 +1,4 @@
-//! Counters of the engine's calls to a backend.
+//! Counts the calls that the engine makes to a backend.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use leasehold_core::backend::{Contenders, KeyPath, Queue, Session, WatchTarget};
 use crate::hooks::BackendHooks;
 use crate::queue_hooks::{HookedQueue, QueueHooks};
 
-/// The number of calls of each operation.
+/// How many times each operation has been called.
 #[derive(Debug, Default)]
 pub(crate) struct CallCounter {
     enqueues: AtomicUsize,
@@ -37,17 +37,17 @@ impl CallCounter {
         self.enqueues.load(Ordering::SeqCst)
     }
 
-    /// Returns the number of calls of `view`.
+    /// Returns the number of calls to `view`.
     pub(crate) fn reads(&self) -> usize {
         self.reads.load(Ordering::SeqCst)
     }
 
-    /// Returns how often a wait for a change has ended.
+    /// Returns how many times a waiter has woken up.
     pub(crate) fn wake_ups(&self) -> usize {
         self.wake_ups.load(Ordering::SeqCst)
     }
 
-    /// Returns the number of pending waits for a change, including waits of holders.
+    /// Returns how many callers, including holders, are waiting for a change.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.load(Ordering::SeqCst)
     }
@@ -61,7 +61,7 @@ impl CallCounter {
         self.watched_queue_len.load(Ordering::SeqCst)
     }
 
-    /// Returns the number of calls of `register_changed`.
+    /// Returns the number of calls to `register_changed`.
     pub(crate) fn register_waits(&self) -> usize {
         self.register_waits.load(Ordering::SeqCst)
     }

@@ -14,20 +14,24 @@ use leasehold_core::register::VersionedValue;
 
 use crate::queue_hooks::{HookedQueue, QueueHooks};
 
-/// Hooks into the calls to a backend. The default methods change nothing.
+/// Callbacks that intercept the calls to a backend.
+///
+/// By default, every method leaves the backend's behaviour unchanged, so you only need to implement
+/// the ones you want. Use [`HookedBackend`] to attach the hooks to a backend.
 #[async_trait]
 pub trait BackendHooks: Clone + Send + Sync + 'static {
-    /// Returns the capabilities to declare, given the backend's own.
+    /// Takes the wrapped backend's capabilities and returns the ones to declare instead.
     fn capabilities(&self, promised: Capabilities) -> Capabilities {
         promised
     }
 
-    /// Returns the clock of the coordinator, given the backend's own.
+    /// Takes the wrapped backend's clock and returns the one that the coordinator should use.
     fn clock(&self, own: Clock) -> Clock {
         own
     }
 
-    /// Called with each new session. If this returns an error, `open_session` fails with it.
+    /// Called with each new session. If this hook returns an error, `open_session` fails with that
+    /// error.
     async fn on_session_opened(&self, _session: &Arc<dyn Session>) -> Result<(), BackendError> {
         Ok(())
     }
@@ -42,10 +46,10 @@ pub trait BackendHooks: Clone + Send + Sync + 'static {
         session.queue(path)
     }
 
-    /// Called before each write of a register.
+    /// Called before each write to a register.
     fn on_write(&self, _write: &RegisterWrite) {}
 
-    /// Called before each wait for a change of a register.
+    /// Called whenever a caller is about to wait for a register to change.
     fn on_register_wait(&self) {}
 
     /// Called just before the owner closes a session.
@@ -209,8 +213,10 @@ impl<A: BackendHooks> Session for HookedSession<A> {
     }
 }
 
-/// Wraps `queue`, for [`BackendHooks::queue`]. Each enqueue shows its reply to `hook`, and returns
-/// after the hook's future. Every other call is forwarded.
+/// Wraps `queue` so that `hook` runs after each enqueue, for use in [`BackendHooks::queue`].
+///
+/// The hook is passed the reply, and the enqueue doesn't return until the hook's future completes.
+/// All other calls are forwarded unchanged.
 pub fn after_enqueue<F>(
     queue: Arc<dyn Queue>,
     hook: impl Fn(&Result<EnqueueOutcome, BackendError>) -> F + Send + Sync + 'static,

@@ -1,17 +1,24 @@
-//! Conformance suites for a leasehold backend, and a proxy that injects network faults.
+//! Conformance suites and network fault injection for testing leasehold backends.
 //!
-//! * [`guide`] explains how to write a backend that passes the suites.
-//! * [`conformance`] runs all suites from a single test file.
-//! * [`contract`] tests the backend contract. [`mutex`] tests the mutex on any backend, and
-//!   [`recipes`] tests the remaining recipes. [`operators`] tests failover, passwords and limits.
-//!   [`costs`] tests how the traffic grows.
+//! If you are writing a backend, start with the [`guide`], which explains how to pass the
+//! conformance suites. The [`conformance`] module runs all of these suites from a single test file:
+//!
+//! * [`contract`] tests the backend contract.
+//! * [`mutex`] and [`recipes`] test the mutex and the other recipes on top of your backend.
+//! * [`operators`] tests failover, passwords and service limits.
+//! * [`costs`] tests how network traffic scales.
+//!
+//! The crate also provides tools for writing your own tests:
+//!
 //! * [`proxy`] cuts, holds back, drops or delays the traffic between a client and a server.
-//! * [`store_faults`] does the same for a store without a network.
-//! * [`hooks`] changes the capabilities or the behaviour of a backend for a test.
-//! * [`soon`] waits for an expected event, with a timeout. [`is_busy`] checks the outcome of a try.
+//! * [`store_faults`] simulates network faults for a store that doesn't use the network.
+//! * [`hooks`] lets a test change a backend's capabilities or behaviour.
+//! * [`soon`] waits for an expected event, with a timeout.
+//! * [`is_busy`] checks the result of a call such as `try_lock`.
 //! * [`polls`] tests cancel safety by dropping a future after a given number of polls.
 //!
-//! The backend's tests start the servers. The proxy, `operators` and `costs` need Linux.
+//! Your tests are responsible for starting any servers they need. The proxy and the `operators` and
+//! `costs` suites are only available on Linux.
 
 mod call_counter;
 pub mod conformance;

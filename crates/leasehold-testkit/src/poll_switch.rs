@@ -1,27 +1,29 @@
-//! An application that stops polling a future.
+//! Simulates an application that stops polling a future.
 
 use std::pin::pin;
 
 use tokio::sync::watch;
 
-/// A switch that stops the polls of a future, as a blocked runtime does. Works on paused time.
+/// A switch that stops a future from being polled, as if its runtime were blocked.
+///
+/// It works even when Tokio's clock is paused.
 #[derive(Debug, Clone, Default)]
 pub struct PollSwitch {
     is_stopped: watch::Sender<bool>,
 }
 
 impl PollSwitch {
-    /// Stops the polls.
+    /// Stops polling the future.
     pub fn stop(&self) {
         self.is_stopped.send_replace(true);
     }
 
-    /// Lets the polls go on.
+    /// Resumes polling the future.
     pub fn resume(&self) {
         self.is_stopped.send_replace(false);
     }
 
-    /// Runs `future`, except while the polls are stopped.
+    /// Runs `future`, suspending it whenever polling is stopped.
     ///
     /// # Cancel safety
     /// Dropping the returned future drops `future`.

@@ -1,4 +1,4 @@
-//! Helpers for testing cancel safety by dropping a future after a growing number of polls.
+//! Helpers for testing cancel safety by dropping a future after an increasing number of polls.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")] async fn main() {
@@ -27,18 +27,21 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-/// Polls a future at most `polls` times. Returns its output, or drops the unfinished future and
-/// returns `None`.
+/// Polls a future up to `polls` times and returns its output if it completes.
 ///
-/// The first poll is immediate. Each further poll follows a wake-up, or `poll_interval` without a
-/// wake-up. Simultaneous wake-ups count once. If `polls` is 0, the future is never polled.
+/// If the future is still pending after that, it is dropped and `None` is returned.
 ///
-/// The polls after `poll_interval` are spurious, which every future must tolerate. They allow
-/// dropping a future between two wake-ups, and end the wait for a future that is never woken. With
-/// paused time, they happen when the runtime is idle.
+/// The first poll happens immediately, unless `polls` is 0. After that, the future is polled
+/// whenever it is woken, or when `poll_interval` passes without a wake-up. Simultaneous wake-ups
+/// result in a single poll.
+///
+/// `poll_interval` causes the future to be polled without having been woken, which every future
+/// must tolerate. These extra polls let you drop a future between two wake-ups, and they keep this
+/// function from hanging on a future that is never woken. If Tokio's clock is paused, they happen
+/// whenever the runtime is idle.
 ///
 /// # Cancel safety
-/// Cancelling drops `future`.
+/// Cancelling this call drops `future`.
 pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Duration) -> Option<F::Output> {
     let woken = Arc::new(NotifyWaker(Notify::new()));
     let waker = Waker::from(Arc::clone(&woken));
@@ -55,13 +58,16 @@ pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Durat
     None
 }
 
-/// Returns the poll counts at which to drop a future: each number up to 64, then growing steps.
+/// Returns the poll counts at which to drop a future. The sequence includes every number up to 64
+/// and then grows in increasingly large steps.
 ///
-/// While a future waits for a reply, [`poll_times`] polls it once per `poll_interval`. A slow reply
-/// causes many equivalent polls, so most high counts are skipped.
+/// Most high counts are skipped because they would test nothing new. While a future is waiting for
+/// a slow reply, [`poll_times`] polls it once per `poll_interval`, which raises the count without
+/// moving the future to a new await point.
 ///
 /// # Panics
-/// The iterator panics at 100,000 polls (a minute or more), assuming that the future never ends.
+/// The iterator panics at 100,000 polls (a minute or more), on the assumption that the future will
+/// never complete.
 pub fn poll_counts() -> impl Iterator<Item = usize> {
     std::iter::successors(Some(0), |polls| {
         assert!(*polls < 100_000, "a future has not ended after {polls} polls");
@@ -69,14 +75,15 @@ pub fn poll_counts() -> impl Iterator<Item = usize> {
     })
 }
 
-/// Creates and drops a future for each of the [`poll_counts`]. Returns the output of the first
-/// future that finishes.
+/// Creates, polls and drops a future for each of the [`poll_counts`], returning the output of the
+/// first one that completes.
 ///
-/// After each drop, `after_each` receives the number of polls and can check for leftovers. The
-/// future must finish within a finite number of polls: see `poll_interval` in [`poll_times`].
+/// Each time a future is dropped, `after_each` is called with the number of polls so that you can
+/// check that the future cleaned up after itself. The future must complete within a finite number
+/// of polls. See [`poll_times`] for the meaning of `poll_interval`.
 ///
 /// # Cancel safety
-/// Cancelling drops the current future.
+/// Cancelling this call drops the current future.
 pub async fn drop_at_every_poll<T>(
     poll_interval: Duration,
     mut make_future: impl AsyncFnMut() -> T,

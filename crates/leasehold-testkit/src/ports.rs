@@ -1,17 +1,17 @@
-//! Port reservations that last across server restarts.
+//! Port reservations that survive server restarts.
 //!
 //! # Implementation
 //!
-//! A port must stay reserved while its server is down. Otherwise the restart fails, or a client
-//! reconnects to the wrong process. A port can be taken in three ways:
+//! A port must stay reserved while its server is down, or the restart could fail or a client could
+//! reconnect to the wrong process. There are three ways to lose a port:
 //!
 //! 1. The kernel assigns ephemeral ports to outgoing connections, so a reconnecting client could
 //!    even connect to itself. Ports are therefore chosen outside the ephemeral range.
 //! 2. Another fixture chooses the same port. To prevent this, a [`Port`] binds an abstract unix
 //!    socket named after the port. Like ports, abstract names belong to the network namespace, are
 //!    bound atomically, and are freed when the process dies.
-//! 3. An unrelated program binds the port between the check and the server's start. The start is
-//!    then retried with different ports.
+//! 3. An unrelated program binds the port after it is checked but before the server starts. In that
+//!    case, startup is retried with different ports.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::RangeInclusive;
@@ -27,9 +27,10 @@ const LOWEST: u16 = 10_000;
 /// The ephemeral range to assume if the kernel's setting cannot be read.
 const USUAL_EPHEMERAL: RangeInclusive<u16> = 32_768..=60_999;
 
-/// An unused port, reserved among fixtures until dropped. The port is always checked on 127.0.0.1,
-/// regardless of `host`. A server can restart on the port, because the kernel gives the port to no
-/// outgoing connection.
+/// An unused port that is reserved for a test server.
+///
+/// No other fixture can reserve the port until this value is dropped. The kernel doesn't assign it
+/// to outgoing connections either, which lets you restart a server on the same port.
 ///
 /// ```
 /// let port = leasehold_testkit::Port::reserve()?;
@@ -47,12 +48,14 @@ impl Port {
     /// Reserves a port on 127.0.0.1.
     ///
     /// # Errors
-    /// Fails if no port is free, or if a socket cannot be opened.
+    /// Returns an error if no port is free or a socket cannot be opened.
     pub fn reserve() -> io::Result<Self> {
         Self::reserve_at(Ipv4Addr::LOCALHOST)
     }
 
-    /// Reserves a port on `host`, which is an address on this machine.
+    /// Reserves a port on `host`, which must be one of this machine's addresses.
+    ///
+    /// The port's availability is always checked on 127.0.0.1, regardless of `host`.
     ///
     /// # Errors
     /// See [`reserve`](Self::reserve).
@@ -70,7 +73,7 @@ impl Port {
         Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "no free port on 127.0.0.1"))
     }
 
-    /// Returns the address.
+    /// Returns the host's IP address.
     pub fn host(&self) -> Ipv4Addr {
         self.host
     }

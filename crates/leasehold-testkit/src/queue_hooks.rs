@@ -27,7 +27,7 @@ pub(crate) trait QueueHooks: Send + Sync + 'static {
     /// Called before `wait`.
     fn on_watch(&self, _target: &WatchTarget) {}
 
-    /// Runs a call of `wait`.
+    /// Wraps a call to `wait`.
     async fn wait<T: Send>(&self, change: BoxFuture<'_, T>) -> T {
         change.await
     }

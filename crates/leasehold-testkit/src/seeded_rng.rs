@@ -1,4 +1,4 @@
-//! Repeatable random numbers for tests.
+//! Reproducible random numbers for tests.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,24 +7,25 @@ use leasehold_core::backend::RandomSource;
 
 const SEED_VAR: &str = "LEASEHOLD_SEED";
 
-/// A random number generator with a seed. Clones draw from the same sequence.
+/// A seeded random number generator for reproducible tests.
 ///
-/// A draw from an empty range or slice panics.
+/// Clones draw from the same sequence. Drawing from an empty range or slice panics.
 #[derive(Debug, Clone)]
 pub struct SeededRng(RandomSource);
 
 impl SeededRng {
-    /// Creates the generator of `seed`.
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Self {
         Self(RandomSource::seeded(seed))
     }
 
-    /// Creates a separate generator for each `purpose`, so its draws shift no other sequence.
+    /// Creates a separate generator for `purpose`, so that drawing from it doesn't affect other
+    /// sequences.
     pub fn for_purpose(seed: u64, purpose: u64) -> Self {
         Self::new(Self::new(seed ^ purpose.wrapping_mul(0x2545_f491_4f6c_dd1d)).draw())
     }
 
-    /// Like [`for_purpose`](Self::for_purpose), with a name as the purpose.
+    /// Like [`for_purpose`](Self::for_purpose), but identifies the purpose by name.
     pub fn for_actor(seed: u64, actor: &str) -> Self {
         actor.bytes().fold(Self::new(seed), |rng, byte| Self::for_purpose(rng.draw(), byte.into()))
     }
@@ -39,7 +40,7 @@ impl SeededRng {
         Self::new(seed)
     }
 
-    /// Returns the sequence as a source for a coordinator.
+    /// Returns a source of randomness that lets a coordinator draw from this sequence.
     pub fn random_source(&self) -> RandomSource {
         self.0.clone()
     }
@@ -64,17 +65,17 @@ impl SeededRng {
         Duration::from_millis(self.below(end))
     }
 
-    /// Returns a duration within `range`, in milliseconds.
+    /// Returns a duration within `range`, which is given in milliseconds.
     pub fn millis_in(&self, range: RangeInclusive<u64>) -> Duration {
         Duration::from_millis(self.between(*range.start(), *range.end()))
     }
 
-    /// Returns `true` in `permille` of 1,000 calls, on average.
+    /// Returns `true` with a probability of `permille` in 1,000.
     pub fn chance(&self, permille: u64) -> bool {
         self.below(1000) < permille
     }
 
-    /// Returns an element of `choices`.
+    /// Returns a random element of `choices`.
     pub fn pick<T: Clone>(&self, choices: &[T]) -> T {
         choices[self.index(choices.len())].clone()
     }

@@ -1,13 +1,15 @@
-//! Network faults for a [`Store`] without a network, such as an embedded database.
+//! Simulated network faults for a [`Store`] that has no network, such as an embedded database.
 //!
-//! A proxy cannot stand between a library and its file. A test service wraps the
-//! store instead, so the cases with lost and late replies run on the real store too.
+//! An embedded database accesses its file directly, so there is no connection for a proxy to
+//! disrupt. Instead, have your test service wrap the store with [`StoreFaults`]. The test cases
+//! that involve lost and late replies can then run against your real store.
 //!
 //! # Implementation
 //!
-//! 1. A request looks at the faults twice: before it reaches the store, and after the reply. A
-//!    dropped future drops the store's request.
-//! 2. A cut makes the session renew at once, and its end counts as a reconnection.
+//! 1. Each request checks for faults twice: before it reaches the store and after the store
+//!    replies. Dropping the future drops the underlying request.
+//! 2. Calling `cut` makes the session attempt a renewal immediately. A later call to `heal` looks
+//!    like a reconnection to the session.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -35,42 +37,44 @@ struct Faults {
     drops_notifications: bool,
 }
 
-/// The switches for the faults of some stores. Clones share the switches.
+/// A handle that turns faults on and off for the stores it wraps.
 ///
-/// The methods have the meaning of the methods of
-/// [`TestService`](crate::contract::TestService) with the same names.
+/// Its methods correspond to the [`TestService`](crate::contract::TestService) methods of the same
+/// name. Clones control the same stores.
 #[derive(Debug, Clone, Default)]
 pub struct StoreFaults(watch::Sender<Faults>);
 
 impl StoreFaults {
-    /// Returns `store` with these faults.
+    /// Wraps `store` so that it is subject to these faults.
     pub fn wrap<S: Store>(&self, store: S, options: &SessionOptions, session: &NewSession) -> FaultyStore<S> {
         let request_timeout = options.request_timeout;
         let renew_now = session.renew_now.clone();
         FaultyStore { store, faults: self.clone(), request_timeout, renew_now }
     }
 
-    /// Refuses all requests.
+    /// Rejects all requests.
     pub fn cut(&self) {
         self.0.send_modify(|faults| faults.is_cut = true);
     }
 
-    /// Applies the requests, but loses their replies, also if they come after the healing.
+    /// Lets requests take effect but drops their replies. The reply to an affected request is
+    /// dropped even if it arrives after you call [`heal`](Self::heal).
     pub fn cut_replies(&self) {
         self.0.send_modify(|faults| faults.drops_replies = true);
     }
 
-    /// Delays the replies to changes until [`heal`](Self::heal), or until the request timeout.
+    /// Holds back the replies to writes until you call [`heal`](Self::heal) or the request times
+    /// out.
     pub fn hold_replies(&self) {
         self.0.send_modify(|faults| faults.holds_replies = true);
     }
 
-    /// Drops the events of the watches, except for the first event of each.
+    /// Drops all but the first event of every watch.
     pub fn drop_notifications(&self) {
         self.0.send_modify(|faults| faults.drops_notifications = true);
     }
 
-    /// Ends all faults.
+    /// Clears all faults.
     pub fn heal(&self) {
         self.0.send_replace(Faults::default());
     }
@@ -81,7 +85,7 @@ impl StoreFaults {
     }
 }
 
-/// A store with [`StoreFaults`].
+/// A store that is subject to [`StoreFaults`].
 #[derive(Debug)]
 pub struct FaultyStore<S> {
     store: S,

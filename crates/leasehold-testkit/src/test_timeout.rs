@@ -6,16 +6,19 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-/// The longest wait for an expected event. Generous, so that tests pass on a busy machine.
+/// How long a test waits for an expected event.
+///
+/// The limit is generous so that tests still pass on a busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits for an expected event and returns its output.
 ///
 /// # Panics
-/// If the event does not happen within two minutes. The message names the line of the call.
+/// Panics if the event does not happen within two minutes. The message includes the caller's line
+/// number.
 ///
 /// # Cancel safety
-/// Cancelling drops `event`.
+/// Cancelling this call drops `event`.
 #[track_caller]
 pub fn soon<T>(event: impl Future<Output = T>) -> impl Future<Output = T> {
     within_test_timeout("an expected event", event)

@@ -1,12 +1,13 @@
-//! The outcome of a try.
+//! Checks the result of a non-blocking attempt.
 
 use leasehold_core::{Error, ErrorKind};
 
-/// Returns `true` if a try has failed with [`ErrorKind::Busy`], and `false` if it has succeeded.
-/// Drops the guard.
+/// Returns `true` if a call such as `try_lock` failed with [`ErrorKind::Busy`].
+///
+/// If the call succeeded, this drops the guard and returns `false`.
 ///
 /// # Panics
-/// On any further error, so that an outage never passes for a busy or a free lock.
+/// Panics on any other error, so that an outage is never mistaken for a busy or free lock.
 #[track_caller]
 #[must_use]
 pub fn is_busy<G>(tried: Result<G, Error>) -> bool {

@@ -6,8 +6,8 @@ use super::table::{behaviours, find_reason, reasons, row};
 
 /// Returns a Markdown table of the behaviours that are proven on each of `backends`.
 ///
-/// This function reads no results. A [`BehaviourTable`](super::BehaviourTable) of a full run
-/// without errors confirms the table.
+/// This function doesn't read any test results. To confirm the table, check that the
+/// [`BehaviourTable`](super::BehaviourTable) for a full run reports no errors.
 pub fn document(backends: &[String]) -> String {
     let reasons = reasons();
     let mut notes: Vec<&str> = Vec::new();

@@ -2,9 +2,9 @@
 //!
 //! # Implementation
 //!
-//! Each queue is redirected to `laid-out/<path>`, in the client layout. All other operations go
-//! unchanged to the inner test service. The cases use lock names, not paths, so they need no
-//! changes.
+//! Each queue is redirected to `laid-out/<path>` in the client layout, and all other operations are
+//! forwarded to the inner test service. Because the cases use lock names rather than paths, they
+//! work unchanged.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,10 +19,11 @@ const NEED_NOTIFICATIONS: &[&str] = &[
     "costs::a_permit_costs_other_holders_nothing",
 ];
 
-/// Something optional that a backend doesn't provide.
+/// An optional feature that a backend doesn't support.
 ///
 /// Pass your backend's limitations to [`main_except`](super::main_except), which lists the affected
-/// cases as skipped, along with the reason. No limitation exempts a backend from a safety case.
+/// test cases as skipped, along with the reason. You can't use a limitation to skip a case that
+/// tests a safety guarantee.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Limitation {
@@ -32,7 +33,8 @@ pub enum Limitation {
     /// The backend [polls](leasehold_core::backend::store::Store::needs_polling) for changes, so
     /// even idle holders and waiters cause traffic.
     Polling,
-    /// A single case doesn't apply to the service, such as a password rotation for a local file.
+    /// One particular test case doesn't apply to the service. For example, a local file has no
+    /// password to rotate.
     Other {
         /// The full name of the case, which must start with `operators::` or `costs::`.
         case: &'static str,

@@ -1,8 +1,8 @@
-//! The storage of test records: a directory of files with tab-separated lines.
+//! Stores test records as a directory of tab-separated files.
 //!
 //! # Implementation
 //!
-//! Every process appends to its own file, with a single `write` per line. So lines of different
+//! Every process appends to its own file with a single `write` per line, so lines from different
 //! processes or threads never interleave.
 
 use std::fs::{self, OpenOptions};
@@ -40,7 +40,7 @@ fn file_name() -> &'static str {
     })
 }
 
-/// Parses all lines of a record, keeping the order within each file.
+/// Parses every line of the record files in `dir`, keeping the order within each file.
 ///
 /// # Errors
 /// Fails if a file cannot be read, or if `parse` rejects a line.

@@ -1,4 +1,4 @@
-//! A runner for all conformance suites, called from a single test file.
+//! Runs all the conformance suites from a single test file.
 //!
 //! ```no_run
 //! // tests/conformance.rs, with `harness = false` in its [[test]] section
@@ -14,51 +14,58 @@
 //! }
 //! ```
 //!
-//! The runner accepts the arguments of a cargo test binary: filters, and then options such as
+//! The runner accepts the usual `cargo test` arguments: filters, followed by options such as
 //! `--exact`, `--skip` and `--list`. Each case is named `<suite>::<group>::<case>` and gets its own
-//! test service. The last line of output counts the cases that passed, failed and were not run.
+//! test service. The last line of output shows how many cases passed, failed or were not run.
 //!
 //! # Skipped cases
 //!
 //! A skipped case never counts as passed. It is listed as ignored, with one of these reasons:
 //!
-//! * The case does not apply to a recipe that is [used as a mutex](crate::mutex).
-//! * The case is not in the sample. On a real service, each mutex case runs with the mutex and
-//!   at most *one* further recipe, chosen in rotation. With `LEASEHOLD_NIGHTLY=1`, and always on
-//!   the memory backend, each mutex case runs with all recipes.
-//! * The backend passes a [`Limitation`] to [`main_except`], for example because it polls. This can
-//!   only skip [operators' cases](crate::operators) and [cost cases](crate::costs), never a safety
-//!   case. For the built-in backends, `reasons.tsv` also skips such cases, by behaviour.
+//! * The case belongs to the [mutex suite](crate::mutex), which also tests other recipes, and
+//!   doesn't apply to the recipe being tested.
+//! * The combination of case and recipe was left out to save time. On a real service, each mutex
+//!   case runs with the mutex and at most *one* other recipe, chosen in rotation. Set
+//!   `LEASEHOLD_NIGHTLY=1` to run every combination. On the memory backend, every combination
+//!   always runs.
+//! * You passed a [`Limitation`] to [`main_except`], for example because your backend polls for
+//!   changes. Limitations can skip cases in the [`operators`](crate::operators) and
+//!   [`costs`](crate::costs) suites only, and never a case that tests a safety guarantee. For the
+//!   built-in backends, cases in those two suites are also skipped if `reasons.tsv` exempts the
+//!   backend from the behaviour they test.
 //! * The case needs a fast server. On a real service, it runs only with `LEASEHOLD_NIGHTLY=1`.
 //! * The test file calls [`main_ignored`], so its cases run only with `LEASEHOLD_NIGHTLY=1`.
 //!
-//! `--include-ignored` selects the same cases as `LEASEHOLD_NIGHTLY=1`. A case that does not apply
-//! never runs.
+//! Passing `--include-ignored` selects the same cases as `LEASEHOLD_NIGHTLY=1`. Cases that don't
+//! apply are skipped either way.
 //!
 //! # Other clients' layouts
 //!
-//! A backend can [support](leasehold_core::backend::Capabilities::client_layouts) the layouts of
-//! other clients. With `LEASEHOLD_NIGHTLY=1`, the mutex cases also run in each supported layout.
-//! Otherwise these runs are not even listed. Each layout has its own column in the table, for
-//! example `zookeeper in curator`. Such a column need not cover all behaviours.
+//! A *layout* is the format in which another client, such as Curator, stores its locks. If your
+//! backend [supports](leasehold_core::backend::Capabilities::client_layouts) any such layouts,
+//! setting `LEASEHOLD_NIGHTLY=1` also runs the mutex cases in each of them. Without that variable,
+//! those runs are not even listed. Each layout gets its own column in the [`BehaviourTable`], with
+//! a name like `zookeeper in curator`. These columns don't have to cover every behaviour.
 //!
 //! # Randomised cases
 //!
-//! A randomised case prints its seed. Set `LEASEHOLD_SEED` to run the case with the same seed.
+//! A randomised case prints its seed. To reuse that seed in another run, pass it in
+//! `LEASEHOLD_SEED`.
 //!
 //! # The record
 //!
-//! Every run of a case appends a line with its clauses, behaviours, backend and outcome to a file
-//! in the directory `LEASEHOLD_RECORD` (default: `target/conformance`). Tests outside the suites
-//! can [add lines](record_behaviours) too.
+//! Whenever a case runs, it appends a line to a file in `target/conformance`. The line records the
+//! backend, the outcome, and which contract clauses and behaviours were tested. Set
+//! `LEASEHOLD_RECORD` to use a different directory. Tests outside the suites can [add
+//! lines](record_behaviours) too.
 //!
-//! [`BehaviourTable`] turns the record into a table of behaviours and backends. The table reports
-//! each behaviour that was not tested on a backend and has no skip reason.
+//! [`BehaviourTable`] turns the recorded results into a table of behaviours and backends. It flags
+//! any behaviour that wasn't tested on a backend, unless a reason was given for skipping it.
 //!
 //! # Behaviours
 //!
-//! An application can rely on the following behaviours. Cases cite them by number. Behaviours
-//! without a listed case are proven by tests outside the suites.
+//! Applications can rely on the following behaviours, which the cases cite by number. Where no case
+//! is listed, the behaviour is verified by tests outside the suites.
 //!
 #![doc = include_str!("behaviours.md")]
 
@@ -94,7 +101,8 @@ pub use record::{
 };
 pub use table::BehaviourTable;
 
-/// A slower case is printed with its duration. On an idle machine, no case takes half this long.
+/// Cases slower than this are reported with their duration. On an idle machine, no case takes even
+/// half as long.
 const SLOW_CASE_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// The number of concurrent cases per core, unless `--test-threads` is set. Cases mostly wait.
@@ -108,8 +116,8 @@ const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Runs the cases selected by the command line and returns the exit code for the process.
 ///
-/// Each case runs on a new test service from `make_service`. `backend` only supplies its name and
-/// capabilities, so it need not reach a server.
+/// Each case runs on a new test service created by `make_service`. `backend` is only used for its
+/// name and capabilities, so it doesn't have to be able to reach a server.
 pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,
@@ -117,10 +125,10 @@ where
     run_selected(backend, make_service, &[], None)
 }
 
-/// Like [`main_except`], but as if each case had the attribute `#[ignore = reason]`.
+/// Like [`main_except`], but treats every case as if it were marked `#[ignore = reason]`.
 ///
 /// # Panics
-/// As [`main_except`].
+/// Panics under the same conditions as [`main_except`].
 pub fn main_ignored<F>(
     backend: &dyn LockBackend,
     make_service: fn() -> F,
@@ -136,7 +144,7 @@ where
 /// Like [`main`], but skips the cases that a backend with these `limitations` can't pass.
 ///
 /// # Panics
-/// If a [`Limitation::Other`] names a case that is unknown or mandatory.
+/// Panics if a [`Limitation::Other`] refers to an unknown or mandatory case.
 pub fn main_except<F>(
     backend: &dyn LockBackend,
     make_service: fn() -> F,
@@ -148,7 +156,7 @@ where
     run_selected(backend, make_service, limitations, None)
 }
 
-/// Returns the filters in front of the options, and the rest. libtest-mimic takes a single filter.
+/// Splits the leading filters from the other arguments, because libtest-mimic only accepts one.
 fn command_line() -> (Vec<String>, Arguments) {
     let mut words: Vec<String> = std::env::args().collect();
     let first_option = words.iter().position(|word| word.starts_with('-')).unwrap_or(words.len());

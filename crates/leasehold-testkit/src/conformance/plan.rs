@@ -1,4 +1,4 @@
-//! The list of all cases, and the selection of the cases to run.
+//! Lists all cases and selects the ones to run.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ const NETWORK_SUITES: &[(&str, &[super::Case])] = &[];
 
 /// A case planned for a specific backend.
 pub(super) struct PlannedCase {
-    /// The line for the record. The outcome is `NotRun` for a skipped case, else a placeholder.
+    /// The line to record. The outcome is `NotRun` for a skipped case and a placeholder otherwise.
     pub(super) run: CaseRun,
     pub(super) body: Body,
 }
@@ -49,7 +49,7 @@ impl PlannedCase {
         }
     }
 
-    /// Skips the case if the backend has its own skip reason for a behaviour of the case.
+    /// Skips the case if the backend has its own skip reason for one of the case's behaviours.
     fn skip_if_declared(&mut self, reasons: &[Reason]) {
         let applies = |(number, backend, _): &&Reason| {
             *backend == self.run.backend && self.run.behaviours.contains(number)
@@ -61,7 +61,8 @@ impl PlannedCase {
 
     fn needs_fast_server(&self) -> bool {
         let name = &self.run.case;
-        // Slow replies make the rounds both longer and more numerous. The mutex stays in the gate.
+        // Slow replies make the rounds both longer and more numerous. The mutex variant still runs
+        // in the regular CI checks.
         let has_many_rounds = name.ends_with("dropped_at_every_poll") && !name.starts_with("mutex::");
         has_many_rounds || NEED_FAST_SERVER.iter().any(|suffix| name.ends_with(suffix))
     }
@@ -91,7 +92,7 @@ pub(super) fn plan(service: &str, capabilities: Capabilities, everything: bool) 
         body: Box::new(case.run),
     };
 
-    // These cases come first, because most of their time is waiting.
+    // These cases come first because they spend most of their time waiting.
     let over_network = NETWORK_SUITES
         .iter()
         .flat_map(|(suite, cases)| cases.iter().map(move |case| (format!("{suite}::{}", case.name), case)));
@@ -260,7 +261,7 @@ fn plan_mutex_case(
     }
 }
 
-/// The index of the mutex itself in [`ADAPTERS`]. The further adapters follow it.
+/// The index of the mutex itself in [`ADAPTERS`]. The other adapters follow it.
 const MUTEX_INDEX: usize = 0;
 const FURTHER_ADAPTERS: usize = ADAPTERS.len() - 1;
 
@@ -271,8 +272,7 @@ enum AdapterSample {
     All,
     /// Only the mutex itself.
     MutexOnly,
-    /// The mutex and one further adapter, which rotates from case to case. `offset` picks the
-    /// further adapter of the first case.
+    /// The mutex and one other adapter, which rotates from case to case, starting at `offset`.
     Rotating { offset: usize },
 }
 
@@ -284,7 +284,7 @@ impl AdapterSample {
             "zookeeper" => Self::Rotating { offset: 0 },
             "etcd" => Self::Rotating { offset: 1 },
             "redis" => Self::Rotating { offset: 2 },
-            // So the SQL services can leave the adapters to the night.
+            // That lets the SQL services leave the adapters to the nightly run.
             "postgres" | "sqlite" => Self::MutexOnly,
             // Any offset will do. The name's length gives one that is the same in every run.
             other => Self::Rotating { offset: other.len() % FURTHER_ADAPTERS },

@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use super::lines;
 
-/// The environment variable that sets the directory of the record.
+/// The environment variable that specifies where results are recorded.
 pub const RECORD_DIR_VAR: &str = "LEASEHOLD_RECORD";
 
 /// The outcome of a case.
@@ -22,15 +22,16 @@ pub enum CaseOutcome {
 /// The record of a case that ran or was skipped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaseRun {
-    /// The name of the case, or of the test.
+    /// The name of the case or test.
     pub case: String,
-    /// The tested clauses of the backend contract.
+    /// The clauses of the backend contract that the case tests.
     pub clauses: String,
-    /// The numbers of the tested behaviours.
+    /// The numbers of the behaviours that the case tests.
     pub behaviours: Vec<u32>,
     /// The name of the backend.
     pub backend: String,
-    /// The name of the mutex adapter. Empty for cases outside the mutex suite.
+    /// The name of the recipe that was tested as a mutex, or an empty string for cases outside the
+    /// mutex suite.
     pub adapter: String,
     /// The outcome of the case.
     pub outcome: CaseOutcome,
@@ -51,7 +52,7 @@ impl fmt::Display for CaseRun {
 }
 
 impl CaseRun {
-    /// Parses a line of the record. Returns `None` if the line is malformed.
+    /// Parses a line of the record, returning `None` if it is malformed.
     pub fn parse(line: &str) -> Option<Self> {
         let [backend, adapter, case, behaviours, clauses, outcome] =
             <[&str; 6]>::try_from(line.split('\t').collect::<Vec<_>>()).ok()?;
@@ -70,7 +71,7 @@ impl CaseRun {
         })
     }
 
-    /// Appends this run to the record file of this process.
+    /// Appends this run to the current process's record file.
     ///
     /// # Panics
     /// Panics if the write fails, because an incomplete record is useless.
@@ -79,8 +80,10 @@ impl CaseRun {
     }
 }
 
-/// Returns the directory of the record: the value of [`RECORD_DIR_VAR`], or else `conformance` in
-/// cargo's target directory.
+/// Returns the directory where results are recorded.
+///
+/// This is `conformance` in Cargo's target directory, unless you override it with
+/// [`RECORD_DIR_VAR`].
 pub fn directory() -> PathBuf {
     if let Some(dir) = std::env::var_os(RECORD_DIR_VAR) {
         return dir.into();
@@ -91,18 +94,19 @@ pub fn directory() -> PathBuf {
     target.unwrap_or(Path::new("target")).join("conformance")
 }
 
-/// Reads all runs of a record, keeping the order within each file.
+/// Reads all the runs recorded in `dir`, preserving their order within each file.
 ///
 /// # Errors
-/// Fails if a file cannot be read or contains a malformed line.
+/// Returns an error if a file cannot be read or contains a malformed line.
 pub fn read(dir: &Path) -> io::Result<Vec<CaseRun>> {
     lines::read(dir, CaseRun::parse)
 }
 
-/// Records the behaviours that a test outside the suites proves on a backend.
+/// Records the behaviours that your own test verifies on a backend.
 ///
-/// Begin the test with `let _cited = record_behaviours("etcd", &[66, 69]);`. The outcome is written
-/// when the test ends and drops the recorder.
+/// Start the test with a line like `let _cited = record_behaviours("etcd", &[66, 69]);`, using the
+/// numbers from the [list of behaviours](crate::conformance#behaviours). The test's outcome is
+/// written when the returned guard is dropped at the end of the test.
 #[must_use = "the test is recorded when this is dropped"]
 pub fn record_behaviours(backend: &str, behaviours: &[u32]) -> BehaviourRecorder {
     let case = std::thread::current().name().unwrap_or("a test").to_owned();

@@ -18,7 +18,7 @@ const CONTRADICTED: &str = "was tested, but also has a skip reason";
 /// The number of passed runs for a behaviour and backend, by adapter.
 type Cell = BTreeMap<String, usize>;
 
-/// The number of passed runs for each behaviour and backend.
+/// A table showing how many runs passed for each behaviour on each backend.
 #[derive(Debug, Clone)]
 pub struct BehaviourTable {
     backends: BTreeSet<String>,
@@ -32,9 +32,10 @@ pub struct BehaviourTable {
 pub(super) type Reason = (u32, String, String);
 
 impl BehaviourTable {
-    /// Builds the table for `backends` and all backends in `runs`, and returns the problems found.
+    /// Builds the table and returns it along with any problems found.
     ///
-    /// If a case ran several times, the last run decides whether the case failed.
+    /// The table covers `backends` as well as every backend that appears in `runs`. If a case ran
+    /// several times, its last run determines whether it failed.
     pub fn from_runs(runs: &[CaseRun], backends: impl IntoIterator<Item = String>) -> (Self, Vec<String>) {
         let mut table = Self {
             backends: backends.into_iter().chain(runs.iter().map(|run| run.backend.clone())).collect(),
@@ -193,8 +194,10 @@ mod tests {
     fn every_clause_has_a_case() {
         let cited: Vec<&str> =
             crate::contract::CASES.iter().flat_map(|case| case.clauses.split(", ")).collect();
-        // Clause 1 of LockBackend binds the engine. Clause 4 covers secrets, which differ between
-        // services. The reconciliation suite covers clause 8 of Session.
+        // LockBackend 1 is an obligation on the engine, and LockBackend 4 covers secrets, which
+        // differ between services. Session 8 is left to each backend's own tests: the
+        // reconciliation suite exercises `reload_register`, but the engine then wakes the waiters
+        // itself, hiding a stale cache.
         let all: Vec<String> =
             [("LockBackend", 2..=3), ("Session", 1..=7), ("Session", 9..=10), ("Queue", 1..=10)]
                 .into_iter()

@@ -1,31 +1,31 @@
-//! The settings with which a case reaches a service.
+//! The settings that a case uses to connect to a service.
 
 use leasehold_core::config::{Resolver, Secret};
 
-/// The part of a backend's configuration that a case chooses.
+/// The connection settings that a case chooses for a backend.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Access {
-    /// The hosts, each as `host:port`. There is at least one.
+    /// One or more hosts, each in the form `host:port`.
     pub hosts: Vec<String>,
-    /// The source of the addresses of the hosts.
+    /// The resolver to use for looking up the hosts.
     pub resolver: Resolver,
-    /// The user's name and password.
+    /// The username and password, if any.
     pub login: Option<(String, Secret)>,
 }
 
 impl Access {
-    /// The user with the least rights for locking in the namespace of
+    /// A user with the minimum permissions needed to take locks in the namespace passed to
     /// [`require_password`](super::TestService::require_password).
     pub const USER: &str = "app";
 
-    /// The user with the least rights for a read-only connection to the namespace.
+    /// A user with the minimum permissions needed for a read-only connection to the namespace.
     pub const READER: &str = "reader";
 
-    /// A user that can log in, but has no rights in the namespace.
+    /// A user that can log in but has no permissions in the namespace.
     pub const GUEST: &str = "guest";
 
-    /// Creates the settings for `hosts`, without a login.
+    /// Creates the settings for connecting to `hosts` without credentials.
     pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self { hosts: hosts.into_iter().map(Into::into).collect(), resolver: Resolver::system(), login: None }
     }

@@ -1,6 +1,6 @@
-//! Cases for the deletion of registers.
+//! Cases for deleting registers.
 //!
-//! An *incarnation* of a register lasts from a creation to the next deletion.
+//! An *incarnation* of a register lasts from when it is created until it is next deleted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -93,14 +93,15 @@ pub(super) async fn versions_rise_across_deletions(fixture: Fixture) {
     assert!(version > last, "{version} after {last}, in a namespace without data");
 }
 
-/// Tries the versions of a deleted incarnation on a new incarnation with equally many writes. The
+/// Tries a deleted incarnation's versions on a new incarnation with the same number of writes. The
 /// writes are based on `template`.
 async fn assert_earlier_versions_fail(fixture: &Fixture, template: RegisterWrite) {
     let stale = fixture.session().await;
     let other = fixture.session().await;
     let stale_write = |version| RegisterWrite { if_version: Some(version), ..template.clone() };
 
-    // A refused request may refresh a session's cache. So each first request has its own register.
+    // A rejected request may refresh a session's cache, so each first request gets its own
+    // register.
     for knowledge in ["written", "read", "watched", "deleted", "none"] {
         for deletes_first in [false, true] {
             let register = fixture.register(&format!("{knowledge} {deletes_first}"));
@@ -175,7 +176,7 @@ pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
 
     for (deleter, recreates) in [(&other, false), (&other, true), (&session, false), (&session, true)] {
         let seen = apply(&other, &register, write("value", Some(0))).await;
-        // Otherwise a stale copy of the register could end the waits.
+        // Otherwise a stale copy of the register could wake the waiters.
         assert_eq!(wait_for_new_version(&session, &register, 0).await, seen);
 
         let wait = || wait_for_new_version(&session, &register, seen);
@@ -229,7 +230,7 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
         while written < EACH {
             let seen = read(session, &register).await;
             let (value, seen) = seen.map_or((Bytes::new(), 0), |seen| (seen.value, seen.version));
-            // Let the remaining sessions read in between, even if the backend never yields.
+            // Let the other sessions read in between, even if the backend never yields.
             yield_now().await;
 
             if value.len() >= 2 {

@@ -189,7 +189,7 @@ pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
         let wait = soon("the wait ends", client.queue.wait(QueueScope::Whole, deletion_of(theirs)));
         let (gone, _) = futures::join!(wait, other.withdraw(theirs));
         gone.expect("the wait succeeds");
-        // A wait may end early, so read again, as every waiter does.
+        // `wait` may return early, so read again, as every waiter does.
         client.wait_until_deleted(theirs).await;
         grew(&client.contenders().await, "a withdrawal by another session");
 

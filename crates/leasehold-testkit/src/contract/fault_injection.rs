@@ -1,4 +1,4 @@
-//! Cases with cuts, restarts and lost replies.
+//! Cases with network partitions, restarts and lost replies.
 
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
     client.wait_for_attempts("the entry exists", &[theirs]).await;
 
     let waits = async {
-        // A wait may end early while the connection is broken.
+        // `wait` may return early while the connection is broken.
         while client.try_contenders().await.map_or(true, |seen| seen.get(theirs).is_some()) {
             client.changed(deletion_of(theirs)).await;
             sleep(QUIET_PERIOD / 50).await;
@@ -111,7 +111,7 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
 
     let waits = soon("the entry is deleted", async {
         while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
-            // A wait may fail while the service is down.
+            // `wait` may fail while the service is down.
             let _ = other.queue.wait(QueueScope::Whole, deletion_of(first)).await;
             sleep(QUIET_PERIOD / 50).await;
         }
@@ -201,7 +201,8 @@ pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
     assert_eq!(read.value, "since then", "the write is not repeated");
 }
 
-/// Breaks all connections, but lets the backend reconnect at once, so that a retry would succeed.
+/// Breaks all connections, but lets the backend reconnect immediately, so that a retry would
+/// succeed.
 async fn break_connections(fixture: &Fixture) {
     fixture.service.cut().await;
     fixture.service.heal().await;

@@ -29,7 +29,7 @@ impl WriteKind {
     }
 }
 
-/// Enqueues an entry in the queue `q`, and returns the condition that names the entry.
+/// Enqueues an entry in queue `q` and returns a condition that refers to it.
 pub(super) async fn place(
     fixture: &Fixture,
     client: &QueueClient,
@@ -88,7 +88,7 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
     let other = fixture.client().await;
 
     let permits = |count, limit, marked| Mode::Permits { count, limit, marked };
-    // The text of one limit is a prefix of the text of another limit.
+    // As a string, one limit is a prefix of another.
     let modes = [
         Mode::Exclusive,
         Mode::Shared,
@@ -111,7 +111,7 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
     }
 }
 
-/// The second enqueue stands for a request that arrives after its retry.
+/// The second enqueue simulates a request that arrives after its retry.
 pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;

@@ -1,4 +1,4 @@
-//! The test service of the memory backend.
+//! The test service for the memory backend.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use leasehold_memory::{Backup, Fault, MemoryBackend, MemoryService, Operation};
 
 use super::{Access, TestService};
 
-/// A test service with its own in-memory service.
+/// A test service backed by its own in-memory service.
 pub struct MemoryTestService {
     service: MemoryService,
     backend: MemoryBackend,
@@ -20,12 +20,12 @@ pub struct MemoryTestService {
 }
 
 impl MemoryTestService {
-    /// Creates an empty service that runs on real time.
+    /// Creates an empty service that uses the real clock.
     pub fn new() -> Self {
         Self::wrapping(MemoryService::new(), |backend| backend)
     }
 
-    /// Creates a test service that passes each backend of `service` through `wrap`.
+    /// Creates a test service that gets its backends from `service` and applies `wrap` to each one.
     ///
     /// Use this to run the suites on a wrapper, such as one that records metrics.
     pub fn wrapping<B: LockBackend>(
@@ -125,7 +125,7 @@ impl TestService for MemoryTestService {
         self.service.restore(self.backup.lock().as_ref().expect("a backup was made"));
     }
 
-    /// Does nothing. There is no history: waiters compare the current state.
+    /// Does nothing, because waiters compare the current state and there is no history to discard.
     async fn compact(&self) {}
 
     fn address(&self) -> String {

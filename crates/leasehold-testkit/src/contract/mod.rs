@@ -1,40 +1,48 @@
-//! The conformance suite for each clause of the backend contract in `leasehold-core`.
+//! The conformance suite for the backend contract defined in `leasehold-core`.
 //!
-//! A case is an async function that uses a [`TestService`] and panics on failure. Each case has
-//! its own namespace and cites the tested clauses. [`conformance`](crate::conformance) runs the
-//! cases.
+//! A case is an async function that uses a [`TestService`] and panics on failure. Each one has its
+//! own namespace and cites the clauses it tests. Use the [`conformance`](crate::conformance) module
+//! to run them.
 //!
-//! Cases wait for the writes of other sessions instead of relying on timing. They sleep only to
-//! give a forbidden event time to happen, or to get out of step with renewals.
+//! When a case depends on another session's write, it waits for that write instead of relying on
+//! timing. Cases sleep for only two reasons: to check that something does *not* happen, or to avoid
+//! acting at the same moment as a session renewal.
 //!
-//! The `races` cases run operations against each other wherever the contract promises atomicity or
-//! order. With `LEASEHOLD_NIGHTLY=1`, they run up to ten times as many rounds.
+//! Wherever the contract promises that operations are atomic or ordered, the `races` cases run
+//! those operations concurrently. With `LEASEHOLD_NIGHTLY=1`, these cases run up to ten times as
+//! many rounds.
 //!
 //! The suite is itself tested against a table of deliberately broken backends, which you can find
 //! in this crate's `tests/broken_backends`.
 //!
 //! # What the suite can't test
 //!
-//! The cases see a single server from the outside, so your backend needs its own tests for the
-//! following clauses.
+//! The cases use a single server and can't see inside it, so your backend needs its own tests for
+//! the following parts of the contract. References such as "Queue 1" are to the numbered clauses in
+//! each trait's documentation.
 //!
-//! * **Very short races** (Queue 1, 2, 5 and 6; Session 1, 6 and 9). A missing SQL lock may leave
-//!   a gap of only microseconds. Pause a transaction halfway, for example with a trigger, and check
-//!   that a conflicting request waits.
-//! * **A sweep that races with a last-moment renewal** (Session 1 and 2). Test it in the same way.
-//! * **The exact deadline** (Session 2). It must count from before the renewal was sent, and with
-//!   `safe_deadline` it must survive a jump of the server's clock.
+//! * **Very short races** (Queue 1, 2, 5 and 6; Session 1, 6 and 9). If you forget to take an SQL
+//!   lock, the race window may last only microseconds. Pause a transaction halfway, for example
+//!   with a trigger, and check that a conflicting request waits.
+//! * **A last-moment renewal that races with the removal of expired sessions** (Session 1 and 2).
+//!   You can test this race by pausing a transaction too.
+//! * **The session's exact local deadline** (Session 2). The deadline must be measured from a time
+//!   before the renewal request was sent. If your backend declares `safe_deadline`, the deadline
+//!   must remain valid even if the server's clock jumps.
 //! * **Reads from a lagging replica or a deposed leader** (Session 5 and 10).
 //! * **Durability** (Queue 10 and 11). The cases kill the server, but they neither promote a
 //!   replica nor lose unflushed data.
-//! * **An enqueue that arrives over an abandoned connection** after its withdrawal (Queue 5). Use
-//!   a proxy that holds requests back.
-//! * **`reload_register`** (Session 8). A stale cache only causes early or late wake-ups, which
-//!   the engine's reconciliation hides.
+//! * **A delayed enqueue request** that arrives over an abandoned connection after the attempt has
+//!   been withdrawn (Queue 5). Use a proxy that holds requests back.
+//! * **`reload_register`** (Session 8). If this method fails to refresh a cached register, the only
+//!   symptom is that waiters wake up early or late. Even the `reconciliation` cases can miss such a
+//!   bug, because leasehold wakes the waiters after each reload anyway.
 //! * **`pending_expiry`** (Queue 12), which only matters for a service without a clock.
 //! * **The number of round trips, connections and events** (Queue 4; Session 3 and 10).
-//! * **The format check** (LockBackend 5), which a `Store` gets for free.
-//! * **`Session::hold_condition`**, which only the service's own client can evaluate.
+//! * **The check of the stored format version** (LockBackend 5). If your backend is built on
+//!   `Store`, leasehold performs this check for you.
+//! * **`Session::hold_condition`**, because evaluating the condition it returns requires the
+//!   service's own client.
 
 mod access;
 mod deletion;
@@ -63,7 +71,7 @@ use crate::conformance::{Case, body};
 /// Runs a single case on the current runtime. This is only meant for testing the suite itself.
 ///
 /// # Panics
-/// If the case fails, or if no case with this name cites `clause`.
+/// Panics if the case fails, or if no case with this name cites `clause`.
 #[doc(hidden)]
 pub async fn run_case(name: &str, clause: &str, service: std::sync::Arc<dyn TestService>) {
     let case = CASES.iter().find(|case| case.name == name);

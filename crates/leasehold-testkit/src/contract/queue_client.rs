@@ -1,4 +1,4 @@
-//! The client of the contract cases, with helpers for reads and waits.
+//! The client used by the contract cases, with helpers for reading and waiting.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::fixture::LIST_KEYS_HINT;
 pub(super) use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, new_attempt, soon, wait_until};
 use crate::test_timeout::within_test_timeout;
 
-/// The time by which a busy machine may exceed a limit.
+/// How far a busy machine may overrun a time limit.
 pub(super) const SLACK: Duration = Duration::from_secs(10);
 
 /// Retries an operation while it fails with a transient error.
@@ -57,7 +57,7 @@ impl Fixture {
         QueueClient::new(self.session().await, &self.path("q"))
     }
 
-    /// Like `client`, but not affected by cuts.
+    /// Like `client`, but unaffected by network faults.
     pub(super) async fn direct_client(&self) -> QueueClient {
         QueueClient::new(self.direct_session().await, &self.path("q"))
     }
@@ -197,7 +197,7 @@ impl QueueClient {
         waited.unwrap_or_else(|error| panic!("{target:?}: {error:?}"));
     }
 
-    /// Waits until the entry's mode satisfies `predicate`. Loops, because `wait` may end early.
+    /// Waits until the entry's mode satisfies `predicate`. Loops, because `wait` may return early.
     pub(super) async fn wait_for_entry(
         &self,
         attempt: AttemptId,

@@ -1,4 +1,4 @@
-//! Cases for the listing of registers.
+//! Cases for listing registers.
 
 use std::sync::Arc;
 
@@ -120,7 +120,7 @@ pub(super) async fn hostile_names_are_listed_and_deleted_apart(fixture: Fixture)
     let session = fixture.session().await;
     let other = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
-        // A collation for people sorts the further names differently.
+        // A locale-aware collation would sort these names differently.
         let further = ["a-b", "a.b", "a_b", "a~", "ab", "B", "0", "-", "_", "!format", "{a}", "a:b"];
         let names = hostile_names().chain(further.map(str::to_owned));
         let paths = create(&fixture, &session, kind, names).await;

@@ -45,7 +45,7 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
     let revision = client.contenders().await.revision();
 
     let ends_with_the_session = async |target| {
-        // A wait may end early, but must eventually fail.
+        // `wait` may return early, but must eventually fail.
         soon("the wait ends with its session", async {
             loop {
                 if let Err(error) = client.queue.wait(QueueScope::Whole, target).await {
@@ -141,7 +141,7 @@ pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
     let QueueClient { session, queue } = client;
     let liveness = session.liveness().clone();
     drop(session);
-    // The handle of a queue does not keep the session alive.
+    // A queue handle does not keep the session alive.
     let dropped = Instant::now();
     other.wait_until_deleted(attempt).await;
     assert!(!liveness.is_alive(), "the lock is free while its holder's session is still alive");
@@ -215,8 +215,8 @@ pub(super) async fn open_session_fails_within_the_connect_timeout(fixture: Fixtu
     open().await.0.expect("the service is reached").close().await;
 }
 
-/// Asserts that an operation ends within `limit`. An operation that needs no request may succeed
-/// during a cut.
+/// Asserts that an operation returns within `limit`. If it doesn't need to send a request, it may
+/// succeed even while the network is down.
 async fn assert_ends_in_time<T>(
     limit: Duration,
     what: &str,

@@ -1,4 +1,4 @@
-//! Cases for `withdraw`: own entries, entries of other sessions, and tombstones.
+//! Cases for `withdraw`: a session's own entries, other sessions' entries and tombstones.
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use crate::fixture::Fixture;
 const LOCKS: usize = 600;
 const BYTES_PER_SECOND: usize = 12_000;
 const TTL: Duration = Duration::from_secs(40);
-/// The default of a coordinator.
+/// The coordinator's default.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn a_burst_passes_a_slow_link(fixture: Fixture) {
@@ -20,7 +20,7 @@ pub(super) async fn a_burst_passes_a_slow_link(fixture: Fixture) {
     assert!(burst <= 2 * paced, "the burst sent {burst} bytes instead of {paced}");
 }
 
-/// Acquires free locks with `width` calls at a time, and returns the bytes of the requests.
+/// Acquires uncontended locks, `width` at a time, and returns the number of request bytes sent.
 async fn acquire_all(fixture: &Fixture, width: usize) -> usize {
     let crowd = Crowd::new(fixture, 1).await;
     let node = crowd.fixture.connect(crowd.builder().ttl(TTL).request_timeout(REQUEST_TIMEOUT)).await;

@@ -1,4 +1,4 @@
-//! The costs of locks, of the recipes that are built on a lock, and of listings.
+//! The cost of locks, lock-based recipes and listings.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -158,7 +158,7 @@ pub(super) async fn a_listing_skips_other_names(fixture: Fixture) {
             outsider.register(&name).write("").await.expect("written");
             outsider.mutex(&name).lock().await.expect("free")
         };
-        // The further names sort before and after the prefix.
+        // The other names sort both before and after the prefix.
         let others = (0..3 * crowd.size).flat_map(|index| [format!("a{index}"), format!("z{index}")]);
         let names = others.chain(["wanted".to_owned()]);
         (crowd.node().await.admin(), join_all(names.map(occupy)).await)

@@ -1,17 +1,21 @@
-//! The conformance suite for costs: how the traffic of an operation grows with the number of
-//! participants, and what a burst does to a slow link.
+//! The conformance suite for network costs.
 //!
-//! The limits are those of the table in the guide's page "Scaling". A backend runs every case, or
-//! [declares a reason](crate::conformance#skipped-cases).
+//! It checks how an operation's traffic grows with the number of participants, and how a backend
+//! copes with a burst of requests on a slow link.
+//!
+//! The suite's traffic limits come from the table on the guide's "Scaling" page. Your backend must
+//! either run each case or [give a reason for skipping it](crate::conformance#skipped-cases).
 //!
 //! # Implementation
 //!
-//! 1. A case runs at two sizes. The participants of each size connect through a proxy, which counts
-//!    the bytes in both directions.
-//! 2. Renewals, and watches that are still being opened or closed, add bytes at random. So the
-//!    operation is repeated, and the *cheapest* large run is compared with the *median* small run.
-//! 3. The case passes as soon as the comparison holds, and fails only after the test timeout. A
-//!    busy machine can hide a fault, but cannot fail the case.
+//! 1. Each case runs with a small and a large group of participants. Each group connects through a
+//!    proxy that counts the bytes in both directions.
+//! 2. The byte counts include unrelated traffic from session renewals and from watches that are
+//!    still being opened or closed. To filter it out, the case repeats the operation and compares
+//!    the large group's *lowest* count with the small group's *median* count.
+//! 3. The case passes as soon as the large group's traffic is within the limit, and doesn't fail
+//!    until the test timeout has elapsed. As a result, a busy machine can hide a bug but cannot
+//!    cause a spurious failure.
 
 mod burst;
 mod locks;
@@ -56,10 +60,10 @@ const SLACK: usize = 600;
 /// The time after which holders and waiters have opened their watches.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// The time without traffic that ends a measurement.
+/// How long the link must be idle for a measurement to be complete.
 const QUIET_TIME: Duration = Duration::from_millis(100);
 
-/// How the bytes of an operation may grow with the size.
+/// How an operation's traffic may grow with the number of participants.
 #[derive(Debug, Clone, Copy)]
 enum Growth {
     Constant,
@@ -91,7 +95,7 @@ impl Crowd {
         self.fixture.builder_over(self.fixture.service.backend_with(Access::new([self.proxy.endpoint()])))
     }
 
-    /// Connects a coordinator. Its traffic counts.
+    /// Connects a coordinator whose traffic is measured.
     async fn node(&self) -> Coordinator {
         self.fixture.connect(self.builder()).await
     }
@@ -110,7 +114,7 @@ impl Crowd {
         counts.request_bytes + counts.reply_bytes
     }
 
-    /// Returns the bytes of the operation and of the reactions to it.
+    /// Returns the number of bytes transferred by the operation and anything it triggers.
     async fn measure(&self, operation: impl Future<Output = ()>) -> usize {
         let before = self.bytes();
         soon("the operation ends", operation).await;
@@ -125,7 +129,7 @@ impl Crowd {
     }
 }
 
-/// Asserts that the bytes of `operate` have at most this growth. `prepare` sets up the
+/// Asserts that the traffic from `operate` grows no faster than allowed. `prepare` sets up the
 /// participants.
 async fn assert_growth<S>(
     fixture: &Fixture,

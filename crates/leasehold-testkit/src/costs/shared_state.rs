@@ -37,7 +37,7 @@ fn follow_registers(node: &Coordinator) -> [Task; 3] {
     ]
 }
 
-/// Changes what `follow_registers` follows, without ending a wait.
+/// Changes the registers that `follow_registers` watches, without letting any waiter finish.
 async fn change_registers(node: &Coordinator, round: usize) {
     node.register("a").write(large_value(round)).await.expect("written");
     node.latch("a", u32::MAX).count_down().await.expect("counted");

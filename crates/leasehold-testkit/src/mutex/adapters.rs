@@ -27,7 +27,7 @@ pub(crate) enum MutexAdapter {
     /// An election, in which campaigning acquires the lock. Elections have no `with`, so
     /// the adapter uses `run_ignoring_stop`.
     Election,
-    /// A new cohort for each call. There are no handovers, so this tests only how the cohort
+    /// A new cohort for each call. There are no handoffs, so this tests only how the cohort
     /// acquires on behalf of the caller.
     Cohort,
 }

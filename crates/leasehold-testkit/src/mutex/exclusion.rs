@@ -151,7 +151,7 @@ pub(super) async fn try_lock_does_not_overtake(fixture: MutexFixture) {
         let first = mutex.lock().await.expect("locked");
         let waiting = spawn(mutex.lock());
         observer.wait_for_len(&name, 2).await;
-        // `try_lock` must not succeed at any moment of the handover.
+        // `try_lock` must not succeed at any point during the handoff.
         let (released, tried) = tokio::join!(first.release(), mutex.try_lock());
         released.expect("released");
         assert!(is_busy(tried), "the try overtook the waiter");

@@ -1,4 +1,4 @@
-//! Cases with cuts, restarts, lost replies and foreign data.
+//! Cases with network partitions, restarts, lost replies and foreign data.
 
 use leasehold_core::observability::SessionState;
 use leasehold_core::{Error, ErrorKind, LossReason};
@@ -40,7 +40,7 @@ pub(super) async fn lock_requested_during_a_cut_is_granted_afterwards(fixture: M
     assert!(!locking.is_finished());
     fixture.service.heal().await;
     release_when_granted("granted after the cut", locking).await;
-    // If the cut ended a session, the service expires it.
+    // If a session was lost during the partition, the service expires it.
     fixture.shut_down_and_wait_until_empty(&node).await;
 }
 

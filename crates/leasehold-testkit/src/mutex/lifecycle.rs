@@ -1,4 +1,4 @@
-//! Cases for the life of a coordinator, from connecting to shutdown.
+//! Cases for a coordinator's lifecycle, from connecting to shutting down.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(super) async fn a_shutdown_waits_for_the_work_and_hands_over(fixture: MutexF
     let working = spawn(node.mutex("one").with(|held| async move {
         begun.send(()).expect("the case listens");
         held.cancellation_token().cancelled().await;
-        // After the request to stop, the work may still finish under the lock.
+        // After a stop request, the closure can still finish while the lock is held.
         tokio::time::sleep(Duration::from_millis(50)).await;
         held.is_held()
     }));

@@ -1,4 +1,4 @@
-//! Cases for lost locks and the notification of their holders.
+//! Cases for losing a lock and notifying its holder.
 
 use std::time::{Duration, Instant};
 
@@ -117,7 +117,7 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
     fixture.wait_until_empty().await;
 }
 
-/// Another client removes a new waiter's entry, and the holder releases directly afterwards.
+/// Another client removes a new waiter's entry, and the holder releases right afterwards.
 pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
     let observer = fixture.observer().await;
     let holder = fixture.node().await;
@@ -139,7 +139,7 @@ pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
         };
         let removed = soon("the waiter enqueues", second_entry).await;
 
-        // The removal meets the waiter before, while and after it sets its watches.
+        // Remove the entry before, while and after the waiter sets up its watches.
         sleep(Duration::from_millis(round)).await;
         queue.withdraw(removed.attempt, EnqueueStatus::Confirmed).await.expect("removed");
         held.release().await.expect("released");

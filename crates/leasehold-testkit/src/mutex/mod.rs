@@ -1,15 +1,15 @@
-//! The conformance suite of the mutex, which tests its guarantees on any backend.
+//! The conformance suite that tests the mutex's guarantees on any backend.
 //!
-//! A case is an async function that uses a [`TestService`] and panics on failure.
-//! [`conformance`](crate::conformance) runs the cases.
+//! Each case is an async function that uses a [`TestService`] and panics on failure. Use the
+//! [`conformance`](crate::conformance) module to run them.
 //!
-//! Through an adapter, the same cases test the other exclusive recipes: a semaphore with
-//! one permit, the write lock and the election.
+//! The same cases also test the other recipes that can act as a mutex: a semaphore with one permit,
+//! the write side of a read-write lock, and an election.
 //!
-//! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours. Further
-//! cases are `a_holder_outlives_its_ttl`, `a_backlog_waits_in_the_process`,
+//! The table in [`conformance`](crate::conformance#behaviours) lists the behaviours that the cases
+//! verify. The suite also includes `a_holder_outlives_its_ttl`, `a_backlog_waits_in_the_process`,
 //! `a_release_wakes_one_waiter`, `a_removed_waiter_is_not_granted`,
-//! `a_blocked_application_keeps_its_locks`, and the group `lifecycle`, which tests the coordinator.
+//! `a_blocked_application_keeps_its_locks` and the `lifecycle` group, which tests the coordinator.
 
 pub(crate) mod adapters;
 mod cancel;

@@ -1,4 +1,4 @@
-//! Services with several addresses, of which the first does not work.
+//! Services with several addresses, the first of which doesn't work.
 //!
 //! All working addresses are proxies for the same server.
 

@@ -44,7 +44,7 @@ pub(super) async fn full_storage_is_waited_out(fixture: Fixture) {
     }
     busy.hand_over().await;
 
-    // Deleting data is the remedy for a full service.
+    // Deleting data is how you fix a full service.
     for kind in KeyKind::REGISTERS {
         let register = fixture.path_of(kind, "old");
         assert_eq!(
@@ -70,7 +70,7 @@ pub(super) async fn a_connection_limit_is_waited_out(fixture: Fixture) {
     let waiter = fixture.connect(builder()).await;
     let guard = soon("the holder locks", holder.mutex("busy").lock()).await.expect("the holder locks");
     fixture.service.set_connections_full(true).await;
-    // The waiter may need a further connection for notifications.
+    // The waiter may need another connection for notifications.
     let mut waiting = spawn(async move { waiter.mutex("busy").lock().await });
     assert_unavailable(&fixture, async || builder().connect_timeout(SHORT_TIMEOUT).connect().await).await;
     assert_pending("the lock is held", &mut waiting).await;

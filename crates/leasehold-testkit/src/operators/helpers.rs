@@ -1,4 +1,4 @@
-//! The helpers of the operators' suite.
+//! Helpers for the `operators` suite.
 
 use leasehold_core::admin::Recipe;
 use leasehold_core::{Coordinator, CoordinatorBuilder, Error, ErrorKind, MutexGuard};
@@ -25,7 +25,7 @@ pub(super) fn assert_short_error<T>(outcome: Result<T, Error>, kinds: &[ErrorKin
     error
 }
 
-/// Returns the settings that lead over the network that the test service can cut.
+/// Returns settings for connecting over the network that the test service can cut.
 pub(super) fn access(fixture: &Fixture) -> Access {
     Access::new([fixture.service.address()])
 }

@@ -1,4 +1,4 @@
-//! The cause of each loss, on which the hold, its error, the status and the alert agree.
+//! Checks that the hold, its error, the status and the alert agree on why a lock was lost.
 
 use std::fs;
 
@@ -40,7 +40,7 @@ async fn lose(fixture: &Fixture, builder: CoordinatorBuilder, fault: impl AsyncF
     loss
 }
 
-/// Repeats `lose` while a busy machine pauses the process. Checks the cause, and returns the loss.
+/// Checks the cause and returns the loss, retrying `lose` if a busy machine paused the process.
 async fn assert_cause(fixture: &Fixture, cause: LossCause, lose: impl AsyncFn() -> Loss) -> Loss {
     let mut loss = lose().await;
     for _ in 0..3 {

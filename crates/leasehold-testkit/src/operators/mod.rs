@@ -1,9 +1,12 @@
-//! The conformance suite for the events that operators meet: silent and frozen servers, slow DNS,
-//! password rotations, a full service, refused connections, read-only users, and the causes of
-//! losses.
+//! The conformance suite for situations that operators run into in production.
 //!
-//! Each case checks the kind of every error, and that the message is one short line. A backend runs
-//! every case, or [declares a reason](crate::conformance#skipped-cases).
+//! It covers unresponsive and frozen servers, slow DNS, password rotation, running out of storage,
+//! refused connections and read-only users. It also checks that you can find out why a lock was
+//! lost.
+//!
+//! The cases check that every error has the right kind and a short, single-line message. Your
+//! backend must either run each case or [give a reason for skipping
+//! it](crate::conformance#skipped-cases).
 
 mod addresses;
 mod full_service;

@@ -1,4 +1,4 @@
-//! Read-only connections, and the least rights.
+//! Read-only connections and minimum permissions.
 
 use std::convert::Infallible;
 use std::time::Duration;

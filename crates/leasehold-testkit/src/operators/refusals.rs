@@ -1,4 +1,4 @@
-//! Refused connections: for security reasons, and during an outage.
+//! Connections that are refused for security reasons or during an outage.
 
 use leasehold_core::ErrorKind::{PermissionDenied, Unauthenticated};
 
@@ -10,7 +10,7 @@ pub(super) async fn refused_users_fail_at_once(fixture: Fixture) {
     fixture.service.require_password(&fixture.namespace, PASSWORD).await;
     let login = |user, password: &str| access(&fixture).with_login(user, password);
     let owner = fixture.connect(builder(&fixture, login(Access::USER, PASSWORD))).await;
-    // A service may take a client with bad credentials for a user without rights.
+    // A service may treat a client with bad credentials as a user without permissions.
     let bad_credentials = &[Unauthenticated, PermissionDenied][..];
     for (access, kinds) in [
         (login(Access::USER, "wrong-hunter2"), bad_credentials),

@@ -64,7 +64,7 @@ impl Deployment {
         assert_new_coordinator_locks(&self.fixture, self.fixture.builder_over(self.backend.clone())).await;
     }
 
-    /// Asserts that the hold and the wait outlive their connections, and that new sessions work.
+    /// Asserts that the holder and the waiter survive a reconnection, and that new sessions work.
     async fn assert_reconnects(&self, busy: BusyLock) {
         self.break_connections().await;
         busy.assert_kept(&self.fixture).await;
@@ -77,7 +77,7 @@ pub(super) async fn the_password_changes_on_the_server_first(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
     let busy = deployment.busy_lock().await;
     deployment.fixture.service.change_password(NEW_PASSWORD).await;
-    // The service refuses the logins until the file changes.
+    // Authentication fails until the file changes.
     deployment.break_connections().await;
     sleep(QUIET_PERIOD * 2).await;
     deployment.write_file(NEW_PASSWORD);
@@ -89,7 +89,7 @@ pub(super) async fn the_password_changes_in_the_file_first(fixture: Fixture) {
     deployment.write_file(NEW_PASSWORD);
     deployment.assert_new_session_locks().await;
     deployment.fixture.service.change_password(NEW_PASSWORD).await;
-    // These sessions have never waited, so they may need further connections now.
+    // These sessions have never waited, so they may need extra connections now.
     deployment.busy_lock().await.hand_over().await;
     deployment.assert_reconnects(deployment.busy_lock().await).await;
 }
@@ -99,7 +99,7 @@ pub(super) async fn an_outdated_password_is_reported_until_the_file_changes(fixt
     deployment.fixture.service.change_password(NEW_PASSWORD).await;
     deployment.break_connections().await;
     let mutex = deployment.holder.mutex("free");
-    // A session retries for up to a TTL. Then the caller must learn the cause.
+    // A session retries for up to one TTL, after which the caller must be told the cause.
     let kinds = [ErrorKind::Unavailable, ErrorKind::Unauthenticated];
     soon("the refusal is reported", async {
         while assert_short_error(mutex.try_lock_for(SHORT_TIMEOUT).await, &kinds).is_retryable() {}

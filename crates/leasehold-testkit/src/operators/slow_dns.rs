@@ -1,4 +1,4 @@
-//! Lookups of the service's name that take longer than the default connect timeout.
+//! DNS lookups that take longer than the default connect timeout.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use crate::proxy::Proxy;
 
 const NAME: &str = "service.invalid:1";
 
-/// Returns the settings for a name of `address`. Each lookup takes the time that `delay` returns.
+/// Returns settings with a host name that resolves to `address`. `delay` determines how long each
+/// lookup takes.
 fn named(address: &str, delay: impl Fn() -> Duration + Send + Sync + 'static) -> Access {
     let address: SocketAddr = address.parse().expect("ip:port");
     let resolver = Resolver::new(move |_| {

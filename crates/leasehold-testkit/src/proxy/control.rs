@@ -14,7 +14,7 @@ use super::listener::Listener;
 use super::relay::{self, CloseMode, Flow, Link, RelayPolicy, RelayState};
 use crate::Port;
 
-/// The number of ports to try. Another program may bind a port after its reservation.
+/// The number of ports to try, since another program may bind a port after we reserve it.
 const PORT_ATTEMPTS: usize = 5;
 
 /// A command from a method of [`Proxy`](super::Proxy).
@@ -248,7 +248,8 @@ impl ControlTask {
         self.reply_limit = None;
         self.request_limit = None;
 
-        // The relays run during the wait for the closing. By then, none may drop a further reply.
+        // The relays keep running while we wait for connections to close, so they must stop
+        // dropping replies first.
         self.update_policies(|policy| {
             policy.requests = Flow::Pass;
             policy.replies = Flow::Pass;

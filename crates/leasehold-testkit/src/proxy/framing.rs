@@ -1,14 +1,17 @@
-//! The separation of a server's notifications from its replies.
+//! Separates a server's notifications from its replies.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// A parser that splits the bytes from a server into frames. Each connection has its own parser.
+/// A parser that splits a server's byte stream into frames.
+///
+/// Implement this trait so that the proxy can tell notifications from replies. Each connection gets
+/// its own parser.
 ///
 /// ```
 /// use leasehold_testkit::proxy::{Frame, Framing};
 ///
-/// /// A protocol of lines, in which notifications begin with `!`.
+/// /// A line-based protocol in which notifications begin with `!`.
 /// #[derive(Default)]
 /// struct Lines;
 ///
@@ -20,16 +23,16 @@ use std::rc::Rc;
 /// }
 /// ```
 pub trait Framing: 'static {
-    /// Returns the frame at the start of `bytes`, or `None` until this frame is complete.
+    /// Returns the frame at the start of `bytes`, or `None` if it is still incomplete.
     fn next_frame(&mut self, bytes: &[u8]) -> Option<Frame>;
 }
 
 /// A complete message from a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame {
-    /// The length in bytes, including all headers. Greater than 0.
+    /// The frame's length in bytes, including all headers. It must be greater than 0.
     pub length: usize,
-    /// `true` if the frame reports a change, and is not a reply to a request.
+    /// Whether the frame is a change notification rather than a reply to a request.
     pub is_notification: bool,
 }
 

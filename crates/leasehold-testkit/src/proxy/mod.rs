@@ -15,12 +15,12 @@
 //!
 //! # Faults
 //!
-//! Faults are deterministic: when a method returns, its fault has begun or ended. Faults can be
-//! combined, and [`heal`](Proxy::heal) ends all of them.
+//! Faults are deterministic: by the time a method returns, it has taken effect. You can combine
+//! several faults and clear them all with [`heal`](Proxy::heal).
 //!
-//! A fault acts on whole chunks, as read from the socket. To cut at an exact byte, use
-//! [`cut_after_reply_bytes`](Proxy::cut_after_reply_bytes) or a related method. Bytes already
-//! handed to the kernel count as delivered.
+//! Faults apply to whole chunks of data as they are read from the socket. To cut a connection at an
+//! exact byte, use [`cut_after_reply_bytes`](Proxy::cut_after_reply_bytes) or a related method.
+//! Bytes that have already been handed to the kernel count as delivered.
 //!
 //! | method | existing connections | new connections |
 //! |---|---|---|
@@ -38,12 +38,12 @@
 //!
 //! 1. The proxy has its own thread and runtime, so a test that blocks its runtime does not block
 //!    the network. All state lives on this thread.
-//! 2. A control task owns the listener and the connections. The task applies commands in order and
-//!    acknowledges each once it is in effect. The caller blocks until then, for well under a
-//!    millisecond.
+//! 2. A control task owns the listener and the connections. It applies commands in order and
+//!    acknowledges each one once it has taken effect. The caller blocks until then, which takes
+//!    well under a millisecond.
 //! 3. Each connection has a relay task (see `relay`), which reads its policy from a `watch`
 //!    channel.
-//! 4. Dropping the [`Proxy`] ends the thread and closes the connections.
+//! 4. Dropping the [`Proxy`] stops the thread and closes the connections.
 
 mod control;
 mod framing;
@@ -68,15 +68,15 @@ pub struct ProxyCounts {
     pub connections: usize,
     /// The total number of accepted connections.
     pub accepted: usize,
-    /// The request bytes currently held back, on all connections.
+    /// The number of request bytes currently held back across all connections.
     pub held_bytes: usize,
     /// The total number of dropped reply bytes.
     pub swallowed_bytes: usize,
-    /// The total number of delivered request bytes, on all connections.
+    /// The total number of request bytes delivered across all connections.
     pub request_bytes: usize,
-    /// The total number of delivered reply bytes, on all connections.
+    /// The total number of reply bytes delivered across all connections.
     pub reply_bytes: usize,
-    /// The total number of connections cut at a byte limit.
+    /// The total number of connections that were cut because they exceeded a byte limit.
     pub cut_after_bytes: usize,
 }
 
@@ -91,22 +91,25 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Starts a proxy for the server at `upstream` (`host:port`), which need not be up.
+    /// Starts a proxy for the server at `upstream` (`host:port`). The server doesn't have to be
+    /// running yet.
     ///
-    /// While the server is down, the proxy accepts connections and resets them. A client sees the
-    /// reset while connecting or at its first read.
+    /// While the server is down, the proxy accepts connections and then resets them. A client sees
+    /// the reset either while connecting or on its first read.
     ///
     /// # Panics
-    /// If the proxy cannot get a port or start its thread.
+    /// Panics if the proxy cannot get a port or start its thread.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the proxy.
+    /// Dropping the future stops the proxy.
     pub async fn start(upstream: &str) -> Self {
         Self::spawn(upstream, None).await
     }
 
-    /// Like [`start`](Self::start), for a server with the protocol `F`. Such a proxy forwards only
-    /// whole frames to the client, and can [drop notifications](Self::drop_notifications).
+    /// Like [`start`](Self::start), but parses the server's protocol with `F`.
+    ///
+    /// The resulting proxy only forwards whole frames to the client, and it can [drop
+    /// notifications](Self::drop_notifications).
     pub async fn start_with_framing<F: Framing + Default>(upstream: &str) -> Self {
         Self::spawn(upstream, Some(|| Box::new(F::default()))).await
     }
@@ -124,14 +127,17 @@ impl Proxy {
         Self { endpoint, counts, commands: Some(commands), thread: Some(thread) }
     }
 
-    /// Returns the address for clients, `127.0.0.1:<port>`. Cuts do not change the address.
+    /// Returns the address that clients should connect to, as `127.0.0.1:<port>`.
+    ///
+    /// The address stays the same when connections are cut.
     pub fn endpoint(&self) -> String {
         self.endpoint.clone()
     }
 
-    /// Closes all connections and refuses new connections. Data that is held back is lost.
+    /// Closes all connections and refuses new ones.
     ///
-    /// A client sees a normal close, or a reset if the proxy had not read all its bytes.
+    /// Any data that was being held back is lost. A client normally sees its connection close
+    /// cleanly, but gets a TCP reset if the proxy had not yet read all of that client's data.
     pub fn cut(&self) {
         self.inject_fault(Fault::Cut);
     }
@@ -141,32 +147,37 @@ impl Proxy {
         self.inject_fault(Fault::Reset);
     }
 
-    /// Stops forwarding data and closes in both directions. New connections are accepted but stay
-    /// silent. Everything arrives after [`heal`](Self::heal), like retransmitted packets.
+    /// Silently stops all traffic in both directions.
+    ///
+    /// Neither side receives any data or sees the other close the connection. New connections are
+    /// accepted but stay silent. Once you call [`heal`](Self::heal), everything arrives as if the
+    /// packets had been retransmitted.
     pub fn black_hole(&self) {
         self.inject_fault(Fault::BlackHole);
     }
 
-    /// Holds back requests on existing connections. Replies and new connections are not affected.
+    /// Holds back requests on existing connections, without affecting replies or new connections.
     pub fn hold_requests(&self) {
         self.inject_fault(Fault::HoldRequests);
     }
 
-    /// Delivers the held requests and stops holding requests back.
+    /// Delivers the requests that were held back and lets new ones through.
     pub fn release(&self) {
         self.inject_fault(Fault::Release);
     }
 
-    /// Holds back replies on existing connections until [`heal`](Self::heal). Requests and new
-    /// connections are not affected.
+    /// Holds back replies on existing connections until you call [`heal`](Self::heal).
     ///
-    /// If the server dies meanwhile, only connections with held replies stay open.
+    /// Requests and new connections are not affected. If the server dies in the meantime, only the
+    /// connections that have replies waiting stay open.
     pub fn hold_replies(&self) {
         self.inject_fault(Fault::HoldReplies);
     }
 
-    /// Closes the client side of existing connections, but keeps the server side and the held
-    /// requests. After [`release`](Self::release), the server receives requests that the clients
+    /// Disconnects the current clients, but keeps the proxy's connections to the server open and
+    /// retains any requests that are being held back.
+    ///
+    /// If you then call [`release`](Self::release), the server receives requests that the clients
     /// have already abandoned.
     ///
     /// The server side stays open until the server closes it, or until the next [`cut`](Self::cut).
@@ -174,58 +185,70 @@ impl Proxy {
         self.inject_fault(Fault::CloseClients);
     }
 
-    /// Drops all further replies on existing connections. Requests and new connections are not
-    /// affected.
+    /// Starts dropping all replies on existing connections, without affecting requests or new
+    /// connections.
     ///
-    /// A connection cannot recover once it has lost a reply or forwarded a request during this
-    /// fault. [`heal`](Self::heal) closes such connections.
+    /// [`heal`](Self::heal) closes any connection that lost a reply or forwarded a request during
+    /// this fault, because such a connection cannot recover.
     pub fn drop_replies(&self) {
         self.inject_fault(Fault::DropReplies);
     }
 
-    /// Drops all further notifications, on existing and new connections. Requests and their replies
-    /// pass, and no connection is closed.
+    /// Starts dropping all notifications, on both existing and new connections.
+    ///
+    /// Requests and their replies still get through, and connections stay open.
     ///
     /// # Panics
-    /// If the proxy was not [started with a framing](Self::start_with_framing).
+    /// Panics if the proxy was not created with [`start_with_framing`](Self::start_with_framing).
     pub fn drop_notifications(&self) {
         self.inject_fault(Fault::DropNotifications);
     }
 
-    /// Delays all further data by `delay`, in each direction. Zero ends the delay.
+    /// Adds a latency of `delay` in each direction to all data sent from now on.
+    ///
+    /// Pass zero to remove the delay.
     pub fn delay(&self, delay: Duration) {
         self.inject_fault(Fault::Delay(delay));
     }
 
-    /// Limits the requests of all connections together to `bytes_per_second`, until
-    /// [`heal`](Self::heal). Excess requests wait. Replies are not affected.
+    /// Limits the combined request bandwidth of all connections to `bytes_per_second`.
+    ///
+    /// Requests that exceed the limit are queued, while replies are not affected. The limit applies
+    /// until you call [`heal`](Self::heal).
     pub fn throttle(&self, bytes_per_second: usize) {
         self.inject_fault(Fault::Throttle(bytes_per_second.max(1)));
     }
 
-    /// Delivers `bytes` reply bytes on each new connection, and cuts the connection at the next
-    /// reply byte. So the server executes a request, but the client never learns the result. Lasts
-    /// until [`heal`](Self::heal).
+    /// Cuts each new connection when the server sends more than `bytes` bytes.
+    ///
+    /// Only the first `bytes` bytes are delivered. Use this to have the server execute a request
+    /// without the client ever learning the result. The fault lasts until you call
+    /// [`heal`](Self::heal).
     pub fn cut_after_reply_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: false });
     }
 
-    /// Like [`cut_after_reply_bytes`](Self::cut_after_reply_bytes), for the next connection only.
+    /// Like [`cut_after_reply_bytes`](Self::cut_after_reply_bytes), but only affects the next
+    /// connection.
     pub fn cut_once_after_reply_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: true });
     }
 
-    /// Delivers `bytes` request bytes on each new connection, and cuts the connection at the next
-    /// request byte. Lasts until [`heal`](Self::heal).
+    /// Cuts each new connection when the client sends more than `bytes` bytes.
+    ///
+    /// Only the first `bytes` bytes are delivered. The fault lasts until you call
+    /// [`heal`](Self::heal).
     pub fn cut_after_request_bytes(&self, bytes: usize) {
         self.inject_fault(Fault::CutAfterRequestBytes(bytes));
     }
 
-    /// Ends all faults. Accepts connections again, delivers held data, and closes connections that
-    /// lost replies.
+    /// Clears all faults.
+    ///
+    /// The proxy starts accepting connections again, delivers the data it was holding back and
+    /// closes any connections that lost replies.
     ///
     /// # Panics
-    /// If the port was taken while connections were refused.
+    /// Panics if something else took the port while the proxy was refusing connections.
     pub fn heal(&self) {
         self.inject_fault(Fault::Heal);
     }
@@ -261,7 +284,7 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.commands = None;
         if let Some(thread) = self.thread.take() {
-            // A panic of the thread has already been printed.
+            // If the thread panicked, the message has already been printed.
             let _ = thread.join();
         }
     }

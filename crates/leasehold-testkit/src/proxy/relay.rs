@@ -2,15 +2,15 @@
 //!
 //! # Implementation
 //!
-//! 1. Each direction has a reader, a bounded queue of chunks and a writer. So the proxy still reads
-//!    and counts bytes while they are delayed or held back.
+//! 1. Each direction has a reader, a bounded queue of chunks and a writer, which lets the proxy
+//!    keep reading and counting bytes while they are delayed or held back.
 //! 2. Both readers and writers run in a single task on the proxy's thread. They check the
 //!    [`RelayPolicy`] before each chunk. A writer with a held chunk waits for a policy change.
 //! 3. The task closes its sockets when both directions have ended, when a byte limit is reached, or
 //!    when the policy demands it.
-//! 4. The end of a direction is forwarded as a half-close, after the preceding bytes.
-//! 5. A disconnected side does not stop the opposite direction. Held requests reach the server even
-//!    after the client has disconnected.
+//! 4. When one direction reaches EOF, it is forwarded as a half-close after the preceding bytes.
+//! 5. When one side disconnects, the opposite direction keeps going. Held requests reach the server
+//!    even after the client has disconnected.
 //! 6. A [`NotificationFilter`] gets every reply byte from the start of the connection, so it knows
 //!    where frames begin. An incomplete frame waits in the filter until the stream ends.
 
@@ -33,7 +33,7 @@ const MAX_CHUNK_BYTES: usize = 16 << 10;
 /// The queue capacity per direction. A full queue stops the reader, which slows the sender.
 const MAX_QUEUED_CHUNKS: usize = 1024;
 
-/// The treatment of the chunks in a direction.
+/// What to do with the chunks flowing in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Flow {
     #[default]
@@ -60,7 +60,7 @@ pub(super) struct RelayPolicy {
     pub(super) close_mode: Option<CloseMode>,
 }
 
-/// The speed of all connections of a proxy.
+/// The link speed, shared by all of a proxy's connections.
 #[derive(Default)]
 pub(super) struct Link {
     pub(super) delay: Cell<Duration>,
@@ -90,7 +90,7 @@ pub(super) struct RelayState {
     pub(super) policy: watch::Sender<RelayPolicy>,
     /// `true` if replies were dropped or will be dropped.
     pub(super) broken: Cell<bool>,
-    /// Bytes of requests that were read and not delivered yet.
+    /// The number of request bytes that have been read but not yet delivered.
     pub(super) undelivered: Cell<usize>,
     pub(super) request_limit: Option<usize>,
     pub(super) reply_limit: Option<usize>,
@@ -217,7 +217,7 @@ async fn read(
     }
 
     if let Some(rest) = filter.map(|filter| filter.borrow_mut().take_incomplete()) {
-        // Fails only if the writer has ended.
+        // Fails only if the writer has exited.
         let _ = enqueue(rest).await;
     }
     Ok(())

@@ -1,7 +1,8 @@
-//! The conformance suite for a whole application: the work goes on after faults.
+//! The conformance suite that checks that a whole application recovers from faults.
 //!
-//! Each replica runs the guide's programs: a leader loop, a partition, a schedule, a hot cache
-//! behind a request timeout, and a persistent member with its watchers.
+//! Each replica of the application runs several of the guide's examples: a leader loop, a
+//! partition, a schedule, a busy cache whose callers have a request timeout, and a persistent group
+//! member with watchers on its group.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -37,22 +38,23 @@ pub struct Application {
     state: Arc<Mutex<State>>,
 }
 
-/// A fault of the work of the leader and of the items.
+/// A way in which the application's tasks can misbehave. It affects both the leader's task and the
+/// tasks that process partition items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flaw {
-    /// The work returns an error.
+    /// The task returns an error.
     Fails,
-    /// The work panics.
+    /// The task panics.
     Panics,
-    /// The work returns `Ok`, although it was not asked to stop.
+    /// The task returns `Ok` without being asked to stop.
     Returns,
-    /// The work stops making progress for good, and ignores its token.
+    /// The task hangs forever and ignores its cancellation token.
     Hangs,
-    /// The work goes on, but ignores its token.
+    /// The task keeps working but ignores its cancellation token.
     IgnoresStop,
 }
 
-/// A run of the work of the leader or of an item.
+/// One run of the leader's task or an item's task.
 #[derive(Debug)]
 struct Worker {
     role: String,
@@ -83,36 +85,39 @@ struct Progress {
 }
 
 impl Application {
-    /// Creates an application. Each replica gets 4 requests per `request_timeout`, and a load or a
-    /// job takes half of this time.
+    /// Creates an application in which each replica receives four requests in every
+    /// `request_timeout` interval. Loading a value into the cache or running a job takes half of
+    /// `request_timeout`.
     pub fn new(request_timeout: Duration) -> Self {
         Self { request_timeout, state: Arc::default() }
     }
 
-    /// Makes a new occurrence due, and lets the cached value expire. With `is_slow`, the next load
-    /// never returns.
+    /// Makes the scheduled job due again and expires the cached value. If `is_slow` is set, the
+    /// next attempt to load that value never returns.
     pub fn begin_period(&self, is_slow: bool) {
         let mut state = self.state.lock();
         state.period += 1;
         state.is_next_load_slow = is_slow;
     }
 
-    /// Sets the flaw of the next steps of all work.
+    /// Sets how the tasks misbehave. Each task picks up the change at its next step.
     pub fn set_flaw(&self, flaw: Option<Flaw>) {
         self.state.lock().flaw = flaw;
     }
 
-    /// Returns the queues of the leader and of the items, in the default namespace.
+    /// Returns the queue paths for the election and for each partition item, in the default
+    /// namespace.
     pub fn lock_paths() -> Vec<KeyPath> {
         let path = |kind, name: &str| KeyPath::new(&Namespace::default(), kind, name).expect("a valid name");
         let items = ITEMS.iter().map(|item| path(KeyKind::Partition, &format!("{GROUP}/{item}")));
         items.chain([path(KeyKind::Election, LEADER)]).collect()
     }
 
-    /// Asks the leader and the owners of all items to release, as an operator would.
+    /// Asks the leader and the owners of all partition items to release their locks, as an operator
+    /// would.
     ///
     /// # Errors
-    /// The error of a request.
+    /// Returns an error if a request fails.
     pub async fn ask_to_release(node: &Coordinator) -> Result<(), Error> {
         node.admin().ask_to_release(Recipe::Election, LEADER, "operator").await?;
         for item in ITEMS {
@@ -121,12 +126,13 @@ impl Application {
         Ok(())
     }
 
-    /// Returns the number of times that work has stopped after an early warning.
+    /// Returns how many times a task has stopped after being warned that its lock was about to
+    /// expire.
     pub fn warnings(&self) -> usize {
         self.state.lock().warnings
     }
 
-    /// Describes the missing progress, if any.
+    /// Describes what has failed to make progress, if anything.
     pub fn problem(&self) -> Option<String> {
         let State { workers, period, replicas, .. } = &*self.state.lock();
         for role in ITEMS.into_iter().chain([LEADER]) {
@@ -141,7 +147,7 @@ impl Application {
         late.map(|(replica, progress)| format!("replica {replica} has {progress:?} in period {period}"))
     }
 
-    /// Runs the replica number `replica`. Returns a description if one of its loops ends.
+    /// Runs the given replica. If one of its loops exits, returns a description of what happened.
     pub async fn run(self, replica: usize, node: Coordinator) -> String {
         self.update(replica, |progress| *progress = Progress::default());
         let grace = self.request_timeout * 2;
@@ -264,7 +270,8 @@ impl Application {
     }
 }
 
-/// Runs a replica on each node, and asserts that the work goes on before and after `faults`.
+/// Runs a replica on each node and asserts that the application makes progress before and after
+/// `faults`.
 pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOnce(&Application)) {
     let application = Application::new(Duration::from_secs(1));
     let replicas =

@@ -1,10 +1,10 @@
-//! The conformance suite of extreme durations and manually edited values.
+//! The conformance suite for extreme durations and manually edited values.
 //!
 //! * Each duration works or is refused with a typed error.
 //! * Each edited value is accepted or reported with a typed error, and the session continues.
 //!
-//! Tokio catches a panic in a background task. So the cases detect a panic by its effect: the error
-//! `DriverGone`, a lost lock, or a waiter that is never granted.
+//! Because Tokio catches panics in background tasks, the cases detect them by their effects: a
+//! `DriverGone` error, a lost lock or a waiter that never gets the lock.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! The conformance suite of the barrier and the count-down latch.
+//! The conformance suite for the barrier and the count-down latch.
 //!
 //! The cases cover:
 //!
 //! * Setting and lifting a barrier, and waiting on a barrier or latch that does not exist yet.
-//! * Server crashes, cuts, lost sessions and shutdown while clients wait.
+//! * Server crashes, network partitions, lost sessions and shutdown while clients are waiting.
 //! * Many clients, and spurious wake-ups.
-//! * Reuse of a latch: a reset misses no waiter.
+//! * Resetting a latch for reuse without missing any waiters.
 //! * Exact counts despite lost replies and cancellation at every poll.
 //! * Errors for mismatched counts, foreign data and invalid names.
 
@@ -59,7 +59,7 @@ fn spawn_latch_wait(node: &Coordinator, count: u32) -> Wait {
     spawn(async move { latch.wait().await })
 }
 
-/// Panics with the result of any wait that has ended.
+/// Panics with the result of any waiter that has returned.
 fn assert_still_waiting<'a>(waiting: impl IntoIterator<Item = &'a mut Wait>) {
     for waiting in waiting {
         if let Some(ended) = waiting.now_or_never() {
@@ -254,7 +254,7 @@ async fn waits_outlast_cuts_and_lost_sessions(fixture: Fixture) {
     fixture.service.cut().await;
     let mut begun_meanwhile = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
 
-    // Let the second session expire too, so that the waits continue in a third session.
+    // Let the second session expire too, so that the waiters continue in a third session.
     sleep(fixture.longer_than_the_ttl()).await;
     assert_still_waiting([&mut barrier, &mut latch]);
     assert_still_waiting(&mut begun_meanwhile);
@@ -351,7 +351,7 @@ async fn a_dropped_count_is_counted_at_most_once(fixture: Fixture) {
         before = after;
     }
 
-    // A dropped wait does not change the latch.
+    // Dropping a `wait` future does not change the latch.
     for polls in 1..30 {
         assert!(poll_times(latch.wait(), polls, pace).await.is_none());
     }

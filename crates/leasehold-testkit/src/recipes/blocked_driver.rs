@@ -1,14 +1,18 @@
-//! The conformance suite for a driver that stops running, while the application runs on.
+//! The conformance suite that blocks the driver (the thread or runtime that renews the session)
+//! while the application keeps running.
 //!
 //! The cases prove:
 //!
-//! * Each kind of guard ends at its deadline: `expiring` and `lost` resolve, the token is
-//!   cancelled, and the work under `with` is dropped. The status is unhealthy, and a release
-//!   returns.
-//! * The work of each loop and job is dropped too. The loops go on when the driver runs again.
-//! * A shutdown keeps its time limit, and frees no lock under running work.
+//! * Every kind of guard reports its lock as lost when the local deadline passes: `expiring` and
+//!   `lost` resolve, the cancellation token is cancelled and the future running under `with` is
+//!   dropped. The coordinator's status becomes unhealthy, and `release` doesn't hang.
+//! * The futures being run by loops such as `lead`, and by jobs, are dropped too. The loops resume
+//!   once the driver is unblocked.
+//! * Shutdown respects its time limit and never releases a lock while the code it protects is still
+//!   running.
 //!
-//! No case calls `is_held` before the loss, because this call would notice the deadline itself.
+//! The cases avoid calling `is_held` before the lock is lost. That method checks the deadline
+//! itself, which could hide a failure to notify the holder.
 
 use std::any::type_name;
 use std::future::pending;
@@ -34,7 +38,8 @@ table! {
     a_shutdown_keeps_its_time_limit [108]
 }
 
-/// Holders that only wait, for locks outside the conformance suites too.
+/// A set of lock holders that wait to be told that they have lost their locks. You can also use
+/// this type to test locks that the conformance suites don't cover.
 #[derive(Debug, Default)]
 pub struct WaitingHolders {
     holders: Vec<WaitingHolder>,
@@ -51,10 +56,10 @@ struct WaitingHolder {
 }
 
 impl WaitingHolders {
-    /// Starts endless work under `guard`, and waits until the work has begun.
+    /// Starts a never-ending task under `guard` and waits until it is running.
     ///
     /// # Panics
-    /// If the hold has ended.
+    /// Panics if the lock is no longer held.
     pub async fn add<G: Guard>(&mut self, guard: G) {
         let (begin, begun) = oneshot::channel();
         let endless = async |_| {
@@ -72,10 +77,11 @@ impl WaitingHolders {
         begun.await.expect("the work begins");
     }
 
-    /// Waits until each holder has learned in each way that its deadline has passed.
+    /// Waits until every holder has learned that its deadline has passed, checking each of the ways
+    /// in which a guard reports a lost lock.
     ///
     /// # Panics
-    /// If a holder is not told, or the loss has another cause.
+    /// Panics if a holder is not notified, or if it loses its lock for a different reason.
     pub async fn wait_until_told(self) {
         for WaitingHolder { guard, expiring, lost, cancelled, work } in self.holders {
             joined(&format!("{guard} is warned"), expiring).await;
@@ -139,7 +145,7 @@ async fn endless_work(runs: mpsc::UnboundedSender<Run>, held: Held) -> Result<()
     pending().await
 }
 
-/// Starts a leader, a partition with an item, and a schedule. Returns their number.
+/// Starts a leader, a partition with an item, and a schedule. Returns how many it started.
 fn start_loops(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mut JoinSet<()>) -> usize {
     let election = node.election("leader");
     let of_leader = runs.clone();
@@ -163,7 +169,7 @@ fn start_loops(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mu
     3
 }
 
-/// Starts a job, a load, and the party of a double barrier. Returns their number.
+/// Starts a job, a load, and the party of a double barrier. Returns how many it started.
 fn start_jobs(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mut JoinSet<()>) -> usize {
     let once = node.once("job");
     let of_job = runs.clone();

@@ -1,4 +1,4 @@
-//! Helpers that the suites of several recipes share.
+//! Helpers shared by several recipe suites.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct UpdateTally {
 }
 
 impl UpdateTally {
-    /// Updates through all `handles` in concurrent loops, until a short loss of replies has ended.
+    /// Keeps updating through all `handles` concurrently while replies are briefly dropped.
     pub(super) async fn run_over_lost_replies<H, T>(
         &mut self,
         fixture: &Fixture,

@@ -3,8 +3,9 @@
 //! The cases prove:
 //!
 //! * Stored names are listed by kind and prefix. Deleted names and refused writes leave no key.
-//! * Waits learn of a deletion. A write or deletion on condition of an earlier version is refused.
-//! * Concurrent deletions lose no increment of a counter, and count none twice.
+//! * Waiters are notified of a deletion. Writes and deletions that expect an earlier version are
+//!   rejected.
+//! * Concurrent deletions never cause a counter increment to be lost or counted twice.
 //! * A deletion is not fenced, but guarded writes stay fenced afterwards.
 //! * A set barrier, a latch above zero and a double barrier with parties are not deleted.
 //! * A slow waiter fails at a latch or barrier that was deleted, or deleted and created again.
@@ -42,7 +43,7 @@ const KINDS: [(Stored, KeyKind); 4] = [
     (Stored::DoubleBarrier, KeyKind::DoubleBarrierRound),
 ];
 
-/// Deletes a name from a listing, without knowledge of its count or parties.
+/// Deletes a name from a listing without knowing its count or parties.
 async fn delete(node: &Coordinator, stored: Stored, name: &str) -> Result<bool, Error> {
     match stored {
         Stored::Barrier => node.barrier(name).delete().await,
@@ -265,7 +266,7 @@ async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
     wait_until("all waits have begun", async || calls.register_waits() >= 4).await;
 
     fixture.service.cut().await;
-    // The registers vanish unopened, as in a loss of data.
+    // Simulate data loss: the registers vanish without ever opening.
     for name in ["deleted", "recreated"] {
         for path in [KeyKind::Barrier, KeyKind::Latch].map(|kind| fixture.path_of(kind, name)) {
             let version = editor.read(&path).await.expect("read").expect("stored").version;

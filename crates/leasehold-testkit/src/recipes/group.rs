@@ -1,14 +1,14 @@
-//! The conformance suite of the group.
+//! The conformance suite for the group.
 //!
 //! The cases prove:
 //!
-//! * All observers eventually see the same members, in the order of joining.
+//! * All observers eventually see the same members, in the order they joined.
 //! * A membership ends permanently with its session. The member and all observers are notified.
 //! * Replaying the events gives the member list, even after many concurrent changes.
 //! * Foreign data and entries with foreign values are not members.
-//! * A persistent member rejoins with its newest value, until it leaves or is dropped.
-//!   Its work continues across a loss, and stops at the permanent end.
-//! * Streams are silent during cuts and restarts, and then deliver the newest state.
+//! * A persistent member keeps rejoining with its latest value until it leaves or is dropped. Its
+//!   work continues if the membership is lost, and stops when it ends for good.
+//! * Streams are silent during network partitions and restarts, then deliver the latest state.
 //! * Invalid names, oversized values and calls after a shutdown fail.
 //! * A cancelled join leaves no entry. A cancelled change or release continues.
 
@@ -146,7 +146,7 @@ impl ReplayedMembers {
 
     /// Replays events until the result equals the current members and satisfies `predicate`.
     ///
-    /// Reads the members anew each time. Sessions can end at any moment, so the events may skip a
+    /// Rereads the members each time. Sessions can end at any moment, so the events may skip a
     /// state that was read earlier.
     async fn catch_up(
         &mut self,
@@ -442,7 +442,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     let pace = Duration::from_micros(150);
 
     let join = async || group.join("a").await.expect("joined");
-    // A member blocks no other member, so there is nothing to probe.
+    // Members don't block each other, so there is nothing to probe.
     fixture.drop_acquisition_at_every_poll(pace, join, async || ()).await;
 
     for polls in 1..12 {

@@ -1,12 +1,14 @@
-//! The conformance suite of the behaviour that all guards share.
+//! The conformance suite for the behaviour that all guards share.
 //!
 //! The cases run the same generic code over every guard, and prove:
 //!
-//! * `with` returns the output of its work, and releases.
-//! * A loss during the work and a loss before the release both give `Lost`, with a reason.
-//! * An unconfirmed release is no error for `with`, and is `Indeterminate` for `release`.
-//! * A try succeeds directly after the drop of a guard.
-//! * Locks of different kinds with the same name are independent.
+//! * `with` releases the lock and returns the closure's output.
+//! * If the lock is lost while the closure is running or before the guard is released, the caller
+//!   gets a `Lost` error that includes the reason.
+//! * If the service doesn't confirm a release, `with` still succeeds, whereas `release` returns
+//!   `Indeterminate`.
+//! * A call such as `try_lock` succeeds even if the previous guard has only just been dropped.
+//! * Locks of different kinds are independent, even if they have the same name.
 
 use std::any::type_name;
 use std::future::pending;
@@ -33,9 +35,9 @@ table! {
 /// The event that a test causes between [`GuardTrial::add`] and [`GuardTrial::finish`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disturbance {
-    /// No event.
+    /// Nothing happens.
     None,
-    /// The service ends all holds.
+    /// The service revokes all locks.
     Loss,
     /// The service stops replying for longer than the request timeout, but less than the TTL.
     Silence,
@@ -51,7 +53,8 @@ enum Usage {
 
 type HolderTask = JoinHandle<Result<(), Error>>;
 
-/// A test of any guards under a disturbance, for locks outside the conformance suites too.
+/// Tests how guards react to a [`Disturbance`]. You can also use this type to test locks that the
+/// conformance suites don't cover.
 #[derive(Debug)]
 pub struct GuardTrial {
     disturbance: Disturbance,
@@ -65,10 +68,11 @@ impl GuardTrial {
         Self { disturbance, disturbed: CancellationToken::new(), holds: Vec::new() }
     }
 
-    /// Acquires a guard of a new name for each usage, and waits until its task has begun.
+    /// Spawns a task for each way of using a guard and waits for it to start. Each task holds a
+    /// lock with a different name.
     ///
     /// # Panics
-    /// If an acquisition fails.
+    /// Panics if an acquisition fails.
     pub async fn add<G: Guard>(&mut self, acquire: impl AsyncFn(&str) -> Result<G, Error>) {
         for usage in [Usage::FinishedWork, Usage::Release, Usage::EndlessWork] {
             if usage == Usage::EndlessWork && self.disturbance != Disturbance::Loss {
@@ -82,10 +86,10 @@ impl GuardTrial {
         }
     }
 
-    /// Ends the work, checks all outcomes, and returns the reasons of the losses.
+    /// Lets the tasks finish, checks their outcomes and returns the reason for each lost lock.
     ///
     /// # Panics
-    /// If an outcome does not match the disturbance.
+    /// Panics if an outcome does not match the disturbance.
     pub async fn finish(self) -> Vec<LossReason> {
         self.disturbed.cancel();
         let mut reasons = Vec::new();
@@ -189,10 +193,11 @@ async fn every_guard_reports_an_unconfirmed_release(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-/// Asserts that `try_acquire` succeeds again and again, directly after the drop of its guard.
+/// Calls `try_acquire` several times, asserting that each call succeeds right after the previous
+/// guard is dropped.
 ///
 /// # Panics
-/// If a try fails or finds the lock busy.
+/// Panics if an attempt fails or finds the lock busy.
 pub async fn assert_free_after_each_drop<G>(try_acquire: impl AsyncFn() -> Result<G, Error>) {
     for round in 0..10 {
         assert!(!is_busy(try_acquire().await), "{} in round {round}", type_name::<G>());

@@ -1,10 +1,10 @@
-//! The conformance suite of minimum and maximum holds.
+//! The conformance suite for minimum and maximum holds.
 //!
 //! The workspace's tests check exact times with a paused clock. These cases check the entries:
 //!
 //! * After the maximum hold, the holder is notified and its entry is withdrawn. The next holder
 //!   gets a higher fencing token.
-//! * Neither a drop nor a release frees the lock before the minimum hold ends.
+//! * Neither dropping nor releasing the guard frees the lock before the minimum hold has elapsed.
 //! * A minimum hold ends with its session.
 //! * A minimum hold does not extend the grace period of a shutdown. The entry expires with the
 //!   session.

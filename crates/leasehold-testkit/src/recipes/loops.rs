@@ -1,14 +1,16 @@
-//! The conformance suite of the two loops: `lead`, and the work of a partition's item.
+//! The conformance suite for the two loops: `lead` and the loop that runs a partition item.
 //!
-//! The cases prove for both:
+//! For both loops, the cases prove:
 //!
-//! * Work that returns, fails or panics starts again, with a higher fencing token. A failure shows
-//!   in the status, and does not affect the health.
-//! * Work that fails on a guarded write starts again.
-//! * A release request cancels the token, and the work's error is then no failure.
-//! * Work that ignores a stop loses its hold after the grace period. The lock is free a TTL later.
-//! * Work with a backlog neither starves further items nor hides a shutdown.
-//! * The coordinator's shutdown ends a loop with `Ok`, also on a standby.
+//! * A task that returns, fails or panics is restarted with a higher fencing token. Failures show
+//!   up in the status but don't make it unhealthy.
+//! * A task that fails on a guarded write is restarted.
+//! * A release request cancels the token, after which an error from the task doesn't count as a
+//!   failure.
+//! * A task that ignores a stop request loses the lock after the grace period. The lock becomes
+//!   free one TTL later.
+//! * A task with a backlog neither starves other items nor masks a shutdown.
+//! * Shutting down the coordinator makes the loop return `Ok`, even on a standby.
 //!
 //! A failing leader gives way to another candidate, and a failing item does not disturb the rest.
 
@@ -130,7 +132,7 @@ impl Loop {
     }
 }
 
-/// Works until a stop.
+/// Runs until it is asked to stop.
 async fn obey(held: Held) -> Result<(), BoxError> {
     Ok(held.unless_stopped(pending()).await?)
 }
@@ -274,7 +276,7 @@ async fn work_that_ignores_a_stop_keeps_the_lock_for_a_ttl(fixture: Fixture) {
         let waited = stopped_at.elapsed();
         next.stop().await;
 
-        // A busy machine can cost the short session first.
+        // On a busy machine, the short session may expire first.
         if reason == LossReason::GracePassed {
             assert!(waited >= ttl, "{kind:?}: free after {waited:?}");
         }
@@ -308,7 +310,7 @@ async fn a_backlog_hides_no_item_and_no_shutdown(fixture: Fixture) {
     let all_work = names.wait_for(|names| names.len() == ITEMS);
     soon("all items work", partition.run(all_work, work)).await.expect("stopped");
 
-    // Unlike a cancellation token, a channel of Tokio needs budget.
+    // Unlike a cancellation token, a Tokio channel is subject to the task's coop budget.
     let election = node.election("one").grace(Duration::MAX);
     let leader_works = async { drop(names.wait_for(|names| names.contains("one")).await) };
     soon("`lead` ends", election.lead(leader_works, |held| consume(held, worked.clone())))

@@ -1,10 +1,10 @@
-//! The conformance suites of all recipes except the mutex. They run on any backend.
+//! The conformance suites that test every recipe other than the mutex, on any backend.
 //!
-//! Each recipe has a source file or folder that describes its cases. A case is an async function
-//! that uses a [`TestService`](crate::contract::TestService) and panics on failure.
-//! [`conformance`](crate::conformance) runs the cases.
+//! Each case is an async function that uses a [`TestService`](crate::contract::TestService) and
+//! panics on failure. Use the [`conformance`](crate::conformance) module to run them.
 //!
-//! The table in [`conformance`](crate::conformance#behaviours) lists the proven behaviours.
+//! The table in [`conformance`](crate::conformance#behaviours) lists the behaviours that the cases
+//! verify. For more detail, see the source of each recipe's suite.
 
 mod admin;
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The conformance suite of the multi-lock, with all members on the same service.
+//! The conformance suite for the multi-lock, with all members on the same service.
 //!
 //! The workspace's tests cover members on different services. These cases prove:
 //!
@@ -8,8 +8,8 @@
 //! * A failed attempt releases all members before returning.
 //! * A single deadline covers all members.
 //! * Acquiring, waiting and releasing are cancel safe.
-//! * A loss names the lost member and drops the work. The remaining members stay held until
-//!   released.
+//! * When a member is lost, it is reported by name and the work is dropped. The remaining members
+//!   stay held until they are released.
 //! * A member lost during the acquisition is acquired again, after the later members are released.
 //! * The shutdown of any member's coordinator triggers the cancellation token.
 //! * Empty sets, duplicate members and invalid names are refused before any request.
@@ -326,7 +326,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 
-    // Without a loss, the reason is `Released`.
+    // If nothing was lost, the reason is `Released`.
     let guard = soon("the next sessions", two_node_lock(&one, &two).lock()).await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");

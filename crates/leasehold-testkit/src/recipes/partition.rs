@@ -1,16 +1,16 @@
-//! The conformance suite of partitions, which divide items among the members of a group.
+//! The conformance suite for partitions, which divide items among the members of a group.
 //!
 //! The cases prove:
 //!
-//! * While members join, leave and die, an item never has two owners and eventually has an owner.
+//! * As members join, leave and die, every item eventually has an owner and never has two.
 //! * A new member takes an even share of the items, and no other items move.
 //! * Each item that any member lists gets an owner.
-//! * The items of a member with failing work move to a healthy member, as the listing shows.
-//! * Unreadable claims count as none.
-//! * An item moves only after its work has ended.
+//! * If a member's tasks fail, its items move to a healthy member, and the listing reflects this.
+//! * Unreadable claims are treated as empty.
+//! * An item only moves after its task has stopped.
 //! * The set of items can change during a run. Invalid items are refused.
 //! * A lost session drops the work, which restarts with a higher fencing token.
-//! * A change of the group restarts no work of an item that stays.
+//! * Rebalancing doesn't restart the tasks of items that stay where they are.
 //! * Members that only joined the group get no items.
 //! * Shutting down the coordinator or dropping the run leaves no entries.
 
@@ -56,7 +56,8 @@ struct Owners {
     /// The tokens that ask the owners to give up their items.
     stops: BTreeMap<String, CancellationToken>,
     acquisitions: usize,
-    /// The detected violations. A panic inside the work would end only this work, not the case.
+    /// The violations detected so far. Panicking inside a task would only kill that task, not fail
+    /// the case.
     violations: Vec<String>,
 }
 
@@ -161,7 +162,7 @@ fn items(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("item {number}")).collect()
 }
 
-/// Spawns a run that keeps each item until asked to give the item up.
+/// Spawns a run that keeps each item until asked to give it up.
 fn run(node: &Coordinator, name: &'static str, count: usize, tracker: &OwnershipTracker) -> PartitionTask {
     let partition = node.group("one").partition(items(count)).expect("valid names").value(name);
     run_until(partition, name, tracker, watch::channel(true).1)
@@ -240,7 +241,7 @@ async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
     let _b = run(&nodes[1], "b", ITEMS, &tracker);
     tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
 
-    // On a busy machine, a member with an outdated view can adopt further items.
+    // On a busy machine, a member with a stale view can adopt extra items.
     wait_until("a join restarts only the newcomer's items", async || {
         let before = tracker.acquisitions();
         let c = run(&nodes[2], "c", ITEMS, &tracker);
@@ -480,7 +481,7 @@ async fn a_shutdown_ends_the_run(fixture: Fixture) {
     tracker.wait_for_owners("no item has an owner", BTreeMap::is_empty).await;
     fixture.wait_until_empty().await;
 
-    // A run that is stopped before its start does not join the group.
+    // A run that is stopped before it starts does not join the group.
     let partition = other.group("one").partition(["a"]).expect("valid names");
     partition.run(ready(()), |_| pending()).await.expect("stopped");
     fixture.wait_until_empty().await;

@@ -1,7 +1,7 @@
-//! The conformance suite of the shortest line: a call with `?`, and no look at its value.
+//! The conformance suite for callers that just apply `?` and ignore the returned value.
 //!
-//! The cases prove that a busy lock, a failed comparison and a wait that runs out stop such a line.
-//! Each error has its own kind, names its object, and is not retryable.
+//! The cases prove that such a caller doesn't get past a busy lock, a failed comparison or a
+//! timeout. Each error has its own kind, identifies the object involved and is not retryable.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ fn assert_stops<T>(outcome: Result<T, Error>, kind: ErrorKind) {
     assert!(!error.is_retryable(), "{error}");
 }
 
-/// Repeats a timed call with a growing timeout, until the service has replied in time.
+/// Retries a call with increasing timeouts until the service replies in time.
 async fn answered<T>(call: impl AsyncFn(Duration) -> Result<T, Error>) -> Result<T, Error> {
     let mut timeout = Duration::from_millis(50);
     loop {

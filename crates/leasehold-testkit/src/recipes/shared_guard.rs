@@ -1,11 +1,11 @@
-//! The conformance suite of shared guards.
+//! The conformance suite for shared guards.
 //!
 //! The cases prove:
 //!
 //! * The lock is released exactly once, when the last share is released or dropped. This also holds
 //!   for concurrent releases.
 //! * The only remaining share can be unwrapped into the guard.
-//! * All shares see a loss, and each release reports the loss.
+//! * If the lock is lost, every share sees it and every release reports it.
 //! * Sharing does not make the lock reentrant.
 //! * Read guards, write guards and multi-lock guards can be shared too.
 

@@ -1,14 +1,15 @@
-//! The conformance suite of `SingleFlight`.
+//! The conformance suite for `SingleFlight`.
 //!
 //! The cases prove:
 //!
-//! * A hit needs no service.
-//! * Concurrent misses cause a single load, and a single try per coordinator. Waiters do not poll.
+//! * A cache hit doesn't contact the service.
+//! * Concurrent misses cause a single load, and one non-blocking attempt per coordinator. Waiters
+//!   do not poll.
 //! * A single waiter takes over from a load that fails, panics, is dropped or loses its lock.
-//! * The wait of a coordinator depends on no single caller or lookup.
+//! * A coordinator doesn't depend on any one caller or lookup to keep waiting.
 //! * Each coordinator runs at most two failing loads for its waiters.
-//! * Every call ends even if no value is ever stored, or if each process has its own cache.
-//! * A timeout ends only the wait, and the name is the name of a mutex.
+//! * Every call returns, even if no value is ever stored or each process has its own cache.
+//! * The timeout only applies to waiting, and the lock is the mutex of the same name.
 //! * A loaded value is returned even if the release stalls, and the release still completes.
 
 use std::future::{Ready, ready};
@@ -84,10 +85,10 @@ impl Cache {
     }
 }
 
-/// A running load, and the callers that wait for the load.
+/// A running load and the callers waiting for it.
 struct Crowd {
     cache: Arc<Cache>,
-    /// Ends the load. Dropping the sender makes the load panic.
+    /// Completes the load. Dropping the sender makes it panic.
     finish: oneshot::Sender<Result<u32, &'static str>>,
     loader: JoinHandle<Outcome>,
     waiters: JoinHandle<Vec<Outcome>>,
@@ -95,7 +96,7 @@ struct Crowd {
 }
 
 impl Crowd {
-    /// Starts a load on `first`, and `callers` waiters on each of `nodes` further coordinators.
+    /// Starts a load on `first`, and `callers` waiters on each of `nodes` other coordinators.
     async fn gather(fixture: &Fixture, first: &Coordinator, nodes: usize, callers: usize) -> Self {
         let cache = Arc::<Cache>::default();
         let (finish, finished) = oneshot::channel();

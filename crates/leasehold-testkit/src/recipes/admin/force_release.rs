@@ -146,7 +146,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
         observer.wait_for_len("one", 2).await;
         let entry = ids(&node, "one").await[0];
 
-        // The release and the forced release take turns in starting first.
+        // The normal and the forced release take turns going first.
         let head_start = Duration::from_micros(100 * round as u64);
         let is_asked = round % 4 < 2;
         let admin = admin.clone().grace(if is_asked { TEST_TIMEOUT } else { Duration::ZERO });

@@ -1,24 +1,25 @@
-//! The conformance suite of administration: listing, release requests and forced releases.
+//! The conformance suite for administration: listing, release requests and forced releases.
 //!
 //! The cases prove:
 //!
 //! * Listings show each contender's order, state, fencing token, holder and time. Names are listed
 //!   by recipe and prefix, including unusual names.
-//! * Each recipe's own rule decides which contenders hold. Release requests and forced releases
-//!   reach all holders.
+//! * Each recipe's own rule decides which contenders are holders. Release requests and forced
+//!   releases reach all of them.
 //! * An observer sees every change, including changes within an entry. Its stream ends with the
 //!   coordinator.
 //! * Foreign entries are listed and can be released by force.
 //! * A release request does not take the lock away. The request is delivered even if it arrives
 //!   before the holder watches its entry.
-//! * A release request loses no concurrent update, and the entry stays in its owner's session.
+//! * A release request never overwrites a concurrent update, and the entry stays in its owner's
+//!   session.
 //! * Free locks are reported as free. Invalid names and arguments are refused.
 //! * A holder that releases within the grace period is not forced. Otherwise a live holder learns
 //!   the reason and withdraws its own entry.
 //! * The entry of a dead or disconnected holder is removed. Neither the old holder nor a racing
 //!   forced release affects the next holder.
-//! * A removed waiter enqueues again at the end.
-//! * The explanation of a wait follows holders and waiters, and finds a cycle.
+//! * A removed waiter rejoins the back of the queue.
+//! * `why` follows the chain of holders and waiters and detects cycles.
 
 mod ask_to_release;
 mod force_release;

@@ -1,4 +1,4 @@
-//! Cases for the explanation of a wait.
+//! Cases for explaining why a contender is waiting.
 
 use leasehold_core::Coordinator;
 use leasehold_core::admin::{Recipe, WaitLink};
@@ -7,7 +7,7 @@ use leasehold_core::config::HolderInfo;
 use crate::fixture::{Fixture, soon};
 use crate::recipes::common::spawn_lock;
 
-/// Connects a coordinator that counts as the process `pid`.
+/// Connects a coordinator that identifies itself as process `pid`.
 async fn process(fixture: &Fixture, pid: u32) -> Coordinator {
     fixture.connect(fixture.builder().holder(HolderInfo::new(HolderInfo::this_process().host, pid))).await
 }

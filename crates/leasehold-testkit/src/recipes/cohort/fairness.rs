@@ -87,7 +87,7 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixt
         guard.release().await.expect("released");
     }
 
-    // A task of the same process outside the cohort also ends the lingering.
+    // The cohort also stops lingering for an outside task in the same process.
     drop(mutex.lock().await.expect("locked"));
     acquire_and_release("the cohort releases", node.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
@@ -131,8 +131,8 @@ pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(fixture: Fixtu
             let after = mutex.lock().await.expect("locked").fencing_token();
             assert!(after > before);
 
-            // If the service replies too late, the cohort correctly releases the lock. Try again
-            // then.
+            // If the service replies too late, the cohort is right to release the lock, so try
+            // again.
             if after.order() == before.order() {
                 return;
             }

@@ -79,7 +79,7 @@ pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fix
     let mutex = node.mutex("one").cohort(unlimited_cohort());
     let register = node.register("one");
 
-    // A confirmed write does not prevent a handover within the cohort.
+    // A confirmed write does not prevent a handoff within the cohort.
     let guard = mutex.lock().await.expect("locked");
     register.write_held(&guard, "done").await.expect("written");
     let done = guard.fencing_token();

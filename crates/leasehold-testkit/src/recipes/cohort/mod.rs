@@ -1,15 +1,15 @@
-//! The conformance suite of cohorts. The mutex suite also runs with a new cohort for each call.
+//! The conformance suite for cohorts. The mutex suite also runs with a new cohort for each call.
 //!
 //! The cases prove:
 //!
 //! * Holds are exclusive and fencing tokens increase, both within and between cohorts.
 //! * An outside contender waits for at most `max_turns` turns.
-//! * Turns need no requests, with or without waiting tasks.
+//! * Taking a turn doesn't send any requests, whether or not tasks are waiting.
 //! * Lingering ends when another contender enqueues or requests a release.
-//! * `max_time` does not end the lingering while there is no outside contender.
+//! * The lock lingers beyond `max_time` as long as there is no outside contender.
 //! * A lost hold grants no more turns, and waiting tasks continue with a new hold.
 //! * A guarded write is never applied during another task's turn.
-//! * Cancelling a task loses no wake-up.
+//! * Cancelling a task never loses a wake-up.
 //! * No entry outlives the cohort's members or a shutdown.
 
 mod cancel;

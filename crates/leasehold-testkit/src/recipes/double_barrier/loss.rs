@@ -164,7 +164,7 @@ pub(super) async fn a_lost_session_is_reported_to_the_party_and_its_peers(fixtur
     let parties = enter_all([&node, &other]).await;
     leave_all(parties).await;
 
-    // A shutdown ends the wait.
+    // Shutting down interrupts a waiting party.
     let waits = spawn_enter(&node, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;
     node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");

@@ -1,17 +1,17 @@
-//! The conformance suite of the double barrier.
+//! The conformance suite for the double barrier.
 //!
 //! The cases prove:
 //!
-//! * No party passes before all have entered, and no party is out before all are leaving. A slow
-//!   party misses no round.
+//! * No party passes until all have entered, or exits until all are leaving. A slow party never
+//!   misses a round.
 //! * Exactly n parties pass, in order. Extra parties wait for the next round.
 //! * No party hangs after a server crash.
 //! * The death of a party is reported to its waiting or leaving peers. The barrier stays usable,
 //!   even if all parties die.
 //! * Dropping `enter` or the guard counts as dying. A dropped `leave` continues.
 //! * A lost session is reported to the party and its peers, both when entering and when leaving.
-//! * Spurious wake-ups and foreign data let no party pass. Foreign data in the round register
-//!   causes `Corrupt`, both when entering and when leaving.
+//! * Spurious wake-ups and foreign data never let a party through. Foreign data in the round
+//!   register causes `Corrupt`, both when entering and when leaving.
 //! * A party count of zero and mismatched counts are refused.
 //! * Cancellation at any poll leaves no entry, and the barrier stays usable.
 
@@ -55,7 +55,7 @@ fn spawn_leave(inside: DoubleBarrierGuard) -> JoinHandle<Result<(), Error>> {
     spawn(inside.leave())
 }
 
-/// Ends a party that is waiting or inside. Consumes the handle, because the handle of a finished
+/// Aborts a party that is waiting or inside. Consumes the handle, because the handle of a finished
 /// task keeps the guard alive.
 fn abort_party(party: Entering) {
     party.abort();

@@ -1,4 +1,4 @@
-//! Cases for campaigns and the end of a leadership.
+//! Cases for campaigning and for losing or giving up leadership.
 
 use std::time::Duration;
 
@@ -180,10 +180,11 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
     fixture.wait_until_empty().await;
 }
 
-/// Runs candidates on both sides of cuts that are shorter and longer than the TTL. Leaders release
-/// at different intervals.
+/// Runs candidates on both sides of network partitions, some shorter and some longer than the TTL.
+/// Leaders step down at different intervals.
 ///
-/// No session is ended by an administrator, because such a leader learns of the loss only later.
+/// The case never kills a session as an administrator, because the leader would only find out
+/// afterwards.
 pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let leaders = LeaderHistory::default();
@@ -204,7 +205,7 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
                 };
                 leaders.record(&leadership);
 
-                // Leaderships end by loss, release or drop.
+                // Leadership is either lost, released or dropped.
                 let tenure = Duration::from_millis(40 + 90 * u64::from(nth));
                 tokio::select! {
                     _ = leadership.lost() => {}

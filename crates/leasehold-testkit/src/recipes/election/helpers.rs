@@ -1,4 +1,4 @@
-//! The helpers of the cases.
+//! Helpers for the election cases.
 
 use std::sync::Arc;
 
@@ -52,8 +52,8 @@ pub(super) async fn wait_for_leader(stream: &mut LeaderStream, value: Option<&st
 
 /// All leaderships so far, in order.
 ///
-/// A leadership becomes held only at its grant. So if no earlier leadership is held at any grant,
-/// two leaderships are never held at once.
+/// A leadership only becomes held when it is granted. To rule out two leaders at once, it is
+/// therefore enough to check at each grant that no earlier leadership is still held.
 #[derive(Clone, Default)]
 pub(super) struct LeaderHistory(Arc<SyncMutex<Vec<Held>>>);
 

@@ -11,7 +11,7 @@ use super::helpers::*;
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_pending, joined, soon, spawn};
 use crate::is_busy;
 
-/// Returns the token of the leadership of `node`, as a new handle reports it.
+/// Returns `node`'s leadership token, as reported by a new handle.
 fn own_token(node: &Coordinator) -> Option<FencingToken> {
     election(node).held().map(|held| held.fencing_token())
 }

@@ -1,21 +1,23 @@
-//! The conformance suite of the election.
+//! The conformance suite for the election.
 //!
 //! The cases prove:
 //!
 //! * The next candidate leads after a crash, an expiry or a release.
-//! * There are never two leaders at once, even across cuts.
+//! * There are never two leaders at once, even across network partitions.
 //! * A failed or cancelled campaign leaves no entry.
 //! * A leader can release after an error, and can campaign again in the same session after its
 //!   entry is deleted.
-//! * Candidates and watchers continue after a lost session, and miss no release during a cut.
+//! * Candidates and watchers carry on after losing their session, and don't miss a release that
+//!   happens while they are disconnected.
 //! * Watchers receive the newest state after bursts, compactions and restarts. Their streams end
 //!   with the coordinator.
-//! * Reads succeed without candidates, and if candidates disappear between listing and reading.
-//! * New values are ordered and keep the leadership and its fencing token. They tolerate cuts,
-//!   lost replies and cancellation, and do not delay a release.
-//! * `lead` campaigns again after a loss, waits for the work at shutdown, and ends only with a
-//!   shutdown or a wrong configuration.
-//! * Every handle of a coordinator knows whether the coordinator leads, and can wait until then.
+//! * Reads succeed even if there are no candidates, or if they disappear between listing and
+//!   reading.
+//! * Value updates are applied in order and preserve the leadership and its fencing token. They
+//!   tolerate disconnections, lost replies and cancellation, and do not delay a release.
+//! * `lead` campaigns again after losing leadership and waits for the leader's task at shutdown. It
+//!   only returns on shutdown or a configuration error.
+//! * Every handle knows whether its coordinator is the leader, and can wait until it is.
 
 mod campaigning;
 mod helpers;

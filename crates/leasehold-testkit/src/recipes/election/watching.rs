@@ -71,7 +71,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     let leads = last.expect("the last candidate leads");
     assert_eq!(seen.map(|leader| leader.fencing_token()), Some(leads.fencing_token()));
 
-    // A dropped future loses no state: the next call returns the state.
+    // Dropping the future doesn't lose the state: the next call returns it.
     leads.set_value("one more").await.expect("published");
     let mut polls = 0;
     let seen = loop {
@@ -112,7 +112,7 @@ pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     wait_for_leader(&mut stream, Some("newest")).await;
     assert!(!waits.is_finished());
 
-    // Repeat with a change of leader during the cut.
+    // Repeat, with the leader changing during the partition.
     waits.abort();
     wait_for_candidates(&fixture.observer().await, 1).await;
     fixture.service.cut().await;

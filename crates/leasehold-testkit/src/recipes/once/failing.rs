@@ -94,7 +94,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixtur
         let [first, second] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
         let queue = fixture.path_of(KeyKind::OnceRun, &format!("billing/{round}"));
 
-        // The work ends just after the entry is deleted. The runner may not have noticed yet.
+        // The job finishes just after the entry is deleted. The runner may not have noticed yet.
         let lost = run(&first, async {
             match by {
                 "hand" => fixture.service.remove_queue(&queue).await,
@@ -110,7 +110,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixtur
     }
 }
 
-/// Pauses the runner's driver for longer than the TTL, and then resumes the driver.
+/// Pauses the runner's driver for longer than the TTL, then resumes it.
 pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let runtime = tokio::runtime::Builder::new_multi_thread()

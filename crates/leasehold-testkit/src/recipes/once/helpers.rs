@@ -1,4 +1,4 @@
-//! The helpers of the cases.
+//! Helpers for the `Once` cases.
 
 use std::convert::Infallible;
 

@@ -1,11 +1,11 @@
-//! The conformance suite of `Once`.
+//! The conformance suite for `Once`.
 //!
 //! The cases prove:
 //!
 //! * Only one of many callers runs the work, and all callers get the result.
-//! * A fast job does not run again on a node with a late clock.
+//! * A fast job does not run again on a node whose clock is behind.
 //! * Occurrences of a name do not block or overwrite each other.
-//! * Each record has its own expiry. A completion of any job removes expired records.
+//! * Each record has its own expiry. Completing any job removes expired records.
 //! * Records can be listed and deleted. A damaged record affects only its occurrence.
 //! * `try_run` does not wait.
 //! * The work runs at least once: the next waiter takes over after a failure, crash or
@@ -13,7 +13,7 @@
 //! * A completion is recorded at most once, and only by a runner that still has its entry. After a
 //!   lost reply, the completion is confirmed or reported as indeterminate.
 //! * Waiters survive a restart of the service.
-//! * A cancelled run blocks no later run and changes no recorded result.
+//! * A cancelled run neither blocks later runs nor changes a recorded result.
 //! * A completion can be recorded during a shutdown, unless the work stops with an error.
 //! * Invalid names and results cause typed errors and leave no entry.
 

@@ -1,4 +1,4 @@
-//! Cases for the expiry, the listing and the deletion of records.
+//! Cases for expiring, listing and deleting records.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -73,7 +73,7 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
 
     let mut runner = Runner::start(&node);
     runner.wait_until_started().await;
-    // A read of a queue need not show the latest writes of another session.
+    // Reading a queue may not show another session's latest writes.
     wait_until("the runner is listed", async || history_of(&job).await == ["a/b completed", "- running"])
         .await;
 

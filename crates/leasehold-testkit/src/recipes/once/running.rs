@@ -55,7 +55,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     assert_eq!(done.result().as_ref(), every_byte);
     let waited = joined("the waiter gets the result", waiting).await.expect("the wait succeeds");
 
-    // Simulate a node with a late clock, for which the day begins only now.
+    // Simulate a node whose clock is behind, so that its day is only just starting.
     let theirs = expect_completed(&other.once("billing").occurrence("2026-11-23")).await;
     assert_eq!((theirs.result(), theirs.completed_at()), (done.result(), done.completed_at()));
     assert_eq!(waited, theirs);

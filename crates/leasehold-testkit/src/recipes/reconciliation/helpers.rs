@@ -1,4 +1,4 @@
-//! The helpers of the cases.
+//! Helpers for the reconciliation cases.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Scenarios in which the former server confirms a write that the restored server does not have.
 //!
-//! The reply does most harm if it arrives after the session has read the restored state. So an
-//! earlier request times out first, which makes the backend reconnect. On a busy machine, the write
-//! may time out too and be repeated. The scenarios accept both outcomes.
+//! The reply does the most harm if it arrives after the session has read the restored state. To
+//! arrange that, we first let an earlier request time out, which makes the backend reconnect. On a
+//! busy machine, the write may also time out and be retried, so the scenarios accept both outcomes.
 
 use std::sync::Arc;
 

@@ -82,7 +82,7 @@ async fn a_leader_notices_the_removal_of_its_entry(scenario: &Scenario) {
     expect_entry_removed(&leadership).await;
 }
 
-/// The first wait begins before the fault, and the second wait during the fault.
+/// The first waiter arrives before the fault, and the second during it.
 async fn waiters_for_a_mutex_are_granted_in_order(scenario: &Scenario) {
     let nodes = [scenario.node().await, scenario.node().await];
     let guard = scenario.direct_node().await.mutex(NAME).lock().await.expect("locked");

@@ -1,19 +1,19 @@
-//! The conformance suite of reconciliation: the comparison of a session with the server.
+//! The conformance suite for reconciliation, which checks a session's state against the server.
 //!
 //! The sessions survive three faults that no notification reports:
 //!
 //! * The service is restored from a backup, and so forgets its last writes.
 //! * Notifications stop permanently, while requests still work.
-//! * A reply of the former server arrives after a restore.
+//! * A reply from the old server arrives after a restore.
 //!
 //! The cases prove:
 //!
 //! * A holder is notified if its entry is gone.
 //! * An entry without an owner is removed, and its former holder can lock again.
 //! * An entry with an owner stays.
-//! * A session that has missed the event of an entry does not overtake this entry.
-//! * A waiter is granted as soon as the server's queue allows. Observers, and waits on registers,
-//!   barriers and latches, also follow the server's state.
+//! * A session that missed the event for an entry does not overtake that entry.
+//! * A waiter gets the lock as soon as the server's queue allows. Observers also follow the
+//!   server's state, as do tasks waiting on registers, barriers and latches.
 //!
 //! A case runs several *scenarios* concurrently, so that they share a fault and its waiting time.
 //! The workspace's tests check the limit of one TTL with a paused clock.

@@ -29,8 +29,7 @@ pub(super) async fn owned_entries_stay(service: Arc<dyn TestService>) {
     );
 }
 
-/// Waits for `count` entries. Asserts that they outlast the time in which an entry without an owner
-/// is removed.
+/// Waits for `count` entries and asserts that they last longer than an orphaned entry would.
 async fn assert_entries_stay(scenario: &Scenario, count: usize) {
     scenario.wait_for_entries(count).await;
     let before = scenario.list_keys().await;

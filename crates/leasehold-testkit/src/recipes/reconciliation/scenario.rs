@@ -5,8 +5,8 @@
 //! 1. The scenarios of a case run in a single task, each in its own namespace.
 //! 2. All scenarios call the same fault methods in the same order. A call waits for all scenarios.
 //!    The last caller injects the fault, and then all scenarios continue.
-//! 3. A panic ends only its own scenario, so the case reports every failure. If the panic precedes
-//!    a fault, the remaining scenarios time out there.
+//! 3. A panic only aborts its own scenario, which lets the case report every failure. If it happens
+//!    before a fault, the other scenarios time out waiting for that fault.
 
 use std::cell::RefCell;
 use std::ops::Deref;
@@ -64,7 +64,7 @@ pub(super) async fn run(
     assert!(failures.is_empty(), "failed scenarios:\n{}", failures.join("\n"));
 }
 
-/// A fixture that checks the survival of its sessions, and shares its faults with all scenarios.
+/// A fixture that checks that its sessions survive and shares its faults with all scenarios.
 pub(super) struct Scenario {
     fixture: Fixture,
     barrier: Arc<Barrier>,
@@ -147,12 +147,12 @@ impl Scenario {
         self.inject(self.service.back_up()).await;
     }
 
-    /// Restores the backup, after all waits have read the newer state.
+    /// Restores the backup once all waiters have read the newer state.
     pub(super) async fn restore(&self) {
         self.inject(sleep(WATCH_SETUP_TIME).then(|()| self.service.restore())).await;
     }
 
-    /// Stops the notifications, after all waits have set up their watches.
+    /// Stops the notifications once all waiters have set up their watches.
     pub(super) async fn drop_notifications(&self) {
         self.inject(sleep(WATCH_SETUP_TIME).then(|()| self.service.drop_notifications())).await;
     }

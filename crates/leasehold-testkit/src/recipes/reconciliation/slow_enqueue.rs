@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::hooks::{BackendHooks, after_enqueue};
 
-/// Hooks that hold back the replies to enqueues, and to no further requests.
+/// Hooks that hold back the replies to enqueues but not to other requests.
 #[derive(Clone, Default)]
 pub(super) struct SlowEnqueues(CancellationToken);
 

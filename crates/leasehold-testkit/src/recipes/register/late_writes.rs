@@ -92,7 +92,7 @@ pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
 
     fixture.wait_until_empty().await;
     for held in conditions {
-        // Stands for an enqueue that arrives after its retry.
+        // Simulate an enqueue that arrives after its retry.
         let late = NewEntry { attempt: held.attempt, mode: held.mode, value: "".into(), only_if_free: false };
         session.queue(&held.queue).enqueue(late).await.expect("enqueued");
         assert_refused(&fixture, &session, &held).await;

@@ -1,4 +1,4 @@
-//! The conformance suite of the versioned register and the counter.
+//! The conformance suite for the versioned register and the counter.
 //!
 //! The cases prove:
 //!
@@ -10,7 +10,8 @@
 //!   shutdown. It is never applied after the next holder's write.
 //! * A delayed guarded write is refused after a downgrade, and under a recreated entry.
 //! * An applied write is never reported as failed. A lost reply makes the outcome indeterminate.
-//! * `changed` and `watch` deliver the newest value across cuts, restarts and lost sessions.
+//! * `changed` and `watch` deliver the newest value across network partitions, restarts and lost
+//!   sessions.
 //! * Invalid names and values cause typed errors and write nothing. Foreign data causes `Corrupt`.
 //! * An update that is cancelled at any poll is applied at most once.
 //! * A counter applies each increment exactly once, or at most once if the outcome is

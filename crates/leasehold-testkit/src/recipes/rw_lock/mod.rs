@@ -1,16 +1,16 @@
-//! The conformance suite of the read/write lock.
+//! The conformance suite for the read/write lock.
 //!
 //! The cases prove:
 //!
 //! * Readers share the lock and writers are exclusive, across many nodes.
 //! * Grants follow FIFO order, so writers are not starved. `try_read` and `try_write` neither
-//!   overtake nor wait. Concurrent calls of `try_read` all succeed.
-//! * A release wakes only the granted waiters. Readers do not wait for each other, and a cancelled
-//!   waiter blocks no later waiter.
+//!   overtake nor wait. Concurrent calls to `try_read` all succeed.
+//! * A release only wakes the waiters that get the lock. Readers do not wait for each other, and a
+//!   cancelled waiter doesn't block those behind it.
 //! * Readers that queue behind one writer are granted together, even if there are more than 128.
 //! * A downgrade keeps the hold, even if the reply is lost, and fails for a lost hold.
 //! * A fence rejects only stale read and write tokens.
-//! * The entry of a dead reader is removed, and an expired session gets no grant.
+//! * A dead reader's entry is removed, and an expired session is never granted the lock.
 //! * Lost sessions are reported, and waiters survive a restart.
 //! * Reading, writing and downgrading are cancel safe.
 //! * Entries of another mode block the lock, foreign data is ignored, and invalid names are

@@ -204,7 +204,7 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     }
     assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
 
-    // `try_read` must not succeed at any moment of the handover.
+    // `try_read` must not succeed at any point during the handoff.
     let (released, tried) = tokio::join!(reader.release(), one.try_read());
     released.expect("released");
     assert!(is_busy(tried), "the try overtook the writer");

@@ -1,4 +1,4 @@
-//! Failures, stops and timeouts.
+//! Cases for failures, stop requests and timeouts.
 
 use std::time::Duration;
 

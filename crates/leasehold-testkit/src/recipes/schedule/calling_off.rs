@@ -19,7 +19,7 @@ async fn resume_skipping(deployment: &Deployment, first: SystemTime, last: Syste
     assert!(!job.is_paused && !job.is_requested && !job.is_failing(), "{job:?}");
 }
 
-/// Takes the guide's steps for a run in progress.
+/// Follows the guide's steps for cancelling a run in progress.
 async fn call_off(deployment: &Deployment, started: StartedRun) {
     deployment.admin.pause(JOB).await.expect("paused");
     deployment.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await.expect("asked");

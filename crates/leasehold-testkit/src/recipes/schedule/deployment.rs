@@ -32,7 +32,7 @@ pub(super) fn every(period: Duration) -> Timetable {
 pub(super) struct Deployment {
     pub(super) fixture: Fixture,
     pub(super) admin: Admin,
-    /// The timetable of further replicas.
+    /// The timetable for replicas started from now on.
     pub(super) timetable: Timetable,
     hooks: Hooks,
     wall_clock: WallClock,
@@ -171,8 +171,8 @@ impl Deployment {
         self.wait_for("the success is recorded", is_recorded).await;
     }
 
-    /// Sets the time to `due`, and lets this occurrence succeed on `host`. So no further run has
-    /// started before.
+    /// Sets the time to `due` and lets that occurrence succeed on `host`, which also shows that no
+    /// other run started first.
     pub(super) async fn run_at(&mut self, host: &str, due: SystemTime) {
         self.set_time(due);
         let started = self.expect_run(host, due, 1).await;
@@ -225,7 +225,7 @@ impl Replica {
     }
 }
 
-/// A run that waits for its ending.
+/// A run that is waiting to be told how to finish.
 pub(super) struct StartedRun {
     pub(super) host: &'static str,
     pub(super) run: Run,

@@ -1,13 +1,14 @@
-//! The conformance suite of the schedule.
+//! The conformance suite for the schedule.
 //!
-//! The cases set the wall clock, so they wait for no due time. They prove:
+//! The cases set the wall clock instead of waiting for jobs to become due. They prove:
 //!
 //! * Each occurrence runs on a single replica, and runs never overlap.
 //! * Missed occurrences are caught up or skipped as configured, and skips are reported as a range.
-//! * An error, a panic, a timeout and a loss spend an attempt, and a stop does not. Another replica
-//!   goes on, with a higher token. With one attempt, an occurrence starts at most once.
-//! * Skewed clocks repeat nothing, and a wrong clock does not stop the schedule.
-//! * A first deploy and a changed timetable add no run for the past.
+//! * An error, panic, timeout or lost lock uses up an attempt, but a stop request does not. Another
+//!   replica takes over with a higher token. If only one attempt is allowed, an occurrence starts
+//!   at most once.
+//! * Clock skew doesn't cause repeated runs, and a wrong clock does not stop the schedule.
+//! * Neither the first deployment nor a timetable change adds runs for times in the past.
 //! * An operator can list, start, pause, resume and delete a job, and call its runs off.
 //! * The listing shows a hung run, a run that only gets stopped, and a timetable that is not in
 //!   force.

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::deployment::{Deployment, Ending, HOUR, JOB, MINUTE, every, hour};
 use crate::fixture::{Fixture, soon, wait_until};
 
-/// The first run also shows that a first deploy owes nothing for hour 0.
+/// The first run also shows that a new deployment doesn't catch up on hour 0.
 pub(super) async fn each_occurrence_runs_once_for_two_writes(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let _replicas = [deployment.start("a").await, deployment.start("b").await, deployment.start("c").await];

@@ -1,4 +1,4 @@
-//! The listing and the commands of an operator.
+//! Cases for listings and operator commands.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ pub(super) async fn run_now_waits_for_the_running_run(fixture: Fixture) {
     assert!(extra.run.is_requested());
     let extra = extra.end(Ending::Error);
 
-    // A request also ends the pause before a retry.
+    // Requesting a run also cuts the retry delay short.
     deployment.wait_for("the failure is recorded", |job| job.failures == 1).await;
     deployment.admin.run_now(JOB).await.expect("requested");
     let retry = deployment.expect_run("b", extra.due(), 2).await;

@@ -89,7 +89,7 @@ pub(super) async fn acquired_after_the_server_was_lost(service: Arc<dyn TestServ
     assert_eq!(soon("the local deadline", held.lost()).await, LossReason::DeadlinePassed);
     let during = semaphore.try_acquire_for(service.ttl() / 4).await.expect_err("no reply");
     assert_eq!(during.kind(), ErrorKind::Unavailable, "{during}");
-    // Start an acquisition during the cut.
+    // Start acquiring during the partition.
     let waiting = spawn_acquire(semaphore.clone(), 2);
     service.heal().await;
     let all = expect_granted("in the next session", waiting).await;
@@ -141,7 +141,7 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     let near = node.semaphore("one", 3);
     let far = other.semaphore("one", 3);
 
-    // Release a permit after its loss.
+    // Release a permit after losing it.
     let lost = near.acquire().await.expect("acquired");
     let kept = far.acquire_many(2).await.expect("acquired");
     fixture.expire(&node).await;
@@ -155,7 +155,7 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
     let released = expect_granted("given back once", waiting).await;
     released.release().await.expect("released");
 
-    // Drop a permit after its loss.
+    // Drop a permit after losing it.
     let dropped = near.acquire().await.expect("acquired");
     fixture.expire(&node).await;
     soon("the loss is reported", dropped.lost()).await;

@@ -1,15 +1,15 @@
-//! The conformance suite of the semaphore.
+//! The conformance suite for the semaphore.
 //!
 //! The cases prove:
 //!
-//! * The limit is reached but never exceeded, also with weighted permits.
+//! * The limit is reached but never exceeded, even with weighted permits.
 //! * Grants follow FIFO order, so large requests are not starved. `try_acquire` neither overtakes
-//!   nor deadlocks. Concurrent tries get all free permits.
+//!   nor deadlocks. Concurrent calls get all the free permits.
 //! * The number of wake-ups is proportional to the number of grants.
-//! * A release grants all waiters that fit, without a write in between. No grant waits for a step
-//!   of another contender.
-//! * A cancelled waiter blocks no later waiter, even from the middle of the queue.
-//! * A lost session returns its permits and gets no grant. No permit is returned twice.
+//! * A release admits all waiters that fit, without a write in between. None of them has to wait
+//!   for another contender to act.
+//! * A cancelled waiter doesn't block those behind it, even in the middle of the queue.
+//! * A lost session returns its permits and isn't granted any more. No permit is returned twice.
 //! * Permits can be acquired after an outage or a restart.
 //! * Cancelled and timed-out acquisitions leave no entries.
 //! * With different limits, the smallest applies. Invalid arguments are errors.

@@ -1,4 +1,4 @@
-//! Cases for concurrent tries.
+//! Cases for concurrent non-blocking attempts.
 
 use std::sync::Arc;
 

@@ -220,7 +220,7 @@ pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc
     let observer = fixture.observer().await;
     let semaphore = node.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
-    // Simulate a frozen process. Its flag is that of a holder of version 0.1.
+    // Simulate a frozen process whose entry has the flag that version 0.1 stored for holders.
     let mode = Mode::Permits { count: 1, limit: 2, marked: true };
     let frozen = ForeignEntry::enqueue(observer.queue_of(KeyKind::Semaphore, "one"), mode).await;
     let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
