@@ -1,4 +1,5 @@
-# Two replicas of examples/controller.rs, and the rights for its own work. Apply rbac.yaml too.
+# Runs two replicas of examples/controller.rs and lets them list and watch ConfigMaps.
+# You also need to apply rbac.yaml, which grants the permissions for leader election.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -15,7 +16,7 @@ spec:
       serviceAccountName: controller
       containers:
         - name: controller
-          image: controller:0.1 # your image with the example's program
+          image: controller:0.1 # replace with an image that contains the example binary
           env:
             - {name: LEASEHOLD_URL, value: "kubernetes://locks"}
           securityContext: # meets the "restricted" Pod Security Standard

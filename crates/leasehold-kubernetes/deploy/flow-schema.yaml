@@ -1,5 +1,5 @@
-# Optional. Service accounts share the priority level `workload-low`, where a flood of requests can
-# delay renewals. This gives the requests for locks a level of their own.
+# This optional manifest gives leasehold's requests their own priority level. By default, service
+# accounts share the `workload-low` level, where a flood of requests can delay session renewals.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: PriorityLevelConfiguration
 metadata:

@@ -1,5 +1,5 @@
-# A namespace for the locks, and a service account with the rights that leasehold needs. Rights on
-# `leases` also cover the Leases of other programs, so the locks get a namespace of their own.
+# Creates a namespace for locks and a service account with the permissions that leasehold needs.
+# In a shared namespace, these permissions would also give access to other programs' Leases.
 apiVersion: v1
 kind: Namespace
 metadata:

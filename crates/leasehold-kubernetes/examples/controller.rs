@@ -1,4 +1,4 @@
-//! A `kube` controller that reconciles only while it leads.
+//! A `kube` controller that reconciles objects only while it is the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,15 @@ use kube::{Api, Client, ResourceExt};
 use leasehold::Held;
 
 async fn reconcile(object: Arc<ConfigMap>, held: Arc<Held>) -> Result<Action, kube::Error> {
-    // A paused leader can continue after its successor, so send the token with each write.
+    // A paused leader may resume after another replica has taken over. Send the fencing token with
+    // each write so that the receiver can reject writes from a former leader.
     println!("reconciled {} with token {}", object.name_any(), held.fencing_token());
     Ok(Action::await_change())
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Failed work and lost locks are reported to the log.
+    // leasehold logs task failures and lost locks through `tracing`.
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
 
     let shutdown = leasehold::shutdown_signal();
@@ -25,8 +26,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::connect(&url).await?;
     let objects = Api::<ConfigMap>::default_namespaced(Client::try_default().await?);
 
-    // After a loss, `lead` drops the controller with its running reconciliations, and campaigns
-    // again. After SIGTERM, the reconciliations finish first.
+    // If this replica loses leadership, `lead` drops the controller, cancelling any reconciliations
+    // in progress, and rejoins the election. On SIGTERM, it lets them finish before stepping down.
     let election = coordinator.election("controller").value(std::env::var("HOSTNAME").unwrap_or_default());
     let leading = election.lead(shutdown, async |held| {
         Controller::new(objects.clone(), Default::default())

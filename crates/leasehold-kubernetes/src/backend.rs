@@ -1,4 +1,4 @@
-//! The backend, which opens sessions, and its URLs.
+//! The backend and its URL scheme.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,16 +17,20 @@ use crate::store::KubernetesStore;
 use crate::store::leftovers::FirstSeen;
 use crate::store::reader::KubernetesReader;
 
-/// The annotations of a Lease have 256 KiB. A staged write stores two values in base64.
+/// A Lease's annotations are limited to 256 KiB, and a staged write stores two values in base64.
 const MAX_VALUE_BYTES: usize = 64 * 1024;
 
-/// The server's timestamps have whole seconds, so a shorter TTL would make living sessions overdue.
+/// Server timestamps have a resolution of one second, so a shorter TTL would make live sessions
+/// look overdue.
 const MIN_TTL: Duration = Duration::from_secs(2);
 
-/// The length of a DNS label, which the name of a Kubernetes namespace must be.
+/// A Kubernetes namespace name must be a DNS label, which limits its length.
 const MAX_NAMESPACE_BYTES: usize = 63;
 
-/// The Kubernetes backend. Cheap to clone.
+/// A backend that stores locks as Kubernetes `Lease` objects.
+///
+/// Pass it to `Coordinator::builder` to configure the connection in code instead of with a URL. The
+/// backend is cheap to clone.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -37,6 +41,22 @@ const MAX_NAMESPACE_BYTES: usize = 63;
 /// let coordinator = Coordinator::builder(backend).connect().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Proxies
+///
+/// If the backend receives an error page, a redirect or any other reply that isn't JSON from the
+/// Kubernetes API, it treats the cluster as unavailable. The resulting error includes the HTTP
+/// status. If the request was a write, it may have been applied despite the error.
+///
+/// There is one exception: opening the backend's first session fails with `Unauthenticated` if the
+/// reply is a 401, and with `InvalidConfig` if it is a redirect or a 400.
+///
+/// # Requests
+///
+/// A session has at most 16 lock releases and 16 new requests in flight at a time. As soon as a
+/// session opens, it cleans up as many as 64 abandoned sessions. A session counts as abandoned if
+/// it has no queue entries and the server's timestamps show that it hasn't been renewed within its
+/// TTL.
 #[derive(Clone)]
 pub struct KubernetesBackend {
     connector: Arc<Connector>,
@@ -44,24 +64,28 @@ pub struct KubernetesBackend {
 }
 
 impl KubernetesBackend {
-    /// Creates a backend without reading a file or connecting.
+    /// Creates a backend without reading any files or connecting to the cluster.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the namespace is not a valid name.
+    /// Returns [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the namespace name is invalid.
     pub fn new(config: KubernetesConfig) -> Result<Self, BackendError> {
         check_namespace(&config.namespace)?;
         Ok(Self { connector: Arc::new(Connector::new(config, None)), first_seen: Arc::default() })
     }
 
-    /// Creates a backend over the application's client, for the Kubernetes namespace `namespace`.
+    /// Creates a backend that uses your own client to store Leases in the given Kubernetes
+    /// namespace.
     ///
-    /// Prefer [`new`](Self::new). Here, renewals pass the client's limits and need the runtime that
-    /// created the client, so a busy application can lose its locks. The backend also cannot
-    /// replace dead connections. The retry layer of `kube` repeats no request of the backend, and a
-    /// custom layer must not repeat writes either.
+    /// Prefer [`new`](Self::new) if you can. If you supply a client, session renewals are subject
+    /// to that client's limits and depend on the runtime that created it. A busy application can
+    /// delay renewals long enough to lose its locks. The backend also has no way to replace your
+    /// client's dead connections.
+    ///
+    /// The retry layer in `kube` never retries the backend's requests. If you add a custom layer,
+    /// it must not retry writes either.
     ///
     /// # Errors
-    /// As [`new`](Self::new).
+    /// Returns the same errors as [`new`](Self::new).
     pub fn from_client(client: kube::Client, namespace: impl AsRef<str>) -> Result<Self, BackendError> {
         let namespace = namespace.as_ref();
         check_namespace(namespace)?;
@@ -142,7 +166,9 @@ impl LockBackend for KubernetesBackend {
     }
 }
 
-/// The scheme `kubernetes://`. See `leasehold::guide::kubernetes`.
+/// The `kubernetes://` URL scheme.
+///
+/// See `leasehold::guide::kubernetes` for the URL format.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KubernetesScheme;
 

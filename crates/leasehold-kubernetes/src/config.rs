@@ -1,14 +1,14 @@
-//! The options of the backend.
+//! The backend's configuration.
 
 use std::fmt;
 use std::path::PathBuf;
 
 use leasehold_core::backend::{Host, Resolver, Secret};
 
-/// The way to a cluster, and the Kubernetes namespace for the Leases.
+/// Specifies how to reach a cluster and which Kubernetes namespace to store Leases in.
 ///
-/// By default, the backend finds the cluster as `kube` does: through `KUBECONFIG` or
-/// `~/.kube/config`, and otherwise through the Pod's service account.
+/// By default, the backend finds the cluster the same way `kube` does: it uses `KUBECONFIG` or
+/// `~/.kube/config`, and falls back to the Pod's service account.
 ///
 /// ```
 /// use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};
@@ -29,7 +29,8 @@ pub struct KubernetesConfig {
 }
 
 impl KubernetesConfig {
-    /// Creates the default options for an existing Kubernetes namespace.
+    /// Creates a default configuration for the given Kubernetes namespace, which must already
+    /// exist.
     pub fn new(namespace: impl Into<String>) -> Self {
         Self {
             namespace: namespace.into(),
@@ -42,39 +43,42 @@ impl KubernetesConfig {
         }
     }
 
-    /// Sets the kubeconfig file, instead of `KUBECONFIG`.
+    /// Sets the path of the kubeconfig file, overriding `KUBECONFIG`.
     pub fn kubeconfig(mut self, path: impl Into<PathBuf>) -> Self {
         self.kubeconfig = Some(path.into());
         self
     }
 
-    /// Sets the context of the kubeconfig, instead of its current context.
+    /// Selects the kubeconfig context to use instead of the current one.
     pub fn context(mut self, name: impl Into<String>) -> Self {
         self.context = Some(name.into());
         self
     }
 
-    /// Sets the configuration of the client, instead of any kubeconfig. Each session still has its
-    /// own connections.
+    /// Uses the given client configuration instead of a kubeconfig file.
+    ///
+    /// Each session still opens its own connections.
     pub fn client_config(mut self, config: kube::Config) -> Self {
         self.client_config = Some(config);
         self
     }
 
-    /// Sets a bearer token, instead of the configured credentials.
+    /// Authenticates with a bearer token instead of the configured credentials.
     pub fn token(mut self, token: impl Into<Secret>) -> Self {
         self.token = Some(token.into());
         self
     }
 
-    /// Sets the API servers of a cluster without a load balancer. Each certificate must be valid
-    /// for the host of the configured server. Has no effect with a proxy.
+    /// Sets the API servers to connect to in a cluster that has no load balancer.
+    ///
+    /// Each server's certificate must be valid for the host in the configured server URL. This
+    /// setting has no effect if you connect through a proxy.
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = Host>) -> Self {
         self.hosts = hosts.into_iter().collect();
         self
     }
 
-    /// Sets the source of the hosts' addresses. Defaults to the operating system.
+    /// Sets the resolver used to look up host names. Defaults to the system resolver.
     pub fn resolver(mut self, resolver: Resolver) -> Self {
         self.resolver = resolver;
         self

@@ -1,8 +1,9 @@
 //! The stored format: names, labels and annotations.
 //!
-//! A Lease has its [`Record`] as JSON in an annotation, with a checksum that includes the Lease's
-//! name. So an edit or a copy by hand can destroy a record, but cannot change an order or a TTL.
-//! Labels serve the listings. `spec` is only for people.
+//! Each Lease stores its [`Record`] as JSON in an annotation, with a checksum that covers the
+//! Lease's name too. Editing or copying a Lease by hand can therefore destroy a record, but cannot
+//! change an order or a TTL. Labels are used to filter listings, and `spec` is purely
+//! informational.
 
 use std::time::SystemTime;
 
@@ -29,7 +30,7 @@ const KIND: &str = "leasehold/kind";
 const SESSION: &str = "leasehold/session";
 /// The hash of an entry's queue, or of a register's directory.
 const PARENT: &str = "leasehold/parent";
-/// The hash at the start of the last segment of a hashed kind, as a decimal number.
+/// For hashed kinds, the hash that starts the last path segment, as a decimal number.
 const RANK: &str = "leasehold/rank";
 /// `true` if a register has no staged write, and its version is its revision.
 const PLAIN: &str = "leasehold/plain";
@@ -39,15 +40,15 @@ pub(crate) const SELECT_FOREIGN: &str = "!leasehold/scope";
 // The annotations.
 const RECORD: &str = "leasehold/record";
 const CHECKSUM: &str = "leasehold/checksum";
-/// A random id, because a write that changes nothing keeps its revision.
+/// A random id that forces a new revision, which a write that changes nothing would not get.
 const WRITE: &str = "leasehold/write";
 
-/// How `kubectl` shows an entry in its column `HOLDER`.
+/// How `kubectl` shows an entry in its `HOLDER` column.
 #[derive(Clone, Copy)]
 pub(crate) enum ShownAs {
     /// Only the holder's name.
     Holder,
-    /// The name after [`WAITING`].
+    /// The name, prefixed with [`WAITING`].
     Waiter,
 }
 
@@ -58,7 +59,7 @@ fn hash(parts: &[&str]) -> String {
     format!("{number:032x}")
 }
 
-/// Returns the kind and the name in a path, as far as the name of a Lease can show them.
+/// Returns as much of a path's kind and name as a Lease name can represent.
 fn readable(path: &str) -> String {
     let slash_before_kind = path.rmatch_indices('/').nth(1);
     let start = slash_before_kind.map_or(0, |(index, _)| index);
@@ -95,7 +96,8 @@ pub(crate) struct Layout {
     pub(crate) namespace: Namespace,
     /// The name of the session's Lease.
     pub(crate) session: String,
-    /// Includes the format, so a session never takes the Leases of another format for damaged.
+    /// Includes the format version, so that a session never mistakes Leases in another format for
+    /// damaged ones.
     scope: String,
     holder: String,
 }
@@ -157,7 +159,7 @@ impl Layout {
         labels
     }
 
-    /// Returns the body of a creation, which is also a merge patch.
+    /// Returns the body of a create request, which also works as a merge patch.
     pub(crate) fn encode(&self, name: &str, record: &Record) -> Result<Value> {
         let text = json!(record).to_string();
         let mut lease = json!({"metadata": {
@@ -168,7 +170,7 @@ impl Layout {
 
         match record {
             Record::Session { ttl_ms, .. } => {
-                // The server requires six decimals.
+                // The server requires six decimal places.
                 let now = humantime::format_rfc3339_micros(SystemTime::now().max(SystemTime::UNIX_EPOCH));
                 lease["spec"] = json!({
                     "holderIdentity": self.holder,
@@ -183,7 +185,7 @@ impl Layout {
         Ok(lease)
     }
 
-    /// Encodes an entry of this session, with the text for the column `HOLDER` of `kubectl`.
+    /// Encodes an entry of this session, with the text for the `HOLDER` column in `kubectl`.
     pub(crate) fn encode_own(&self, name: &str, record: &Record, shown_as: ShownAs) -> Result<Value> {
         let mut lease = self.encode(name, record)?;
         let prefix = match shown_as {
@@ -278,7 +280,7 @@ impl Layout {
 mod tests {
     use super::*;
 
-    /// Every future format must find the register of the format version under this name.
+    /// Every future format must be able to find the format version register under this name.
     #[test]
     fn the_name_of_the_format_version_is_stable() {
         let name = register_name(&KeyPath::format_version(&Namespace::default()));

@@ -17,7 +17,7 @@ const MAX_REVISION: u64 = (1 << 63) - 1;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Object {
-    /// Empty for an item of a list.
+    /// Empty for list items.
     pub(crate) kind: String,
     pub(crate) metadata: Metadata,
     pub(crate) spec: Spec,
@@ -65,7 +65,8 @@ impl Metadata {
             .with_remedy(kind, "use an API server that stores its data in etcd"))
     }
 
-    /// Returns the server's time of leasehold's last write. The manager comes from the user agent.
+    /// Returns the server's timestamp for leasehold's last write. The field manager's name is
+    /// derived from the user agent.
     pub(crate) fn written_at(&self) -> Option<SystemTime> {
         let ours = self.managed_fields.iter().filter(|fields| fields.manager.as_deref() == Some("leasehold"));
         let times = ours.filter_map(|fields| fields.time.as_deref());
@@ -81,16 +82,16 @@ pub(crate) struct Lease {
     pub(crate) revision: u64,
     /// `None` if the Lease is foreign, damaged or deleted.
     pub(crate) record: Option<Record>,
-    /// `true` if only a foreign finalizer keeps the Lease.
+    /// `true` if the Lease was deleted and only remains because of another program's finalizer.
     pub(crate) is_deleted: bool,
-    /// The name of the session with which the Lease ends.
+    /// The name of the session that this Lease's lifetime is tied to.
     pub(crate) owner: Option<String>,
     pub(crate) written_at: Option<SystemTime>,
     /// `true` if `kubectl` shows the entry as waiting.
     pub(crate) is_shown_waiting: bool,
 }
 
-/// The data of leasehold in a Lease.
+/// The data that leasehold stores in a Lease.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Record {
@@ -99,7 +100,7 @@ pub(crate) enum Record {
         renewal: u64,
     },
     Entry(EntryRecord),
-    /// Has the name of the withdrawn entry, so a late creation fails.
+    /// Occupies the withdrawn entry's name, so that a late create request fails.
     Tombstone {
         path: String,
         attempt: String,
@@ -123,7 +124,7 @@ pub(crate) struct EntryRecord {
     pub(crate) version: Option<u64>,
 }
 
-/// The fixed order of an entry. The uid makes a copy from a backup invalid.
+/// An entry's fixed order. Including the uid invalidates any copy restored from a backup.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Stamp {
     pub(crate) order: u64,
@@ -140,7 +141,7 @@ pub(crate) struct RegisterRecord {
     pub(crate) staged: Option<StagedWrite>,
 }
 
-/// A write that counts only if the entry still exists.
+/// A write that takes effect only if the entry still exists.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StagedWrite {
     pub(crate) value: Base64,
@@ -213,7 +214,8 @@ impl Lease {
         })
     }
 
-    /// Returns the entry's record in a form that keeps order and version in the next revision.
+    /// Returns the entry's record in a form that preserves its order and version when the revision
+    /// changes.
     pub(crate) fn stamped(&self) -> Option<EntryRecord> {
         let stamp = Some(Stamp { order: self.contender()?.position, uid: self.uid.clone() });
         Some(EntryRecord { stamp, version: Some(self.version()), ..self.entry_record()?.clone() })

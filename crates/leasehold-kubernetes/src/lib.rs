@@ -1,7 +1,8 @@
-//! The Kubernetes backend of leasehold: locks and leader election over `Lease` objects.
+//! The Kubernetes backend for leasehold, which builds locks and leader election on `Lease` objects.
 //!
-//! Applications enable the feature `kubernetes` of the crate `leasehold`. The page
-//! `leasehold::guide::kubernetes` has the URL, the rights, the guarantees and the versions.
+//! To use it, enable the `kubernetes` feature of the `leasehold` crate. See
+//! `leasehold::guide::kubernetes` for the URL format, required permissions, guarantees and
+//! supported versions.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {

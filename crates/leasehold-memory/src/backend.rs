@@ -26,8 +26,9 @@ pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// A connection to a [`MemoryService`](crate::MemoryService).
 ///
-/// A test can break the connection, which affects all clones and their sessions. Use
-/// [`MemoryService::backend`](crate::MemoryService::backend) to create an independent connection.
+/// You can break this connection to test how your code copes with network failures. Doing so
+/// affects every clone of the backend and all of their sessions, so call
+/// [`MemoryService::backend`](crate::MemoryService::backend) if you need an independent connection.
 #[derive(Clone)]
 pub struct MemoryBackend {
     service: Arc<SharedService>,
@@ -44,11 +45,14 @@ impl MemoryBackend {
         Self { service, network, poll_hook: None, clock, wall_clock }
     }
 
-    /// Connects a coordinator with default settings. The coordinator runs on the current runtime,
-    /// and so follows paused time. See [`MemoryService`](crate::MemoryService) for an example.
+    /// Connects a coordinator with the default settings.
+    ///
+    /// The coordinator runs on the current runtime, so it works with Tokio's paused time. See
+    /// [`MemoryService`](crate::MemoryService) for an example.
     ///
     /// # Errors
-    /// Same as [`CoordinatorBuilder::connect`](leasehold_core::CoordinatorBuilder::connect).
+    /// Returns the same errors as
+    /// [`CoordinatorBuilder::connect`](leasehold_core::CoordinatorBuilder::connect).
     ///
     /// # Cancel safety
     /// Dropping the future drops the coordinator.
@@ -56,50 +60,57 @@ impl MemoryBackend {
         Coordinator::builder(self.clone()).runtime(Handle::current()).connect().await
     }
 
-    /// Runs the renewals and deadline timers of new sessions under `poll_hook`.
+    /// Sets a hook that controls the polling of each new session's renewals and deadline timers.
     ///
-    /// To simulate a paused process, block this hook together with [the
-    /// coordinator's](leasehold_core::CoordinatorBuilder::poll_hook). Requests already sent still
-    /// reach the service.
+    /// To simulate a paused process, suspend polling in both this hook and [the coordinator's
+    /// hook](leasehold_core::CoordinatorBuilder::poll_hook). Requests that have already been sent
+    /// still reach the service.
     #[doc(hidden)]
     pub fn poll_hook(self, poll_hook: PollHook) -> Self {
         Self { poll_hook: Some(poll_hook), ..self }
     }
 
-    /// Sets the wall clock of this connection alone, like a host with a wrong clock. The clock then
-    /// keeps its distance from [the service's](crate::MemoryService::set_wall_time).
+    /// Sets the wall clock for this connection only, to simulate clock skew.
+    ///
+    /// From then on, the clock stays at a fixed offset from [the service's
+    /// clock](crate::MemoryService::set_wall_time).
     pub fn set_wall_time(&self, time: SystemTime) {
         self.wall_clock.set(time);
     }
 
-    /// Breaks the connection until `heal` is called.
+    /// Simulates a network partition by breaking the connection until you call `heal`.
     ///
-    /// Pending requests become indeterminate, and new requests fail with
-    /// [`Unavailable`](leasehold_core::backend::BackendErrorKind::Unavailable). Sessions become
-    /// suspect immediately. Waits stay pending.
+    /// In-flight requests fail with `Indeterminate`, and new ones with
+    /// [`Unavailable`](leasehold_core::backend::BackendErrorKind::Unavailable). Sessions are
+    /// immediately reported as suspect (at risk of expiring), but calls that are waiting for a
+    /// change keep waiting.
     pub fn cut(&self) {
         self.network.cut();
     }
 
     /// Drops all replies, including replies to renewals, until `heal` is called.
     ///
-    /// Requests still arrive, but fail with
+    /// Requests still reach the service, but the caller gets
     /// [`Indeterminate`](leasehold_core::backend::BackendErrorKind::Indeterminate) after the
     /// request timeout.
     pub fn cut_replies(&self) {
         self.network.lose_replies();
     }
 
-    /// Drops all notifications until `heal` is called, like a watch stream that is silent.
+    /// Simulates a stalled watch stream by dropping all notifications until you call `heal`.
     ///
-    /// Requests and renewals work, and the session does not become suspect. But no change ends a
-    /// wait, even a change from before the wait. Only the next request or renewal detects the end
-    /// of a session. A reconnect does not repair the fault.
+    /// Requests and renewals keep working, so the session still appears healthy. However, waiters
+    /// are not woken by any change, even one that happened before they started waiting. If the
+    /// session ends, its owner doesn't notice until the next request or renewal. Reconnecting does
+    /// not clear the fault.
     pub fn drop_notifications(&self) {
         self.network.drop_notifications();
     }
 
-    /// Repairs the connection. After `cut`, live sessions are renewed immediately.
+    /// Restores the connection to normal.
+    ///
+    /// If the connection was broken with `cut`, any sessions that are still alive are renewed
+    /// immediately.
     pub fn heal(&self) {
         self.network.heal();
     }
@@ -121,7 +132,8 @@ impl LockBackend for MemoryBackend {
         format!("memory://{}", self.service.name)
     }
 
-    /// Returns all capabilities except durable tokens, because the service ends with the process.
+    /// Returns every capability except durable tokens, since the data is lost when the process
+    /// exits.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = false;

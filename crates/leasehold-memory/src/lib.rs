@@ -1,11 +1,12 @@
-//! The in-memory backend of leasehold: the default backend, and a simulator of real services.
+//! The in-memory backend for leasehold, which is enabled by default and can simulate a real service
+//! in tests.
 //!
-//! A [`MemoryService`] coordinates the tasks and threads of a single process, with the same
-//! sessions, queues and registers as a real service. It needs no server and no configuration. Its
-//! data is lost when the process exits.
+//! A [`MemoryService`] coordinates tasks and threads within a single process, using the same
+//! sessions, queues and registers as a real service. There is no server to run and nothing to
+//! configure, but all data is lost when the process exits.
 //!
-//! The page `leasehold::guide::testing` has the URL, and lists the failures that a test can
-//! simulate. For example, [`MemoryService::on_call`] injects a [`Fault`] into a request:
+//! See `leasehold::guide::testing` for the URL format and the failures you can simulate. For
+//! example, you can use [`MemoryService::on_call`] to inject a [`Fault`] into a request:
 //!
 //! ```
 //! # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }

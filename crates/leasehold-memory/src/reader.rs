@@ -1,4 +1,4 @@
-//! The reads of sessions and of read-only connections.
+//! Read operations shared by sessions and read-only connections.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -94,7 +94,8 @@ fn check_session(state: &mut ServiceState, session: Option<u64>) -> Result<(), B
     Ok(())
 }
 
-/// Returns `true` if `path` is `prefix` and a segment. A longer path belongs to a nested namespace.
+/// Returns `true` if `path` is `prefix` followed by one segment. A longer path belongs to a nested
+/// namespace.
 fn is_below(path: &KeyPath, prefix: &str) -> bool {
     path.as_str().strip_prefix(prefix).is_some_and(|name| !name.contains('/'))
 }

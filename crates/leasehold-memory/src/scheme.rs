@@ -1,4 +1,4 @@
-//! The URLs of the backend.
+//! Parsing of `memory://` URLs.
 
 use std::sync::Arc;
 
@@ -6,8 +6,9 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, LockBackend, Schem
 
 use crate::service::MemoryService;
 
-/// The URL scheme `memory://NAME`. Within a process, URLs with the same name share a service. The
-/// name may be empty.
+/// The `memory://NAME` URL scheme.
+///
+/// Within a process, all URLs with the same name refer to the same service. The name may be empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MemoryScheme;
 

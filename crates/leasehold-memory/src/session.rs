@@ -1,18 +1,20 @@
-//! A session of the memory service.
+//! Sessions on the memory service.
 //!
 //! # Implementation
 //!
-//! Each session has a `RenewalTask`, which runs four jobs and ends when any of them ends:
+//! Each session has a `RenewalTask`, which runs four jobs and exits as soon as one of them
+//! finishes:
 //!
 //! 1. Renew the session every third of the TTL, and immediately after a reconnect.
-//! 2. Wait for the service to report the end of the session.
+//! 2. Wait for the service to report that the session has ended.
 //! 3. Await [`LivenessCell::lost`], which enforces the local deadline.
-//! 4. Run an expiry timer for *all* sessions. So expiry does not depend on the expiring session's
-//!    task, which may be blocked or dropped. Every waiter has a session, and therefore a timer.
+//! 4. Run an expiry timer for *all* sessions, so that expiry doesn't depend on the expiring
+//!    session's own task, which may be blocked or dropped. Every waiter has a session, and
+//!    therefore a timer.
 //!
-//! When the task ends, `closing` is cancelled, which ends the waits on the session's queues.
-//! Dropping the session cancels `closing` and aborts the task, so the session expires. Queue
-//! handles do not keep the session alive.
+//! When the task exits, it cancels `closing`, which interrupts anyone waiting on the session's
+//! queues. Dropping the session cancels `closing` and aborts the task, leaving the session to
+//! expire. Queue handles do not keep the session alive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -183,11 +185,12 @@ impl Session for MemorySession {
         self.connection.wait_until_changed(call_context, topic, &self.closing, differs).await
     }
 
-    /// Does nothing, because a wait compares with the service itself.
+    /// Does nothing, because waiters check the service's state directly.
     async fn reload_register(&self, _register: &KeyPath) {}
 
     async fn close(&self) {
-        // End the liveness first, so holders stop before the service releases their locks.
+        // Mark the session as ended first, so that holders stop before the service releases their
+        // locks.
         self.liveness.end(LossReason::ShutDown);
         self.renewal_task.abort();
         self.closing.cancel();
@@ -271,7 +274,7 @@ impl RenewalTask {
                     }
                     pace
                 }
-                // `call` has already ended the liveness.
+                // `call` has already marked the session as lost.
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => return,
                 Err(error) => {
                     self.liveness.mark_suspect(Some(&error));

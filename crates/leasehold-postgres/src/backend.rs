@@ -16,16 +16,19 @@ use crate::diagnostics;
 use crate::store::PostgresStore;
 use crate::store::reader::PostgresReader;
 
-/// The largest value of an entry or a register.
+/// The maximum size of an entry's or register's value.
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// A commit on a busy server can outlast a shorter TTL.
+/// With a shorter TTL, a session could expire during a single commit on a busy server.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
 /// The version of the stored data. See [`check_format`](leasehold_core::backend::check_format).
 const FORMAT: u32 = 2;
 
-/// The PostgreSQL backend. Cheap to clone.
+/// A backend that stores locks in PostgreSQL.
+///
+/// Pass it to `Coordinator::builder` to configure the connection in code instead of with a URL. The
+/// backend is cheap to clone.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -39,6 +42,22 @@ const FORMAT: u32 = 2;
 /// # guard.release().await?;
 /// # Ok(()) }
 /// ```
+///
+/// # Options meant for other clients
+///
+/// `leasehold::guide::postgres` lists the supported URL options. The following are accepted but
+/// **ignored**:
+///
+/// - `schema`, `currentSchema` and `search_path`, even inside `options`.
+/// - `pgbouncer`, `supa`, `workaround`, `uselibpqcompat`, `connection_limit`, `pool_timeout`,
+///   `statement_cache_size` and `statement-cache-capacity`.
+/// - `keepalives`, `keepalives_idle`, `keepalives_interval`, `keepalives_count`,
+///   `tcp_user_timeout`, `client_encoding` and `fallback_application_name`.
+///
+/// Any other option is rejected unless it describes what the backend does anyway, such as
+/// `gssencmode=disable`. It is also an error to set an unsupported environment variable that would
+/// affect the choice of server or the connection's security, such as `PGSERVICE`, `PGHOSTADDR` or
+/// `PGSSLCRL`. Variables that configure the database session (`PGOPTIONS`, `PGTZ`) are ignored.
 #[derive(Clone)]
 pub struct PostgresBackend {
     dialer: Arc<Dialer>,
@@ -50,8 +69,8 @@ impl PostgresBackend {
     /// Creates a backend without connecting. Each session opens two connections of its own.
     ///
     /// # Errors
-    /// [`InvalidConfig`](leasehold_core::backend::BackendErrorKind::InvalidConfig) if a host is
-    /// malformed or none is given, or if a certificate or key is unusable.
+    /// Returns [`InvalidConfig`](leasehold_core::backend::BackendErrorKind::InvalidConfig) if there
+    /// are no hosts, a host is malformed, or a certificate or key is unusable.
     pub fn new(config: PostgresConfig) -> Result<Self, BackendError> {
         Ok(Self { dialer: Arc::new(Dialer::new(config)?), loses_commits: Arc::default() })
     }
@@ -73,8 +92,9 @@ impl LockBackend for PostgresBackend {
         self.dialer.endpoint().to_owned()
     }
 
-    /// Tokens are as durable as the database: a promoted asynchronous standby may lack the newest.
-    /// The deadline is not safe: sessions expire by a clock that can jump.
+    /// Fencing tokens are only as durable as the database, which may forget the newest ones if you
+    /// promote an asynchronous standby. The local deadline is not reported as safe, because a jump
+    /// in the server's clock can expire a session early.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens =

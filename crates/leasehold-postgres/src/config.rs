@@ -10,7 +10,7 @@ use crate::connection::encryption::{Demand, TlsSettings};
 
 /// Hosts, credentials and durability options for PostgreSQL.
 ///
-/// Unlike a URL, a configuration takes nothing from the `PG…` variables.
+/// Unlike a URL, a `PostgresConfig` does not fall back to the `PG…` environment variables.
 ///
 /// ```
 /// use leasehold_postgres::{PostgresBackend, PostgresConfig};
@@ -28,7 +28,7 @@ pub struct PostgresConfig {
     pub(crate) resolver: Resolver,
     pub(crate) user: Option<String>,
     pub(crate) password: Secret,
-    /// The arguments for the server's process.
+    /// Command-line arguments for the server process.
     pub(crate) options: Option<String>,
     pub(crate) database: Option<String>,
     pub(crate) application_name: String,
@@ -40,10 +40,12 @@ pub struct PostgresConfig {
 }
 
 impl PostgresConfig {
-    /// Configures the hosts of a cluster. The backend connects to the host that accepts writes.
+    /// Creates a configuration for a cluster with the given hosts.
     ///
-    /// A host is a name, an IP address (IPv6 in brackets), or the absolute path of the directory
-    /// with a Unix socket. `:port` may follow; the default is 5432.
+    /// The backend connects to whichever host accepts writes.
+    ///
+    /// Each host is a host name, an IP address (in brackets for IPv6), or the absolute path of a
+    /// Unix socket directory. Append `:port` to use a port other than 5432.
     pub fn new(hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self {
             hosts: hosts.into_iter().map(Into::into).collect(),
@@ -61,22 +63,22 @@ impl PostgresConfig {
         }
     }
 
-    /// Sets the user and password. Defaults to the operating system's user, without a password.
+    /// Sets the user and password. Defaults to the operating system user, with no password.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some(name.into());
         self.password = password.into();
         self
     }
 
-    /// Sets the database. Defaults to the user's name.
+    /// Sets the database name. Defaults to the user name.
     pub fn database(mut self, name: impl Into<String>) -> Self {
         self.database = Some(name.into());
         self
     }
 
-    /// Requires TLS and verifies the servers, like `sslmode=verify-full`. The default is no TLS.
+    /// Requires TLS and verifies server certificates, like `sslmode=verify-full`.
     ///
-    /// Connections to a Unix socket are never encrypted.
+    /// TLS is off by default. Connections to a Unix socket are never encrypted.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls =
@@ -84,30 +86,32 @@ impl PostgresConfig {
         self
     }
 
-    /// Sets the name of the connections in `pg_stat_activity`. Defaults to `leasehold`.
+    /// Sets the application name shown in `pg_stat_activity`. Defaults to `leasehold`.
     pub fn application_name(mut self, name: impl Into<String>) -> Self {
         self.application_name = name.into();
         self
     }
 
-    /// Sets the source of the hosts' addresses. Defaults to the operating system's resolver.
+    /// Sets the resolver used to look up host names. Defaults to the system resolver.
     pub fn resolver(mut self, resolver: Resolver) -> Self {
         self.resolver = resolver;
         self
     }
 
-    /// Declares that every promotable standby confirms each commit (`synchronous_standby_names`).
+    /// Tells the backend that each commit is confirmed by every standby that could become the
+    /// primary (see PostgreSQL's `synchronous_standby_names` setting).
     ///
-    /// If `true`, a server without synchronous standbys is rejected. Tokens are then reported as
-    /// durable, unless `fsync` or `full_page_writes` is off.
+    /// If you set this to `true`, the backend rejects a server that has no synchronous standbys. It
+    /// also reports fencing tokens as durable, unless `fsync` or `full_page_writes` is off.
     pub fn synchronous_replicas(mut self, promised: bool) -> Self {
         self.synchronous_replicas = promised;
         self
     }
 
-    /// Sets whether a session creates a missing schema `leasehold`. Defaults to `true`.
+    /// Sets whether to create the `leasehold` schema if it is missing. Defaults to `true`.
     ///
-    /// Turn this off if migrations manage the database. `leasehold schema` prints the SQL.
+    /// Turn this off if you manage the database with migrations. You can get the SQL for the
+    /// migration by running `leasehold schema`.
     pub fn create_schema(mut self, create: bool) -> Self {
         self.create_schema = create;
         self

@@ -1,4 +1,4 @@
-//! The server reports that `leasehold doctor` prints. Every query only reads.
+//! The server reports that `leasehold doctor` prints. All queries are read-only.
 
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};
@@ -20,9 +20,9 @@ const WHAT: &str = "diagnosis";
 /// The number of free connections below which a few more sessions would lock out the application.
 const FEW_CONNECTIONS: i64 = 10;
 
-/// The server's state. An ordinary role sees neither `sync_state` nor the times of foreign
-/// transactions, but sees their `backend_xmin`. A physical standby is connected to no database.
-/// The connection of this query counts as free.
+/// Queries the server's state. An ordinary role can't see `sync_state` or the timestamps of other
+/// roles' transactions, but it can see their `backend_xmin`. A physical standby isn't connected to
+/// any database. The connection running this query is counted as free.
 const STATE: &str = "
 WITH clients AS (SELECT * FROM pg_stat_activity WHERE datid IS NOT NULL AND usesysid IS NOT NULL),
      standbys AS (SELECT sync_state FROM pg_stat_replication JOIN pg_stat_activity USING (pid) WHERE datid IS NULL)
@@ -49,7 +49,7 @@ SELECT split_part(current_setting('server_version'), ' ', 1) AS version,
         WHERE nspname = 'leasehold' AND relname = 'revision') AS sequences";
 
 /// Returns a row if the sequence is behind. The statement reads the sequence after taking its
-/// snapshot, so a concurrent write causes no row.
+/// snapshot, so a concurrent write cannot cause a false positive.
 const SEQUENCE_BEHIND: &str = "SELECT FROM leasehold.revision WHERE last_value < greatest(
     (SELECT max(version) FROM leasehold.registers), (SELECT max(version) FROM leasehold.entries))";
 
@@ -130,7 +130,7 @@ struct State {
 }
 
 impl State {
-    /// Returns an error for a missing column, and for NULL.
+    /// Returns an error if the column is missing or NULL.
     fn get<T: FromStr>(&self, column: &str) -> Result<T, BackendError> {
         let Ok(Some(text)) = self.row.try_get(column) else { return Err(corrupt(WHAT)) };
         text.parse().map_err(|_| corrupt(WHAT))
@@ -189,7 +189,7 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
     Ok(findings)
 }
 
-/// Ignores errors, because opening a session names a missing right or table.
+/// Ignores errors, because opening a session reports a missing privilege or table.
 async fn sequence_finding(client: &Client) -> Option<Finding> {
     let query = format!("SET LOCAL {SEARCH_PATH}; {}{SEQUENCE_BEHIND}", owner_check_sql());
     let Ok(Some(_)) = first_row(client, &query).await else { return None };

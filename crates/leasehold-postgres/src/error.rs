@@ -1,8 +1,8 @@
 //! Classification of errors by whether the request may have been applied.
 //!
-//! An error reply normally means a rollback. A sent request without a reply may have been applied.
-//! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
-//! reused.
+//! An error reply normally means that the request was rolled back, whereas a request that was sent
+//! but never answered may have been applied. This module does not retry.
+//! [`ErrorClass::breaks_connection`] decides whether a connection is reused.
 
 use std::fmt::Display;
 use std::io;
@@ -40,7 +40,7 @@ impl ErrorClass {
             // The server is not ready, or has too many connections.
             "57P03" | "53300" => ErrorClass::RefusedNeedsReconnect(Kind::Unavailable),
             "28000" | "28P01" => ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated),
-            // The database is missing; the layout is missing.
+            // The database (first arm) or the layout (second arm) is missing.
             "3D000" | "57P04" => ErrorClass::RefusedNeedsReconnect(Kind::InvalidConfig),
             "3F000" | "42P01" | "42883" => ErrorClass::Refused(Kind::InvalidConfig),
             "42501" | "LH005" => ErrorClass::Refused(Kind::PermissionDenied),
@@ -73,7 +73,7 @@ impl ErrorClass {
     }
 }
 
-/// Converts the client error of the operation `what`.
+/// Converts a client error from the operation named `what`.
 pub(crate) fn backend_error(
     what: &str,
     endpoint: &str,
@@ -103,14 +103,15 @@ fn remedy(state: &str) -> &'static str {
     }
 }
 
-/// Converts an error of the login. No request was sent.
+/// Converts an error that occurred during authentication. No request was sent.
 pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> BackendError {
     use BackendErrorKind as Kind;
 
     let description = detail(&error);
     let says = |words: &[&str]| words.iter().any(|words| description.contains(words));
 
-    // Only the text tells the client's own errors apart. PgBouncer reports all refusals as 08P01.
+    // The client's own errors can only be told apart by their text. PgBouncer reports all refusals
+    // as 08P01.
     let (kind, remedy) = match error.code().map(|state| state.code()) {
         Some("42501") => (Kind::PermissionDenied, "run GRANT CONNECT ON DATABASE for this user"),
         Some(state) if state != "08P01" => {
@@ -140,7 +141,7 @@ pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> Back
     described(kind, what, server, error).with_remedy(kind, remedy)
 }
 
-/// Converts an error of the socket before the login.
+/// Converts a socket error that occurred before authentication.
 pub(crate) fn socket_error(what: &str, server: impl Display, error: io::Error) -> BackendError {
     let kind = BackendErrorKind::Unavailable;
     let remedy = match error.kind() {

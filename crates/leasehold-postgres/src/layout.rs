@@ -1,4 +1,4 @@
-//! Checks the server's settings and layout, and creates a missing schema.
+//! Checks the server's settings and layout, and creates the schema if it is missing.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, Finding, Severity};
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ use crate::schema;
 /// The supported layout version.
 const VERSION: &str = "5";
 
-/// Reads the catalogs directly, which needs no right on the schema.
+/// Reads the catalogs directly, which doesn't require any privileges on the schema.
 const SERVER_QUERY: &str = "SELECT current_setting('fsync') AS fsync,
     current_setting('full_page_writes') AS full_page_writes,
     current_setting('synchronous_standby_names'),
@@ -24,7 +24,7 @@ const STANDBY_NAMES_COLUMN: usize = 2;
 const HAS_LAYOUT_COLUMN: usize = 3;
 const PUBLICATION_COLUMN: usize = 4;
 
-/// The safety of a server's commits.
+/// How durable a server's commits are.
 pub(crate) struct Durability {
     pub(crate) has_synchronous_standby: bool,
     pub(crate) crash_warning: Option<Finding>,
@@ -48,8 +48,8 @@ pub(crate) fn crash_warning(row: &SimpleQueryRow) -> Option<Finding> {
     ))
 }
 
-/// Rejects a server without the declared standbys, and creates a missing schema. A read-only
-/// connection checks only the layout.
+/// Checks that the server has the declared standbys, and creates the schema if it is missing. On a
+/// read-only connection, only the layout is checked.
 pub(crate) async fn ensure_layout(
     connection: &Connection,
     deadline: Instant,
@@ -114,7 +114,7 @@ async fn create_schema(
     Ok(())
 }
 
-/// Rejects a layout of another version. Stores a missing version, unless the connection only reads.
+/// Checks the layout version. If none is stored yet, stores it unless the connection is read-only.
 async fn check_version(connection: &Connection, deadline: Instant) -> Result<(), BackendError> {
     let query = schema::owner_check_sql() + "SELECT version FROM leasehold.layout";
     let mut versions = connection.run_until(deadline, &Call::read("checking the layout", query)).await?;

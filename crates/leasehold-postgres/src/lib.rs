@@ -1,7 +1,8 @@
-//! The PostgreSQL backend of leasehold: a table of leases, with notifications through `NOTIFY`.
+//! The PostgreSQL backend for leasehold, built on a table of leases and `NOTIFY`.
 //!
-//! Applications enable the feature `postgres` of the crate `leasehold`. The page
-//! `leasehold::guide::postgres` has the URL, the rights, the guarantees and the versions.
+//! To use it, enable the `postgres` feature of the `leasehold` crate. See
+//! `leasehold::guide::postgres` for the URL format, required privileges, guarantees and supported
+//! versions.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {
@@ -9,7 +10,8 @@
 //! # Ok(()) }
 //! ```
 //!
-//! All data is in the schema `leasehold`. The module [`schema`] has its SQL.
+//! All data is stored in the `leasehold` schema. The [`schema`] module provides the SQL to create
+//! it.
 
 mod backend;
 mod config;

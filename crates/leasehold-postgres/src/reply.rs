@@ -10,14 +10,15 @@ use tokio_postgres::SimpleQueryRow;
 
 use crate::error::corrupt;
 
-/// The reply of a function: an outcome with its numbers, and then lines.
+/// An SQL function's reply. The first line holds the outcome and its numbers, and more lines may
+/// follow.
 pub(crate) struct Reply {
     what: &'static str,
     text: String,
 }
 
 impl Reply {
-    /// Reads the reply in a column, and converts the outcomes that any function can have to errors.
+    /// Reads the reply from a column, turning the outcomes common to all functions into errors.
     pub(crate) fn new(
         what: &'static str,
         row: Option<&SimpleQueryRow>,
@@ -65,7 +66,7 @@ impl Reply {
         self.lines_after("~ ").next()
     }
 
-    /// Returns the lines for the queue replica with the session's own entries.
+    /// Returns the lines to apply to the queue replica that tracks the session's own entries.
     pub(crate) fn changes(&self) -> impl Iterator<Item = &str> {
         self.text.lines().filter(|line| line.starts_with(['+', '-', '^', '!']))
     }
@@ -111,7 +112,7 @@ fn parse_listed(line: &str) -> Option<ListedEntry> {
     Some(ListedEntry { contender, version: parse_number(version)? })
 }
 
-/// Parses the line of a change in a queue.
+/// Parses a line that describes a queue change.
 pub(crate) fn parse_change(line: &str) -> Option<EntryChange> {
     match line.split_once(' ')? {
         ("+", entry) => parse_listed(entry).map(EntryChange::Put),
@@ -133,7 +134,7 @@ pub(crate) fn parse_change(line: &str) -> Option<EntryChange> {
     }
 }
 
-/// Parses the line of a change in a register.
+/// Parses a line that describes a register change.
 pub(crate) fn parse_register_state(line: &str) -> Option<RegisterState> {
     let [version, revision] = words(line.strip_prefix("= ")?)?;
     Some(RegisterState { version: parse_number(version)?, revision: parse_number(revision)? })

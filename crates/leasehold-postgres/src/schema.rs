@@ -1,8 +1,9 @@
-//! The SQL of the schema `leasehold`, for teams that run migrations.
+//! SQL for creating the `leasehold` schema from your own migrations.
 //!
-//! The schema has two independent parts. The *layout* stores the locks of this backend. The
-//! [*fence*](leasehold_core::fencing#in-postgresql) rejects stale tokens of any service. The
-//! command `leasehold schema` prints the same SQL.
+//! The schema has two independent parts. The *layout* stores this backend's locks. The
+//! [*fence*](leasehold_core::fencing#in-postgresql) protects your own data by rejecting stale
+//! fencing tokens, no matter which service issued them. You can also get the SQL by running
+//! `leasehold schema`.
 //!
 //! ```
 //! use leasehold_postgres::schema;
@@ -14,18 +15,21 @@
 //!
 //! # Implementation
 //!
-//! Many sessions can run the creation at once, at any isolation level:
+//! Many sessions can safely create the schema concurrently, at any isolation level:
 //!
-//! 1. The creation is a single statement, and so is atomic.
-//! 2. An advisory lock lets the sessions take turns until their commits.
-//! 3. After the wait, a session looks for each part through the catalog cache, because the
-//!    transaction's snapshot can be older than the wait. Locking a catalog refreshes this cache.
-//! 4. Default privileges can let other roles put code into the new objects, which would lock
-//!    superusers out. So the statement revokes such rights, only on its own new objects.
+//! 1. The schema is created atomically, by a single statement.
+//! 2. Sessions are serialised by an advisory lock, which each one holds until it commits.
+//! 3. Once it has the advisory lock, a session checks which parts of the schema already exist. It
+//!    uses PostgreSQL's catalog cache for this, because its transaction snapshot may be too old to
+//!    include parts created while it was waiting. The session refreshes the cache by locking a
+//!    system catalog.
+//! 4. Default privileges can allow other roles to attach code to the new objects. For safety,
+//!    leasehold would then refuse to use the schema as a superuser. To prevent this, the statement
+//!    revokes those privileges, but only on the objects it has just created.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 
-/// A file of SQL, and the table that shows its presence.
+/// An SQL file, and the table whose existence shows that the file has been applied.
 struct Part {
     table: &'static str,
     sql: &'static str,
@@ -37,24 +41,27 @@ const FENCE: Part = Part { table: "leasehold.fences", sql: include_str!("fence.s
 /// A block of PL/pgSQL, which needs a safe search path.
 const OWNER_CHECK: &str = include_str!("owner_check.sql");
 
-/// Returns a statement that fails if a superuser could run a lesser role's code in the schema.
+/// Returns a statement that fails if a superuser could run a less privileged role's code in the
+/// schema.
 pub(crate) fn owner_check_sql() -> String {
     format!("DO $check$\n{OWNER_CHECK}$check$;")
 }
 
-/// PostgreSQL truncates a longer name, and could then grant the rights to a different role.
+/// PostgreSQL truncates longer names, and could end up granting privileges to the wrong role.
 const MAX_ROLE_BYTES: usize = 63;
 
-/// Returns a statement that creates the missing parts of the schema: the layout and the fence.
+/// Returns a statement that creates both parts of the schema: the layout, which stores locks, and
+/// the fence, which rejects stale fencing tokens.
 ///
-/// The statement changes no existing part, and also works inside a transaction. The role needs
-/// `CREATE` on the schema `leasehold`, or on the database if the schema is missing. For a
-/// superuser, the statement fails if a lesser role can change the schema.
+/// The statement leaves existing parts untouched and can run inside a transaction. The role that
+/// runs it needs `CREATE` on the `leasehold` schema, or on the database if the schema doesn't exist
+/// yet. When run by a superuser, it fails if a less privileged role can modify the schema.
 pub fn creation_sql() -> String {
     create(&[LAYOUT, FENCE])
 }
 
-/// Returns a statement like [`creation_sql`], but for the fence alone.
+/// Like [`creation_sql`], but the statement creates only the fence (the part of the schema that
+/// rejects stale fencing tokens).
 ///
 /// ```
 /// # async fn example(client: tokio_postgres::Client) -> Result<(), tokio_postgres::Error> {
@@ -65,20 +72,26 @@ pub fn fence_creation_sql() -> String {
     create(&[FENCE])
 }
 
-/// Returns the statements that let `role` use the locks and the fence. The name is case-sensitive.
+/// Returns the statements that allow `role` to use locks and check fencing tokens.
+///
+/// The role name is case-sensitive.
 ///
 /// # Errors
-/// `InvalidConfig` if `role` is empty, has more than 63 bytes, or contains a control character.
+/// Returns `InvalidConfig` if `role` is empty, is longer than 63 bytes, or contains a control
+/// character.
 pub fn grant_sql(role: impl AsRef<str>) -> Result<String, BackendError> {
     let role = role.as_ref();
     let tables = "SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold";
     grant(role, &[tables, "USAGE, SELECT ON ALL SEQUENCES IN SCHEMA leasehold"])
 }
 
-/// Returns the statements that let `role` use the fence alone. The name is case-sensitive.
+/// Returns the statements that allow `role` to check fencing tokens, without giving it access to
+/// locks.
+///
+/// The role name is case-sensitive.
 ///
 /// # Errors
-/// As for [`grant_sql`].
+/// Returns the same errors as [`grant_sql`].
 pub fn fence_grant_sql(role: impl AsRef<str>) -> Result<String, BackendError> {
     grant(role.as_ref(), &["SELECT, INSERT, UPDATE ON leasehold.fences"])
 }
@@ -133,7 +146,7 @@ fn grant(role: &str, rights: &[&str]) -> Result<String, BackendError> {
     }
 
     let role = role.replace('"', "\"\"");
-    // A database may have revoked the default right to execute functions.
+    // A database may have revoked the default privilege to execute functions.
     let common = ["USAGE ON SCHEMA leasehold", "EXECUTE ON ALL ROUTINES IN SCHEMA leasehold"];
     Ok(common.iter().chain(rights).map(|right| format!("GRANT {right} TO \"{role}\";\n")).collect())
 }

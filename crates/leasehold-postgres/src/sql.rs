@@ -1,4 +1,4 @@
-//! Statements with their arguments as literals.
+//! Builds SQL statements with their arguments inlined as literals.
 //!
 //! Each request is a simple query. Such a query is a single message, so the server never waits for
 //! the rest of a request while it holds a lock. It also needs no named statement, which a pooler
@@ -28,7 +28,7 @@ impl<T: Literal + ?Sized> Literal for &T {
     }
 }
 
-/// An escape string has the same meaning with any `standard_conforming_strings`.
+/// Uses an escape string, whose meaning doesn't depend on `standard_conforming_strings`.
 impl Literal for str {
     fn literal(&self) -> String {
         format!("E'{}'", self.replace('\\', r"\\").replace('\'', "''"))
@@ -52,7 +52,7 @@ impl Literal for bool {
     }
 }
 
-/// A number beyond `bigint` becomes -1, which matches no version.
+/// A number too large for `bigint` becomes -1, which never matches a version.
 impl Literal for u64 {
     fn literal(&self) -> String {
         i64::try_from(*self).unwrap_or(-1).to_string()

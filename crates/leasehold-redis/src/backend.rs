@@ -27,7 +27,10 @@ pub(crate) const MIN_TTL: Duration = Duration::from_millis(100);
 /// The version of the stored data. See [`check_format`](leasehold_core::backend::check_format).
 const FORMAT: u32 = 3;
 
-/// The Redis backend, for a single server, Sentinel or Cluster. Cheap to clone.
+/// A backend that stores locks in Redis.
+///
+/// It works with a standalone server, Sentinel or Redis Cluster. Pass it to `Coordinator::builder`
+/// to configure the connection in code instead of with a URL. The backend is cheap to clone.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -47,12 +50,15 @@ pub struct RedisBackend {
 }
 
 impl RedisBackend {
-    /// Creates a backend without connecting. Each session opens its own connection, and a second
-    /// connection while it has waiters. [`RedisConfig::replicas`] adds another connection.
+    /// Creates a backend without connecting.
+    ///
+    /// Each session opens its own connection, plus a second one while it is waiting for a lock.
+    /// Setting [`RedisConfig::replicas`] adds one more connection per session.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if an endpoint is malformed or missing, a
-    /// user name or the Sentinel master name is empty, or a TLS certificate or key is unusable.
+    /// Returns [`InvalidConfig`](BackendErrorKind::InvalidConfig) if an endpoint is malformed or
+    /// missing, a user name or the Sentinel master name is empty, or a TLS certificate or key is
+    /// unusable.
     pub fn new(config: RedisConfig) -> Result<Self, BackendError> {
         Ok(Self { dialer: Dialer::new(config)? })
     }
@@ -86,8 +92,10 @@ impl LockBackend for RedisBackend {
         self.dialer.config().endpoint()
     }
 
-    /// Tokens are not durable: a failover may lose the newest, and then only clocks keep them
-    /// increasing. The deadline is not safe: Redis expires keys by a clock that can jump.
+    /// Fencing tokens are not reported as durable, because Redis may forget the newest ones in a
+    /// failover. If it does, the backend relies on the servers' clocks alone to keep tokens
+    /// increasing. The local deadline is not reported as safe, because a jump in the server's clock
+    /// can expire a session early.
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
         capabilities.durable_tokens = false;

@@ -63,18 +63,19 @@ impl fmt::Debug for User {
 }
 
 impl RedisConfig {
-    /// Configures a single server, as `host:port` or `[address]:port` for IPv6.
+    /// Creates a configuration for a single server at `host:port` (or `[address]:port` for IPv6).
     ///
-    /// If the name has several addresses, sessions use the first that replies as a primary. The
-    /// addresses must not belong to independent primaries.
+    /// If the host name resolves to several addresses, sessions use the first one that identifies
+    /// itself as a primary. The addresses must not belong to independent primaries.
     pub fn new(endpoint: impl Into<String>) -> Self {
         Self::of(Servers::Single(endpoint.into()))
     }
 
-    /// Configures the primary that `sentinels` (each `host:port`) monitor under the name `master`.
+    /// Creates a configuration for the primary that `sentinels` monitor under the name `master`.
     ///
-    /// Each new connection asks the sentinels for the primary's address, then checks the server's
-    /// role. Each address of a name counts as a sentinel.
+    /// Specify each sentinel as `host:port`. If a host name resolves to several addresses, each one
+    /// is treated as a separate sentinel. For every new connection, the backend asks the sentinels
+    /// for the primary's address and then checks that server's role.
     pub fn sentinel(
         master: impl Into<String>,
         sentinels: impl IntoIterator<Item = impl Into<String>>,
@@ -83,9 +84,10 @@ impl RedisConfig {
         Self::of(Servers::Sentinel { master: master.into(), sentinels, user: None })
     }
 
-    /// Configures a cluster from some of its nodes (each `host:port`). The rest are discovered.
+    /// Creates a configuration for a Redis Cluster.
     ///
-    /// All keys of a namespace share a slot. Sessions connect to the slot's primary.
+    /// List some of the nodes as `host:port`, and the backend discovers the rest. All keys in a
+    /// namespace hash to the same slot, and sessions connect to that slot's primary.
     pub fn cluster(nodes: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self::of(Servers::Cluster(nodes.into_iter().map(Into::into).collect()))
     }
@@ -104,7 +106,7 @@ impl RedisConfig {
         }
     }
 
-    /// Sets the database number. Defaults to 0, the only database of a cluster.
+    /// Sets the database number. Defaults to 0, which is the only database in a cluster.
     pub fn database(mut self, number: u32) -> Self {
         self.database = number;
         self
@@ -112,15 +114,15 @@ impl RedisConfig {
 
     /// Sets the ACL user and password.
     ///
-    /// The user needs:
+    /// The user needs access to:
     ///
-    /// * the commands `+@read +@write +@scripting +@pubsub +@connection` and then
-    ///   `-@dangerous +time +info`; in a cluster also `+cluster|slots`;
+    /// * the commands `+@read +@write +@scripting +@pubsub +@connection`, followed by
+    ///   `-@dangerous +time +info`, plus `+cluster|slots` in a cluster;
     /// * the keys `~{<namespace>}:*`, or `~{<namespace>}@3:*` in database 3;
     /// * the channels `&{<namespace>}:*`, or `&{<namespace>}@3:*` in database 3.
     ///
-    /// `-@dangerous` must follow the allowed categories. Without this rule, users can flush the
-    /// server and close each other's connections. Every user can see the names of all keys.
+    /// `-@dangerous` must come after the allowed categories. Without it, users can flush the server
+    /// and close each other's connections. Note that every user can see the names of all keys.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some(User { name: Some(name.into()), password: password.into() });
         self
@@ -132,7 +134,7 @@ impl RedisConfig {
         self
     }
 
-    /// Sets the user and password for the sentinels. Ignored without sentinels.
+    /// Sets the user and password for the sentinels, if there are any.
     ///
     /// The user needs `+sentinel|get-master-addr-by-name`. The servers' credentials are never sent
     /// to sentinels.
@@ -140,7 +142,7 @@ impl RedisConfig {
         self.with_sentinel_credentials(Some(name.into()), password.into())
     }
 
-    /// Sets the password of the sentinels' default user. Ignored without sentinels.
+    /// Sets the default user's password for the sentinels, if there are any.
     pub fn sentinel_password(self, password: impl Into<Secret>) -> Self {
         self.with_sentinel_credentials(None, password.into())
     }
@@ -154,13 +156,13 @@ impl RedisConfig {
 
     /// Connects to `actual` when sentinels or cluster nodes report `advertised` (both `host:port`).
     ///
-    /// Use this behind NAT, where clients cannot reach the addresses that the servers know.
+    /// Use this behind NAT, where clients cannot reach the addresses that the servers advertise.
     pub fn map_address(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {
         self.address_map.insert(advertised.into(), actual.into());
         self
     }
 
-    /// Sets the resolver of the host names, including the names that servers advertise.
+    /// Sets the resolver used to look up host names, including those that servers advertise.
     pub fn resolver(mut self, resolver: Resolver) -> Self {
         self.resolver = resolver;
         self
@@ -175,19 +177,29 @@ impl RedisConfig {
 
     /// Allows sessions on a server that may evict keys. Defaults to `false`.
     ///
-    /// Such a server has `maxmemory` set, and its `maxmemory-policy` is not `noeviction`. Evicting
-    /// a session key gives a lock away while the holder still considers it held. After a counter is
-    /// evicted, only the server's clock keeps tokens increasing. After the record of a job is
-    /// evicted, the job runs again.
+    /// A server may evict keys if `maxmemory` is set and `maxmemory-policy` is anything other than
+    /// `noeviction`. Before you enable this option, consider what can go wrong:
+    ///
+    /// * If a session key is evicted, the lock is granted to someone else without the current
+    ///   holder realising.
+    /// * If the counter that generates fencing tokens is evicted, the backend relies on the
+    ///   server's clock alone to keep tokens increasing.
+    /// * If the record of a completed job is evicted, the job runs again.
     pub fn accept_eviction(mut self, accept: bool) -> Self {
         self.accept_eviction = accept;
         self
     }
 
-    /// Reports a grant or a register write only when `count` Redis replicas have it. Defaults to 0.
+    /// Sets how many Redis replicas must confirm a lock acquisition or a write to a register before
+    /// the operation succeeds. Defaults to 0.
     ///
-    /// `leasehold::guide::redis` lists the cases that stay open. The user needs `+wait`,
-    /// which is part of `+@connection` since Redis 7.
+    /// See `leasehold::guide::redis` for the failures that this does not protect against. The ACL
+    /// user needs `+wait`, which is included in `+@connection` in Redis 7 and later.
+    ///
+    /// The replicas must confirm within half the request timeout. Each acquisition or write takes
+    /// two extra round trips to the primary, plus one between the primary and its replicas.
+    /// Concurrent operations share a single `WAIT` command. It runs on a separate connection so
+    /// that it never delays session renewals.
     pub fn replicas(mut self, count: u32) -> Self {
         self.replicas = count;
         self
@@ -241,7 +253,7 @@ impl RedisConfig {
         hosts.iter().map(|host| Host::parse(service, host)).collect()
     }
 
-    /// Parses the pairs of an advertised and an actual host.
+    /// Parses the mapping from advertised to actual hosts.
     pub(crate) fn address_map(&self) -> Result<Vec<(Host, Host)>, BackendError> {
         let parse = |host| Host::parse("Redis", host);
         self.address_map.iter().map(|(advertised, actual)| Ok((parse(advertised)?, parse(actual)?))).collect()

@@ -1,4 +1,4 @@
-//! Findings and remedies derived from server settings.
+//! Findings and suggested fixes derived from server settings.
 
 use std::time::SystemTime;
 

@@ -3,9 +3,9 @@
 //! * An error reply means nothing relevant changed: scripts read before they write, and their first
 //!   write is refused as a whole. The exception is a script that accesses a key during a cluster's
 //!   slot migration.
-//! * A sent request without a reply may have been applied.
-//! * An unknown error reply counts as no reply. Servers and proxies have their own words for a
-//!   failover.
+//! * A request that was sent but never answered may have been applied.
+//! * An unknown error reply is treated as no reply, because servers and proxies each report a
+//!   failover in their own way.
 //!
 //! This module does not retry. [`ErrorClass::breaks_connection`] decides whether a connection is
 //! reused.
@@ -16,7 +16,7 @@ pub(crate) use leasehold_core::backend::Idempotency;
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use redis::{ErrorKind, RedisError};
 
-/// A part of the message of Redis 6 to 8 and Valkey for a script that calls a disabled command.
+/// Part of the message that Redis 6 to 8 and Valkey return when a script calls a disabled command.
 pub(crate) const UNKNOWN_IN_SCRIPT: &str = "command called from";
 
 /// The state of a request after an error.
@@ -24,7 +24,7 @@ pub(crate) const UNKNOWN_IN_SCRIPT: &str = "command called from";
 pub(crate) enum ErrorClass {
     /// There was no connection.
     NotSent,
-    /// The server does not know the script, after a restart or a change of server.
+    /// The script is not loaded, because the server restarted or we switched to another one.
     UnknownScript,
     /// The server refused the request.
     Refused(BackendErrorKind),
@@ -97,7 +97,7 @@ impl ErrorClass {
         use BackendErrorKind as Kind;
         const CODES_IN_SCRIPT: [&str; 6] =
             ["WRONGTYPE", "NOPERM", "READONLY", "OOM", "MISCONF", "NOREPLICAS"];
-        // A script's own check, or the complaint of Lua or a command about a stored value.
+        // Raised by a script's own check, or when Lua or a command rejects a stored value.
         const BAD_VALUE: [&str; 5] =
             ["LEASEHOLD-CORRUPT", ": attempt to ", ": bad argument", "value is not a", "would overflow"];
 
@@ -124,7 +124,7 @@ impl ErrorClass {
             return ErrorClass::RefusedNeedsReconnect(Kind::Unauthenticated);
         }
 
-        // Redis 7.0, and later servers.
+        // The first message comes from Redis 7.0, and the second from later versions.
         if detail.starts_with("The user executing the script can't ")
             || detail.starts_with("ACL failure in script")
         {
@@ -161,7 +161,7 @@ impl ErrorClass {
     }
 }
 
-/// Converts the client error of the operation `what`.
+/// Converts a client error from the operation named `what`.
 pub(crate) fn backend_error(
     what: &str,
     endpoint: impl Display,
@@ -191,12 +191,12 @@ fn without_arguments(message: &str) -> &str {
     message.split(", with args beginning").next().unwrap_or(message)
 }
 
-/// Removes the hash and the line with which the error of a script ends, and any final period.
+/// Strips the hash, line number and any final period from the end of a script error.
 fn without_script_position(message: &str) -> &str {
     message.split(" script: ").next().unwrap_or(message).trim_end_matches('.')
 }
 
-/// Fragments of error messages, with their remedies.
+/// Fragments of error messages, with suggested fixes.
 const REMEDIES: [(&str, &str); 12] = [
     ("OOM", "raise the server's maxmemory, or remove data from it"),
     ("NOREPLICAS", "bring its replicas back online, or see min-replicas-to-write"),

@@ -1,7 +1,7 @@
-//! The Redis backend of leasehold, built on Lua scripts and expiring keys.
+//! The Redis backend for leasehold, built on Lua scripts and expiring keys.
 //!
-//! Applications enable the feature `redis` of the crate `leasehold`. The page
-//! `leasehold::guide::redis` has the URL, the rights, the guarantees and the versions.
+//! To use it, enable the `redis` feature of the `leasehold` crate. See `leasehold::guide::redis`
+//! for the URL format, required permissions, guarantees and supported versions.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {
@@ -9,53 +9,60 @@
 //! # Ok(()) }
 //! ```
 //!
-//! **A failover, a clock jump or eviction can give a lock two holders.**
+//! **A failover, a clock jump or key eviction can leave two clients holding the same lock.**
 //!
-//! [`SingleKeyClient`] provides a separate kind of lock, which is compatible with redis-py's
-//! `Lock`.
+//! To share a lock with Python programs, use [`SingleKeyClient`]. It provides a separate kind of
+//! lock that is compatible with redis-py's `Lock`.
 //!
 //! # Keys
 //!
-//! All keys of a namespace share a hash tag. They begin with `{<namespace>}`, or with
-//! `{<namespace>}@3` in database 3:
+//! All keys in a namespace share a hash tag. They start with `{<namespace>}`, or with
+//! `{<namespace>}@3` if you use database 3:
 //!
-//! - `…:session:<id>` (string): empty. The session lives until this key expires.
+//! - `…:session:<id>` (string): a key with an empty value. The session lives until this key
+//!   expires.
 //! - `…:sessions` (sorted set): the expiry time of each session.
-//! - `…:entries` (hash): `<attempt>` maps to order, version, session, mode and queue; `=<attempt>`
-//!   to the value. `!<attempt>` is a tombstone.
-//! - `…:index` (sorted set): `<kind>/<name>/<order>/<attempt>`, and each session's items as
-//!   `!<session>/…`.
+//! - `…:entries` (hash): the queue entries of all holders and waiters, by acquisition attempt. The
+//!   `<attempt>` field stores an entry's order, version, session, mode and queue, and `=<attempt>`
+//!   stores its value. `!<attempt>` is a tombstone, which marks the attempt as withdrawn.
+//! - `…:index` (sorted set): lists the entries in each queue as `<kind>/<name>/<order>/<attempt>`,
+//!   and the items that belong to each session as `!<session>/…`.
 //! - `…:seq` (string): the newest sequence number. Never expires.
-//! - `…:register:<kind>/<name>` (hash): a register's version and value. Never expires. The field
-//!   `unconfirmed` marks a write or a deletion that the Redis replicas have not confirmed yet.
-//! - `…:registers` (sorted set): `<kind>/<name>` of each register, for listings. Never expires. A
-//!   listing removes the names of evicted or manually deleted registers. If the set itself is lost,
-//!   a register is listed again only after its next write.
+//! - `…:register:<kind>/<name>` (hash): a register's version and value. Never expires. The
+//!   `unconfirmed` field marks a write or deletion that the Redis replicas have not confirmed yet.
+//! - `…:registers` (sorted set): an index of registers by `<kind>/<name>`. Never expires. If a
+//!   register is evicted or deleted by hand, it is removed from the index when you list the
+//!   registers. If the index itself is lost, each register is missing from listings until you next
+//!   write to it.
 //! - `…:register:!format`: the register for the [format
 //!   version](leasehold_core::backend::check_format).
 //!
-//! `sessions`, `entries` and `index` expire soon after the last session, so an unused lock leaves
-//! nothing behind. Changes of a queue are published on `…:queue:<kind>/<name>`. Changes of a
-//! session's entries and their predecessors are published on
-//! `…:predecessor:<session>:<kind>/<name>`.
+//! The `sessions`, `entries` and `index` keys expire soon after the last session expires, so an
+//! unused lock leaves nothing behind. Changes to a queue are published on the
+//! `…:queue:<kind>/<name>` channel. Changes to a session's own entries, or to the entries directly
+//! ahead of them, are published on `…:predecessor:<session>:<kind>/<name>`.
 //!
-//! Foreign data in these keys is ignored, but members with a different score break the order of a
-//! sorted set.
+//! The backend ignores data that other programs add to these keys. However, a program can break the
+//! ordering of `index` or `registers` by adding a member with a nonzero score.
 //!
-//! Sequence numbers order the entries and the tokens. The next number is the last number plus 1, or
-//! the server's clock in microseconds if greater. So numbers keep increasing after a lost counter.
+//! Queue entries and fencing tokens are ordered by sequence number. Each new number is either the
+//! previous number plus 1 or the server's current time in microseconds, whichever is greater. Using
+//! the time keeps the numbers increasing if the `seq` key is lost.
 //!
 //! # Requests
 //!
-//! - An uncontended acquisition takes one script, and so does a release. A handoff is the release
-//!   and its message.
-//! - A session's first waiter in a queue subscribes and lists the queue once. Messages then update
-//!   a local replica, shared by all waiters of the session.
-//! - Mutexes and elections watch only the predecessor. The remaining recipes watch the whole queue.
-//! - A session's subscriptions share a connection, which exists only while needed.
-//! - A renewal takes one script every third of the TTL.
-//! - Redis does not report expired sessions. Each waiting session has a timer to check at the next
-//!   possible expiry. The first check removes the expired entries and notifies the waiters.
+//! - It takes one script call to acquire an uncontended lock and one to release it. Handing a lock
+//!   to the next waiter takes only the release call and the message it publishes.
+//! - When a session starts waiting in a queue, it subscribes to changes and reads the queue once.
+//!   From then on, published messages update a local copy of the queue, which all of the session's
+//!   waiters share.
+//! - Waiters for a mutex or an election watch only their predecessor. Other recipes watch the whole
+//!   queue.
+//! - A session's subscriptions share one connection, which stays open only while it is needed.
+//! - A session is renewed three times per TTL, with one script call each time.
+//! - Because Redis does not report expired sessions, each waiting session sets a timer for the
+//!   earliest time at which a session could expire. The first session to notice an expiry removes
+//!   the expired entries and notifies the waiters.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

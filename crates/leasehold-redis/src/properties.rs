@@ -8,7 +8,7 @@ use leasehold_core::backend::replica::{EntryChange, ListedEntry};
 use crate::queue::codec::{self, ENTRY_FIELDS, LISTING_FIELDS};
 use crate::server_settings::ServerSettings;
 
-/// Checks a message of a queue's channel.
+/// Checks a message from a queue's channel.
 fn change(message: &[u8]) -> bool {
     let Some(change) = codec::parse_change(message) else { return false };
     let text = std::str::from_utf8(message).expect("valid messages are UTF-8");
@@ -95,7 +95,7 @@ fn report(bytes: &[u8]) -> bool {
     true
 }
 
-/// Gives the bytes to each decoder.
+/// Feeds the bytes to every decoder.
 pub fn check(bytes: &[u8]) {
     for check in [change, number, rows, report] {
         check(bytes);

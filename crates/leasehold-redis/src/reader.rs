@@ -1,7 +1,8 @@
-//! A read-only connection. It uses plain commands, because a read-only user may run no script.
+//! A read-only connection. It uses plain commands, because a read-only user cannot run scripts.
 //!
-//! An entry counts under the same conditions as in `list` of `prelude.lua`. The index, the headers
-//! and the sessions are read one after the other, so an entry that ends meanwhile is left out.
+//! An entry is included under the same conditions as in `list` of `prelude.lua`. The index, the
+//! headers and the sessions are read one after the other, so an entry that disappears in between is
+//! left out.
 
 use leasehold_core::backend::read_only::Reader;
 use leasehold_core::backend::{
@@ -17,7 +18,7 @@ use crate::queue::codec;
 use crate::queue::keys::Keyspace;
 use crate::register;
 
-/// The members of the index per request.
+/// The number of index members per request.
 const PAGE_SIZE: usize = 250;
 
 type Values = Vec<Option<Vec<u8>>>;
@@ -79,7 +80,7 @@ impl RedisReader {
         self.connection.read(what, command.arg("LIMIT").arg(0).arg(limit)).await
     }
 
-    /// Lists the entries of living sessions, with members of the index that start with `prefix`.
+    /// Lists the entries of live sessions whose index members start with `prefix`.
     async fn headers(&self, what: &str, prefix: &str) -> Result<Vec<Header>, BackendError> {
         let mut found = Vec::new();
         let mut after = Vec::from(prefix);
@@ -102,7 +103,7 @@ impl RedisReader {
         }
     }
 
-    /// Reads the headers that belong to members of the index.
+    /// Reads the headers for the given index members.
     async fn read_headers(&self, what: &str, members: &[Vec<u8>]) -> Result<Vec<Header>, BackendError> {
         let members: Vec<_> = members.iter().map(|member| String::from_utf8_lossy(member)).collect();
         let attempts: Vec<_> = members.iter().filter_map(|member| member.rsplit('/').next()).collect();
@@ -113,7 +114,7 @@ impl RedisReader {
         Ok(pairs.filter_map(|(member, header)| Header::parse(member, &header?)).collect())
     }
 
-    /// Reads the session key of each header's owner. It is missing if the session has ended.
+    /// Reads the session key of each header's owner. The key is missing if the session has ended.
     async fn read_sessions(&self, what: &str, headers: &[Header]) -> Result<Values, BackendError> {
         if headers.is_empty() {
             return Ok(Vec::new());
@@ -139,7 +140,8 @@ impl Reader for RedisReader {
 
         let mut entries = Vec::new();
         for page in headers.chunks(PAGE_SIZE) {
-            // A value can be newer than its version. An observer then only reads the entry again.
+            // A value can be newer than its version, which merely makes an observer read the entry
+            // again.
             let fields: Vec<_> = page
                 .iter()
                 .flat_map(|header| ["", "="].map(|mark| format!("{mark}{}", header.entry.attempt)))

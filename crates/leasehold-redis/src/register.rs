@@ -5,13 +5,14 @@
 //! With [`RedisConfig::replicas`](crate::RedisConfig::replicas), the engine must not see a value
 //! before the Redis replicas have it. A read could otherwise report a failed write as done.
 //!
-//! 1. A write stores its version in the field `unconfirmed` too, and waits for the Redis replicas.
-//! 2. If this field has the current version, a read is repeated, and waits in the same way.
-//! 3. After a successful wait, both remove the field unless the version has changed. So later
-//!    reads need no Redis replica. A remaining field only costs the next read a wait.
-//! 4. The format version is exempt, so a session opens without Redis replicas. After a loss, the
-//!    next session writes the format version again.
-//! 5. A deletion leaves a tombstone: a hash with only the field `unconfirmed`, which stays listed.
+//! 1. A write stores its version in the `unconfirmed` field too, and waits for the Redis replicas.
+//! 2. A read that finds the current version in this field is repeated and waits in the same way.
+//! 3. Once the Redis replicas have confirmed, the write or read removes the field unless the
+//!    version has changed, so that later reads don't depend on them. A leftover field only makes
+//!    the next read wait.
+//! 4. The format version is exempt, so that a session can open without Redis replicas. If the
+//!    version is lost, the next session writes it again.
+//! 5. A deletion leaves a tombstone: a hash with only the `unconfirmed` field, which stays listed.
 //!    The deletion waits for the Redis replicas, and so does each read or deletion that finds a
 //!    tombstone. They return only after they have removed the tombstone.
 
@@ -71,7 +72,7 @@ async fn read_confirmed(
     let mut fields = reply.into_iter();
     let Some(number) = fields.next() else { return Ok(None) };
     let Some(value) = fields.next() else {
-        // A tombstone has only the number of its deletion.
+        // A tombstone contains only the deletion's sequence number.
         confirm_deletion(store, what, kind, &receipt, name, &number).await?;
         return Ok(None);
     };
@@ -134,7 +135,7 @@ async fn confirm_deletion(
     Err(BackendError::new(kind, format!("{what}: Redis did not remove the tombstone of {name} in time")))
 }
 
-/// Returns `true` if the server has recorded the confirmation of the change with `number`.
+/// Marks the change numbered `number` as confirmed. Returns `true` if the server recorded this.
 async fn mark_confirmed(store: &RedisStore, what: &'static str, name: &str, number: &[u8]) -> bool {
     let key = store.keyspace.register_key(name);
     let index = store.keyspace.register_index();

@@ -1,4 +1,4 @@
-//! The URLs of the backend.
+//! URL parsing.
 
 use std::sync::Arc;
 
@@ -12,12 +12,12 @@ const DEFAULT_SENTINEL_PORT: u16 = 26_379;
 
 /// The Redis URL schemes.
 ///
-/// * `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false&replicas=0` names a
-///   single primary.
+/// * `redis://USER:PASSWORD@HOST:PORT/DATABASE/NAMESPACE?accept_eviction=false&replicas=0` connects
+///   to a single primary.
 /// * `redis+sentinel://` and `redis+cluster://` take several hosts.
-/// * With the feature `tls`, each scheme has a `rediss` variant.
-/// * `valkey://` and `valkeys://` mean `redis://` and `rediss://`.
-/// * `ssl_cert_reqs=required` is accepted with TLS, and `protocol` is ignored.
+/// * With the `tls` feature, each scheme has a `rediss` variant.
+/// * `valkey://` and `valkeys://` are aliases for `redis://` and `rediss://`.
+/// * The `ssl_cert_reqs=required` option is accepted in TLS URLs. The `protocol` option is ignored.
 ///
 /// A number at the start of the path selects the database, as in other clients' URLs.
 #[derive(Debug, Clone, Copy, Default)]

@@ -32,8 +32,8 @@ pub(crate) struct ServerSettings {
     /// The `appendfsync` setting: `always`, `everysec` or `no`; `None` if not reported. Except with
     /// `always`, a machine crash loses the latest acknowledged writes.
     pub(crate) append_fsync: Option<String>,
-    /// `maxmemory` in bytes, or 0 for no limit. [`u64::MAX`] if not reported; then the eviction
-    /// policy alone decides.
+    /// `maxmemory` in bytes, or 0 for no limit. If it is not reported, this is [`u64::MAX`] and
+    /// only the eviction policy matters.
     pub(crate) max_memory: u64,
     /// `maxmemory-policy`, or `unknown` if not reported.
     pub(crate) eviction_policy: String,
@@ -44,7 +44,7 @@ pub(crate) struct ServerSettings {
 }
 
 impl ServerSettings {
-    /// Returns `true` if a crash loses no acknowledged write.
+    /// Returns `true` if all acknowledged writes survive a crash.
     pub(crate) fn is_durable(&self) -> bool {
         self.append_only && self.append_fsync.as_deref() == Some("always")
     }
@@ -104,7 +104,8 @@ impl ServerSettings {
         })
     }
 
-    /// Rejects a server that cannot give the guarantees. `in_cluster` comes from the configuration.
+    /// Rejects a server that cannot provide our guarantees. `in_cluster` comes from the
+    /// configuration.
     pub(crate) fn check(&self, in_cluster: bool, accept_eviction: bool) -> Result<(), BackendError> {
         let refuse = |kind, why: String, remedy| {
             let error = BackendError::new(kind, format!("Redis at {} {why}", self.endpoint));

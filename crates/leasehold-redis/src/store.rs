@@ -7,16 +7,16 @@
 //!
 //! 1. An entry counts only while its session's key exists. The key is created before the session is
 //!    returned, and expires at least a TTL after the last acknowledged renewal arrived.
-//! 2. No script recreates the key, so an ended session never returns.
-//! 3. Redis does not report expired keys. So every session that watches a queue sweeps. The first
+//! 2. No script recreates the key, so a session that has ended can never come back.
+//! 3. Redis does not report expired keys, so every session that watches a queue sweeps. The first
 //!    sweep removes an expired session, and publishes the removal of its entries.
 //!
 //! Eviction, a jump of the server's wall clock, and data loss in a crash or failover break this
-//! argument. `leasehold::guide::redis` lists the remedies.
+//! argument. `leasehold::guide::redis` lists the mitigations.
 //!
-//! **Watches.** Each change of an entry is published with a new sequence number, and the messages
+//! **Watches.** Each change to an entry is published with a new sequence number, and the messages
 //! of a channel arrive in order. A queue's channel has all changes. A session's channel has only
-//! the session's entries and their predecessors. So a release notifies a single waiting session.
+//! the session's entries and their predecessors, so a release notifies a single waiting session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,13 +45,13 @@ use crate::queue::keys::Keyspace;
 use crate::queue::reply;
 use crate::{register, scripts};
 
-/// The entries per script when listing the session's entries. A script blocks the server.
+/// The number of entries per script when listing the session's entries. A script blocks the server.
 const OWN_ENTRIES_PAGE_SIZE: &[u8] = b"500";
 
-/// The queues per script when listing their names.
+/// The number of queues per script when listing their names.
 const QUEUES_PAGE_SIZE: &[u8] = b"250";
 
-/// The entries per script when listing a queue with values.
+/// The number of entries per script when listing a queue with values.
 const ENTRIES_PAGE_SIZE: &[u8] = b"64";
 
 pub(crate) struct RedisStore {
@@ -60,7 +60,7 @@ pub(crate) struct RedisStore {
     subscriptions: Subscriptions<Vec<u8>>,
     id: String,
     ttl: Duration,
-    /// The newest generation of the connection that the core knows.
+    /// The newest connection generation that has been reported to the core.
     reported_generation: AtomicU64,
 }
 
@@ -83,12 +83,12 @@ impl RedisStore {
         Ok((Self { connection, keyspace, subscriptions, id, ttl, reported_generation }, task))
     }
 
-    /// Returns the arguments of a script: the session's id, and `more`.
+    /// Returns a script's arguments: the session's id, followed by `more`.
     pub(crate) fn args<'a>(&'a self, more: &[&'a [u8]]) -> Vec<&'a [u8]> {
         [&[self.id.as_bytes()], more].concat()
     }
 
-    /// Runs a script with the keys of the session, and with `more` after the session's id.
+    /// Runs a script on the session's keys, passing the session's id followed by `more`.
     async fn run(
         &self,
         what: &'static str,
@@ -109,7 +109,7 @@ impl RedisStore {
         Ok((check_alive(call.what, reply)?, receipt))
     }
 
-    /// Adds the rights that a session needs to the error for a missing permission.
+    /// Extends a permission error with the list of permissions that a session needs.
     fn name_rights(&self, error: BackendError) -> BackendError {
         let remedy = format!(
             "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
@@ -123,7 +123,7 @@ impl RedisStore {
     }
 }
 
-/// Fails if the script has found that the session has ended.
+/// Fails if the script reported that the session has ended.
 fn check_alive(what: &str, reply: Reply) -> Result<Reply, BackendError> {
     match reply.first() {
         Some(word) if word == b"lost" => Err(BackendError::session_ended(what)),

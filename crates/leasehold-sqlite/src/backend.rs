@@ -1,4 +1,4 @@
-//! The backend, which opens sessions, and its URLs.
+//! The backend and its URL scheme.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,13 +13,16 @@ use crate::database::location;
 use crate::reader::SqliteReader;
 use crate::store::SqliteStore;
 
-/// The largest value of an entry or a register.
+/// The maximum size of an entry's or register's value.
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
-/// A flush of a busy disk can outlast a shorter TTL.
+/// With a shorter TTL, a session could expire during a single flush to a busy disk.
 const MIN_TTL: Duration = Duration::from_millis(100);
 
-/// The SQLite backend. Cheap to clone.
+/// A backend that stores locks in an SQLite file shared by processes on the same machine.
+///
+/// Pass it to `Coordinator::builder` to connect with a path instead of a URL. The backend is cheap
+/// to clone.
 ///
 /// ```
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -39,12 +42,13 @@ pub struct SqliteBackend {
 }
 
 impl SqliteBackend {
-    /// Creates a backend without opening the file. A relative path starts at the present working
-    /// directory.
+    /// Creates a backend without opening the file.
+    ///
+    /// A relative path is resolved against the working directory at the time of this call.
     ///
     /// # Errors
-    /// [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the path is empty or `:memory:`, or if
-    /// a relative path has no working directory.
+    /// Returns [`InvalidConfig`](BackendErrorKind::InvalidConfig) if the path is empty or
+    /// `:memory:`, or if it is relative and the working directory cannot be determined.
     pub fn new(path: impl AsRef<Path>) -> Result<Self, BackendError> {
         let invalid = |message| BackendError::new(BackendErrorKind::InvalidConfig, message);
         if path.as_ref() == Path::new(":memory:") {
@@ -113,7 +117,9 @@ impl LockBackend for SqliteBackend {
     }
 }
 
-/// The scheme `sqlite://`. See `leasehold::guide::sqlite`.
+/// The `sqlite://` URL scheme.
+///
+/// See `leasehold::guide::sqlite` for the URL format.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SqliteScheme;
 

@@ -1,4 +1,4 @@
-//! The kind and the remedy of each failure.
+//! Maps each failure to an error kind and a suggested fix.
 
 use std::fs::TryLockError;
 use std::io;
@@ -9,12 +9,12 @@ use rusqlite::ErrorCode;
 
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
-/// The failure of a request, still without the names of the operation and the file.
+/// A request failure, before the operation and file names have been added.
 #[derive(Debug)]
 pub(crate) enum Failure {
     Sqlite(rusqlite::Error),
     Io(io::Error),
-    /// A cause and its remedy.
+    /// A cause and a suggested fix.
     Refused(BackendErrorKind, String, &'static str),
     /// Another session is writing. Nothing was changed.
     Busy,

@@ -1,7 +1,8 @@
-//! The SQLite backend of leasehold: locks between the processes of one machine, without a server.
+//! The SQLite backend for leasehold, which coordinates processes on one machine without a server.
 //!
-//! Applications enable the feature `sqlite-bundled` of the crate `leasehold`. The page
-//! `leasehold::guide::sqlite` has the URL, the rights, the guarantees and the versions.
+//! To use it, enable the `sqlite-bundled` feature of the `leasehold` crate. See
+//! `leasehold::guide::sqlite` for the URL format, required permissions, guarantees and supported
+//! versions.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), leasehold::Error> {

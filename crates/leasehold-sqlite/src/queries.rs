@@ -43,7 +43,7 @@ pub(crate) fn with_value(tx: &Transaction<'_>, row: EntryRow) -> Result<Entry> {
     Ok(Entry { attempt, order, mode, value: value.into(), version: row.version })
 }
 
-/// Returns the query for the last segments of the queues with an entry of a living session.
+/// Returns a query for the last path segment of each queue in which a live session has an entry.
 pub(crate) fn queue_names(
     namespace: &Namespace,
     kind: KeyKind,

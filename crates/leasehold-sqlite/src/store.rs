@@ -1,12 +1,13 @@
-//! The requests of a session, each as a transaction.
+//! A session's requests, each implemented as a transaction.
 //!
 //! # Implementation
 //!
-//! 1. SQLite has a single writer. So a write transaction checks its conditions and changes the rows
-//!    in one step, and the changes become visible in the order of their revisions.
-//! 2. A power failure ends all sessions, so their rows need not be durable. Only the revision of an
-//!    enqueue, which becomes a token, and the changes of registers wait for the disk.
-//! 3. The file lock is released when the store is dropped, which is after the end of the session.
+//! 1. SQLite allows only one writer at a time, so a write transaction checks its conditions and
+//!    updates the rows atomically. Changes also become visible in revision order.
+//! 2. No session survives a power failure, so session rows don't have to be durable. Only register
+//!    changes and enqueues, whose revisions become tokens, wait for the disk.
+//! 3. The file lock is released when the store is dropped, which happens after the session has
+//!    ended.
 
 use std::fs::File;
 use std::sync::Arc;
@@ -33,11 +34,11 @@ use crate::watches::Watches;
 
 type Result<T> = std::result::Result<T, BackendError>;
 
-/// The longest queue that the reply to an enqueue includes.
+/// The longest queue to include in an enqueue reply.
 const MAX_REPLIED_CONTENDERS: usize = 16;
 
-/// The [`Store`] of a session. Applications need only [`SqliteBackend`]; tests can wrap the store
-/// to inject faults.
+/// A session's [`Store`], which tests can wrap to inject faults. Applications only need
+/// [`SqliteBackend`].
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct SqliteStore {
@@ -49,19 +50,19 @@ pub struct SqliteStore {
 }
 
 impl SqliteStore {
-    /// The version of the stored data.
+    /// The version of the storage format.
     pub const FORMAT: u32 = crate::database::FORMAT;
 
-    /// Opens the file. Returns the store and its task, for
+    /// Opens the database file and returns a store and its background task. Pass both to
     /// [`open_session`](leasehold_core::backend::store::open_session).
     ///
     /// # Errors
-    /// `InvalidConfig` for an unsuitable path or a foreign file, `PermissionDenied`, `Corrupt` for
-    /// a damaged file, `Unsupported` for another format, and `Unavailable` for a locked file or a
-    /// full disk.
+    /// Returns `InvalidConfig` if the path is unsuitable or the file is not a leasehold database,
+    /// `PermissionDenied` if it is inaccessible, `Corrupt` if it is damaged, `Unsupported` if it
+    /// uses a different format, and `Unavailable` if it is locked or the disk is full.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves at most a session that counts as dead.
+    /// At worst, dropping the future leaves behind a session that is treated as dead.
     pub async fn connect(
         backend: &SqliteBackend,
         options: &SessionOptions,
@@ -73,7 +74,7 @@ impl SqliteStore {
         let database = Arc::new(Database::start(&backend.path, id, options.request_timeout).map_err(failed)?);
         let opening =
             database.run_within(options.connect_timeout, WHAT, Access::Write, move |tx| tx.open_session(ttl));
-        // A session that was created after all has no file lock, and counts as dead.
+        // If the session was created despite the error, it has no file lock and counts as dead.
         let files = opening.await.map_err(|error| match error.kind() {
             BackendErrorKind::Indeterminate => error.reworded(BackendErrorKind::Unavailable, error.message()),
             _ => error,
@@ -109,7 +110,7 @@ impl SqliteStore {
         self.database.run(what, access, checked_work).await
     }
 
-    /// Removes the sessions that are over, if a sample contains one.
+    /// Removes dead sessions if a random sample contains one.
     async fn remove_dead_sessions(&self) -> Result<()> {
         const WHAT: &str = "removing sessions";
         // Every session sweeps, so a sample suffices.
@@ -130,7 +131,7 @@ fn register_version(tx: &Transaction<'_>, register: &KeyPath) -> error::Result<u
     tx.number("SELECT version FROM registers WHERE path = ?", [register.as_str()])
 }
 
-/// Returns `true` if the entry is unchanged, and its session lives.
+/// Returns `true` if the entry is unchanged and its session is alive.
 fn is_held(tx: &Transaction<'_>, held: &HeldEntry) -> error::Result<bool> {
     let Some(row) = find(tx, &held.queue, held.attempt)? else { return Ok(false) };
     if !held.matches(row.contender.position, row.contender.mode) {
@@ -146,7 +147,7 @@ fn read_contenders(tx: &Transaction<'_>, queue: &KeyPath) -> error::Result<Conte
     Ok(rows.iter().map(|row| row.contender).collect())
 }
 
-/// Returns `true` if the queue admits `mode`, if necessary after the removal of dead sessions.
+/// Returns `true` if the queue admits `mode`, removing dead sessions first if necessary.
 fn make_room(tx: &Transaction<'_>, queue: &KeyPath, mode: Mode) -> error::Result<bool> {
     let contenders = read_contenders(tx, queue)?;
     if contenders.admits(mode) {
@@ -205,7 +206,7 @@ fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Re
 impl Store for SqliteStore {
     const NAME: &'static str = "SQLite";
 
-    /// `connect` has created the session together with its files.
+    /// `connect` has already created the session and its files.
     async fn open(&self) -> Result<()> {
         self.renew().await
     }
@@ -220,7 +221,8 @@ impl Store for SqliteStore {
         self.database.run("closing the session", Access::Last, |tx| tx.close_session()).await
     }
 
-    /// Returns no time, because the watches probe the awaited sessions.
+    /// Never returns a time for the next sweep, because each watch already checks whether the
+    /// sessions it is waiting for are alive.
     async fn sweep(&self, _is_awaited: bool) -> Result<Option<Duration>> {
         self.remove_dead_sessions().await?;
         Ok(None)

@@ -2,20 +2,21 @@
 //!
 //! # Implementation
 //!
-//! 1. A watch reports no single changes. Each event is a `Resync`, after which the core loads a
-//!    snapshot. Events that are not yet taken merge into a single event.
-//! 2. The task is the only writer of the session's rows in the table `watches`. It sends the first
-//!    event after the row exists. So each change is in a snapshot, or marks the row.
-//! 3. The task reads the marks after a byte in the session's pipe, and every [`CHECK_INTERVAL`]. So
-//!    a writer that dies between its commit and the wake-up delays a waiter only briefly.
+//! 1. A watch doesn't report individual changes. Each event is a `Resync`, after which the core
+//!    loads a snapshot. Events that haven't been consumed yet merge into a single event.
+//! 2. The task is the only writer of the session's rows in the `watches` table. It sends the first
+//!    event after the row exists, so each change either appears in a snapshot or marks the row.
+//! 3. The task reads the marks whenever a byte arrives in the session's pipe, and every
+//!    [`CHECK_INTERVAL`]. That way, a writer that dies between its commit and the wake-up delays a
+//!    waiter only briefly.
 //! 4. Each check also probes the *awaited* sessions, which own the entries that a watch depends on.
 //!    Their removal marks the watch like any change.
-//! 5. A restore may have removed rows, and changes SQLite's schema version. The task then writes
-//!    all rows again.
+//! 5. Restoring a backup may remove rows. The task notices a restore because SQLite's schema
+//!    version changes, and rewrites all of its rows.
 //! 6. A dropped stream leaves its row until the next check. A failed check is repeated at the next
 //!    interval. Without watches, the task sleeps.
-//! 7. The checks of hundreds of waiters would occupy the machine. So a session that only waits for
-//!    a single mutex checks less often while it is far from the front.
+//! 7. Hundreds of waiters checking at the full rate would overload the machine, so a session that
+//!    only waits for a single mutex checks less often while it is far from the front.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -35,7 +36,8 @@ use crate::database::{Access, Database, Transaction};
 /// Leaves enough of the promised 100 ms to remove a dead holder and grant the lock.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The number of entries ahead that add an interval, and the most intervals between two checks.
+/// The delay between checks grows by one interval for this many entries ahead, up to the maximum
+/// below.
 const ENTRIES_PER_INTERVAL: u32 = 5;
 const MAX_INTERVALS: u32 = 20;
 
@@ -43,7 +45,7 @@ const MAX_INTERVALS: u32 = 20;
 const AHEAD: &str = "SELECT count(*) FROM entries WHERE queue = ?1
     AND entry_order < (SELECT min(entry_order) FROM entries WHERE queue = ?1 AND session = ?2)";
 
-/// A path, and `true` if all its changes are watched.
+/// A path, and whether all changes to it are watched.
 type Key = (String, bool);
 
 #[derive(Debug, Default)]
@@ -162,7 +164,7 @@ impl Watches {
                 watch.has_row = true;
                 watch.events.send_replace(());
             } else if watch.events.is_closed() {
-                // Checked again, because a new stream may have come meanwhile.
+                // Check again, because a new stream may have been added in the meantime.
                 all.remove(key);
             }
         }

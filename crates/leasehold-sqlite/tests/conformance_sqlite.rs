@@ -197,7 +197,8 @@ impl TestService for SqliteTestService {
         self.backend.faults.drop_notifications();
     }
 
-    /// There is no server. The nearest event is a rewrite of the whole file during a cut.
+    /// There is no server, so the closest equivalent is to rewrite the whole file while the clients
+    /// are cut off.
     async fn restart(&self) {
         self.cut().await;
         self.execute("VACUUM", []);

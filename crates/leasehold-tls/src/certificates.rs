@@ -17,7 +17,8 @@ use crate::provider::provider;
 use crate::tls::Contents;
 use crate::verification::{Verification, Verifier, public_key};
 
-/// The validated authorities and client identity, for client crates with their own TLS support.
+/// Validated CA certificates and client identity, for use with client crates that handle TLS
+/// themselves.
 pub struct Certificates {
     pub(crate) contents: Contents,
     pub(crate) config: Arc<ClientConfig>,
@@ -25,7 +26,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Parses `contents`. Uses the authorities of the `system` if `contents` has none.
+    /// Parses `contents`, falling back to the `system` CA certificates if it has none.
     pub(crate) fn parse(
         contents: Contents,
         system: &[CertificateDer<'static>],
@@ -79,23 +80,25 @@ impl Certificates {
         Ok(Self { contents, config: Arc::new(config), authorities_pem })
     }
 
-    /// Returns the settings of rustls with these certificates.
+    /// Returns a rustls configuration that uses these certificates.
     pub fn client_config(&self) -> ClientConfig {
         ClientConfig::clone(&self.config)
     }
 
-    /// Returns the certificates of the trusted authorities, in PEM.
+    /// Returns the trusted CA certificates in PEM format.
     pub fn authorities_pem(&self) -> &str {
         &self.authorities_pem
     }
 
-    /// Returns the client's certificate chain and private key, in PEM.
+    /// Returns the client's certificate chain and private key in PEM format.
     pub fn identity(&self) -> Option<(&[u8], &[u8])> {
         self.contents.identity.as_ref().map(|[certificates, key]| (&**certificates, &**key))
     }
 
-    /// Returns the flaw for which a client crate would refuse the [identity](Self::identity).
-    /// [`client_config`](Self::client_config) works despite it.
+    /// Checks the [client certificate](Self::identity) for a flaw that would make it unusable with
+    /// crates that do their own TLS.
+    ///
+    /// Such a flaw doesn't affect [`client_config`](Self::client_config).
     pub fn identity_flaw(&self) -> Option<CertificateFlaw> {
         let (chain, _) = self.identity()?;
         let own = CertificateDer::from_pem_slice(chain).ok()?;
@@ -104,15 +107,15 @@ impl Certificates {
     }
 }
 
-/// Shows neither keys nor certificates.
+/// Omits keys and certificates.
 impl fmt::Debug for Certificates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Certificates").finish_non_exhaustive()
     }
 }
 
-/// Pairs a chain of at least one certificate with its key. Unlike rustls, accepts X.509 version 1:
-/// the server judges the client's certificate.
+/// Pairs a non-empty certificate chain with its key. Unlike rustls, this accepts X.509 version 1,
+/// since it is up to the server to validate the client's certificate.
 fn certified_key(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,

@@ -1,15 +1,15 @@
-//! TLS connections and diagnosis of their failures.
+//! Opens TLS connections and diagnoses failed handshakes.
 //!
 //! # Implementation
 //!
-//! Creating the backend parses the certificates and the key, and reports any problem with them.
-//! Each connection reads the files again. Changed contents replace `current` only if they can be
-//! parsed and the key matches, so `current` is always usable.
+//! The certificates and key are parsed when the backend is created, and any problems are reported
+//! then. Each connection rereads the files. New contents replace `current` only if they parse and
+//! the key matches, so `current` is always usable.
 //!
-//! Client crates with their own TLS support do not reliably report why a handshake failed. So
-//! [`TlsClient::diagnose`] opens test connections. With TLS 1.3, the server checks the client
-//! certificate after the client has finished the handshake. The test therefore also sends a
-//! harmless request and reads the reply.
+//! Client crates that handle TLS themselves do not reliably report why a handshake failed, so
+//! [`TlsClient::diagnose`] opens test connections to find out. It also sends a harmless request and
+//! reads the reply, because a TLS 1.3 server only checks the client certificate after the client
+//! has finished the handshake.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,24 +41,26 @@ pub struct TlsClient {
     /// The system's authorities, if they are used. Loaded once.
     system: Arc<[CertificateDer<'static>]>,
     protocols: Arc<[Vec<u8>]>,
-    /// `None` for the checks of rustls.
+    /// `None` selects the default rustls verifier.
     verification: Option<Verification>,
     current: Arc<Mutex<Arc<Certificates>>>,
     server_name: Option<ServerName<'static>>,
 }
 
 impl TlsClient {
-    /// Validates the settings and creates a client. `protocols` are the service's ALPN protocols,
-    /// such as `h2`.
+    /// Validates the settings and creates a client.
+    ///
+    /// `protocols` lists the service's ALPN protocols, such as `h2`.
     ///
     /// # Errors
-    /// `InvalidConfig` if a setting is invalid, or if there is no crypto provider. The error names
-    /// the setting, and never contains the key.
+    /// Returns `InvalidConfig` if a setting is invalid or there is no crypto provider. The error
+    /// identifies the setting but never includes the key.
     pub fn new(tls: &Tls, protocols: &[&str]) -> Result<Self, BackendError> {
         Self::create(tls, protocols, None)
     }
 
-    /// Creates a client like [`new`](Self::new), with a grade of checks for the servers.
+    /// Creates a client like [`new`](Self::new), but lets you choose how strictly servers are
+    /// verified.
     ///
     /// ```
     /// use leasehold_tls::{Tls, TlsClient, Verification};
@@ -68,7 +70,7 @@ impl TlsClient {
     /// ```
     ///
     /// # Errors
-    /// As [`new`](Self::new).
+    /// Same as [`new`](Self::new).
     pub fn with_verification(
         tls: &Tls,
         protocols: &[&str],
@@ -101,10 +103,11 @@ impl TlsClient {
         Ok(Self { tls: tls.clone(), system, protocols, verification, current, server_name })
     }
 
-    /// Reads the files again, and returns the last usable certificates.
+    /// Rereads the certificate and key files and returns their contents. If the files are currently
+    /// unusable, this falls back on the last usable certificates.
     ///
     /// # Cancel safety
-    /// Cancel safe.
+    /// This method is cancel safe.
     pub async fn certificates(&self) -> Arc<Certificates> {
         self.tls.read_files().await;
 
@@ -122,19 +125,21 @@ impl TlsClient {
     /// Checks that `host` can be matched against a certificate.
     ///
     /// # Errors
-    /// `InvalidConfig` unless `host` is a DNS name or an IP address without brackets.
+    /// Returns `InvalidConfig` unless `host` is a DNS name or an IP address without brackets.
     pub fn check_host(&self, host: &str) -> Result<(), BackendError> {
         let checked = ServerName::try_from(host.to_owned()).map(drop);
         checked.map_err(|error| invalid(format!("the host {host:?} is not a valid TLS server name"), error))
     }
 
-    /// Performs the TLS handshake with `host`, a DNS name or an IP address without brackets.
-    /// `server` is the label used in errors.
+    /// Performs the TLS handshake with `host`.
+    ///
+    /// `host` must be a DNS name or an IP address without brackets. `server` is the label to use in
+    /// error messages.
     ///
     /// # Errors
-    /// A handshake error has a [`TlsErrorKind`] as its source, and the kind given by
-    /// [`TlsErrorKind::backend_kind`]. An invalid `host` gives `InvalidConfig` without such a
-    /// source.
+    /// If the handshake fails, the error has a [`TlsErrorKind`] as its source, and
+    /// [`TlsErrorKind::backend_kind`] determines the error's kind. If `host` is invalid, the error
+    /// is `InvalidConfig` and has no such source.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -156,7 +161,8 @@ impl TlsClient {
         connector.connect(name, socket).await.map_err(|error| self.handshake_error(server, &error))
     }
 
-    /// Converts an error of the handshake, or of the first reply after the handshake.
+    /// Converts an I/O error from the handshake, or from the first read after it, into a backend
+    /// error.
     pub fn handshake_error(&self, server: &str, error: &io::Error) -> BackendError {
         let kind = TlsErrorKind::of(error, self.tls.has_identity());
         if let Some(flaw) = CertificateFlaw::of(error) {
@@ -193,11 +199,12 @@ impl TlsClient {
         }
     }
 
-    /// Connects to all `endpoints`, and returns the first TLS error in their order, if any.
+    /// Connects to all `endpoints` and returns the first TLS error, in the order the endpoints are
+    /// listed.
     ///
-    /// Errors start with `what` and the endpoint. `greeting` must be a valid first request that
-    /// gets a reply. Servers are ignored if they do not reply within two seconds or `limit`,
-    /// whichever is shorter.
+    /// Error messages start with `what` and the endpoint. `greeting` must be a valid first request
+    /// that the server will reply to. Servers are ignored if they do not reply within two seconds
+    /// or `limit`, whichever is shorter.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.

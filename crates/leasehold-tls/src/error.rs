@@ -6,7 +6,9 @@ use std::{fmt, io};
 use leasehold_core::backend::BackendErrorKind;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 
-/// The cause of a TLS failure. Available among the [sources](StdError::source) of the error.
+/// The cause of a TLS failure.
+///
+/// You can find it by walking the error's [source chain](StdError::source).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum TlsErrorKind {
@@ -18,14 +20,16 @@ pub enum TlsErrorKind {
     Expired,
     /// The server's certificate is not valid yet.
     NotYetValid,
-    /// The server's certificate cannot be used, for another reason.
+    /// The server's certificate is unusable for some other reason.
     UnusableCertificate,
     /// The server requires a client certificate, but none is configured.
     ClientCertificateRequired,
     /// The server rejected the client certificate.
     ClientCertificateRejected,
-    /// The server refused the handshake without a reason. The client certificate is missing or
-    /// rejected, or there is no common cipher.
+    /// The server refused the handshake without giving a reason.
+    ///
+    /// The possible causes are a missing client certificate, a rejected client certificate, or the
+    /// lack of a cipher that both sides support.
     HandshakeRefused,
     /// The server does not speak TLS.
     ServerNotTls,
@@ -36,8 +40,9 @@ pub enum TlsErrorKind {
 }
 
 impl TlsErrorKind {
-    /// Classifies an error of the handshake, or of the first reply after the handshake.
-    /// `has_identity` is `true` if a client certificate is configured.
+    /// Classifies an error from the handshake or from the first read after it.
+    ///
+    /// Set `has_identity` to `true` if a client certificate is configured.
     pub fn of(error: &io::Error, has_identity: bool) -> Self {
         let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
         match cause {

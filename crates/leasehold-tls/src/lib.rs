@@ -1,8 +1,9 @@
-//! TLS support for the backends of leasehold: [settings](Tls), the [handshake](TlsClient) and
-//! [error causes](TlsErrorKind).
+//! TLS support for leasehold's backends: [settings](Tls), [handshakes](TlsClient) and [error
+//! classification](TlsErrorKind).
 //!
-//! Applications configure TLS with the URL options in `leasehold::guide::urls`, or with [`Tls`]
-//! from the crate `leasehold`. The remaining items are for backends.
+//! To configure TLS in an application, use the URL options described in `leasehold::guide::urls`,
+//! or the [`Tls`] type that the `leasehold` crate re-exports. The rest of this crate is for backend
+//! authors.
 
 mod certificates;
 mod client;

@@ -1,11 +1,11 @@
-//! The choice of the cryptography.
+//! Selects the rustls crypto provider.
 
 use std::sync::Arc;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use tokio_rustls::rustls::crypto::{self, CryptoProvider};
 
-/// The providers of the enabled features, in the order of preference.
+/// The providers enabled by Cargo features, in order of preference.
 #[allow(deprecated, reason = "the application has chosen ring")]
 const ENABLED: &[fn() -> CryptoProvider] = &[
     #[cfg(feature = "aws-lc-rs")]
@@ -14,7 +14,7 @@ const ENABLED: &[fn() -> CryptoProvider] = &[
     crypto::ring::default_provider,
 ];
 
-/// Returns the installed provider, or else the provider of a feature.
+/// Returns the installed provider, falling back to one enabled by a feature.
 pub(crate) fn provider() -> Result<Arc<CryptoProvider>, BackendError> {
     if let Some(installed) = crypto::CryptoProvider::get_default() {
         return Ok(installed.clone());
@@ -29,11 +29,13 @@ pub(crate) fn provider() -> Result<Arc<CryptoProvider>, BackendError> {
     Err(BackendError::new(kind, "TLS requires a rustls crypto provider").with_remedy(kind, remedy))
 }
 
-/// Installs the provider of the feature `ring` or `aws-lc-rs` for the process, unless a provider is
-/// installed. For client crates that accept no provider, and panic without an installed provider.
+/// Installs a process-wide crypto provider, unless one is already installed.
+///
+/// The provider comes from the `ring` or `aws-lc-rs` feature. Call this before using a client crate
+/// that doesn't let you pass in a provider and panics if none is installed.
 ///
 /// # Errors
-/// `InvalidConfig` if there is no provider.
+/// Returns `InvalidConfig` if there is no provider.
 pub fn install_provider() -> Result<(), BackendError> {
     let _ = Arc::unwrap_or_clone(provider()?).install_default();
     Ok(())

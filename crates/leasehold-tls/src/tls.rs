@@ -6,18 +6,19 @@ use std::sync::Arc;
 
 use leasehold_core::backend::{BackendError, BackendErrorKind, CredentialFile, ServiceUrl};
 
-/// The maximum size of a file. A bundle of all public authorities has about 200 KiB.
+/// The maximum file size. A bundle of all public CA certificates is about 200 KiB.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The settings for TLS 1.2 or 1.3 connections.
 ///
-/// By default, the client trusts the system's certificate authorities and sends no certificate. A
-/// server's certificate must match the host name or IP address of its endpoint. Only a pin, or
-/// the `sslmode` in a URL of PostgreSQL, replaces this check.
+/// By default, the client trusts the system's certificate authorities (CAs) and doesn't present a
+/// certificate of its own. A server's certificate must match the host name or IP address of its
+/// endpoint. Only certificate pinning or the `sslmode` option in a PostgreSQL URL overrides this
+/// check.
 ///
-/// Files are read again for each new connection, so renewed certificates need no restart. While a
-/// file is missing or half written, or the key does not match the certificate, connections use the
-/// last usable set of files.
+/// Files are reread for each new connection, so you can rotate certificates without a restart. If a
+/// file is missing or partially written, or the key doesn't match the certificate, connections keep
+/// using the last usable set of files.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_tls as tls; }
@@ -67,7 +68,7 @@ impl Pem {
     }
 }
 
-/// The contents of the settings' files at some time.
+/// A snapshot of the configured files' contents.
 #[derive(PartialEq)]
 pub(crate) struct Contents {
     pub(crate) authorities: Option<Arc<[u8]>>,
@@ -75,29 +76,33 @@ pub(crate) struct Contents {
 }
 
 impl Tls {
-    /// Creates settings that trust the system's authorities and have no client certificate.
+    /// Creates settings that trust the system's CAs and don't use a client certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Trusts only the given CA certificates, in PEM.
+    /// Trusts only the given PEM-encoded CA certificates.
     pub fn authorities(mut self, pem: impl AsRef<[u8]>) -> Self {
         self.authorities = Some(Pem::given(pem));
         self.is_pinned = false;
         self
     }
 
-    /// Sets the client certificate and its private key, both in PEM. `certificates` is the chain,
-    /// starting with the client's own certificate.
+    /// Sets the client certificate and private key for mutual TLS.
+    ///
+    /// Both must be PEM-encoded. `certificates` is the chain, starting with the client's own
+    /// certificate.
+    #[doc(alias = "mTLS")]
     pub fn identity(mut self, certificates: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         self.identity = Some((Pem::given(certificates), Pem::given(key)));
         self
     }
 
-    /// Sets the name or IP address that all server certificates must match, instead of the host.
+    /// Verifies all server certificates against this name or IP address instead of the endpoint's
+    /// host.
     ///
-    /// Useful behind a tunnel, or when a cluster shares a certificate. The ZooKeeper backend
-    /// rejects this setting, because its client has no support for it.
+    /// This is useful when you connect through a tunnel or a whole cluster shares one certificate.
+    /// The ZooKeeper backend rejects this setting because its client doesn't support it.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
@@ -106,18 +111,19 @@ impl Tls {
     /// Reads the [`authorities`](Self::authorities) from a file.
     ///
     /// # Errors
-    /// `InvalidConfig` if the file cannot be read.
+    /// Returns `InvalidConfig` if the file cannot be read.
     pub fn authorities_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
         Ok(Self { authorities: Some(Pem::open(path.as_ref())?), is_pinned: false, ..self })
     }
 
-    /// Trusts only the servers that own a certificate in this PEM file, instead of any authorities.
+    /// Pins the server certificates in a PEM file instead of trusting any CA.
     ///
-    /// The issuer, the names and the dates of these certificates are not checked. The ZooKeeper
-    /// backend rejects this setting, because its client has no support for it.
+    /// A server is trusted only if it presents one of these certificates and has the matching
+    /// private key. The certificate's issuer, names and validity dates are not checked. The
+    /// ZooKeeper backend rejects this setting because its client doesn't support it.
     ///
     /// # Errors
-    /// `InvalidConfig` if the file cannot be read.
+    /// Returns `InvalidConfig` if the file cannot be read.
     pub fn pinned_file(self, path: impl AsRef<Path>) -> Result<Self, BackendError> {
         Ok(Self { is_pinned: true, ..self.authorities_file(path)? })
     }
@@ -125,7 +131,7 @@ impl Tls {
     /// Reads the [`identity`](Self::identity) from files.
     ///
     /// # Errors
-    /// `InvalidConfig` if a file cannot be read.
+    /// Returns `InvalidConfig` if a file cannot be read.
     pub fn identity_files(
         self,
         certificates: impl AsRef<Path>,
@@ -136,10 +142,11 @@ impl Tls {
         Ok(Self { identity: Some((certificates, key)), ..self })
     }
 
-    /// Creates settings from a URL's TLS options, and removes these options from the URL.
+    /// Creates settings from a URL's TLS options, removing those options from the URL.
     ///
     /// # Errors
-    /// `InvalidConfig` if a file cannot be read, or only one of `tls_cert` and `tls_key` is set.
+    /// Returns `InvalidConfig` if a file cannot be read, both `tls_ca` and `tls_pin` are set, or
+    /// only one of `tls_cert` and `tls_key` is set.
     pub fn from_url(url: &mut ServiceUrl) -> Result<Self, BackendError> {
         let mut tls = match (url.take_option("tls_ca"), url.take_option("tls_pin")) {
             (None, None) => Self::new(),
@@ -196,13 +203,14 @@ impl Tls {
         self.identity.is_some()
     }
 
-    /// Returns the name that server certificates must match, or `None` if the host is used.
+    /// Returns the name that server certificates must match, or `None` if they must match the
+    /// endpoint's host.
     pub fn expected_server_name(&self) -> Option<&str> {
         self.server_name.as_deref()
     }
 }
 
-/// Shows neither keys nor certificates.
+/// Omits keys and certificates.
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls")

@@ -1,4 +1,4 @@
-//! Graded checks of a server's certificate, as in PostgreSQL's `sslmode`.
+//! Levels of server certificate verification, like those of PostgreSQL's `sslmode`.
 
 use std::sync::Arc;
 
@@ -13,16 +13,18 @@ use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, RootC
 
 use crate::flaw::CertificateFlaw;
 
-/// The checks of a server's certificate. At each grade, the server must own the certificate's key.
+/// How strictly to verify a server's certificate.
 ///
-/// A server may present a trusted authority's own certificate, as with a self-signed certificate.
+/// Whichever level you choose, the server must prove that it has the certificate's private key. The
+/// server is allowed to present one of the trusted CA certificates as its own, which is what
+/// happens when you trust a self-signed certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verification {
-    /// Any certificate is accepted. Stops eavesdroppers, but not a false server.
+    /// Any certificate is accepted, which protects against eavesdropping but not impersonation.
     None,
-    /// The certificate must be valid now, and from a trusted authority.
+    /// The certificate must be currently valid and issued by a trusted CA.
     Issuer,
-    /// The certificate must also name the host.
+    /// Like `Issuer`, but the certificate must also match the host.
     IssuerAndHost,
     /// The certificate must be among the trusted certificates. Nothing else is checked.
     Pinned,
@@ -95,14 +97,14 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Returns `true` if the certificate was refused for being an authority's. rustls has checked the
-/// dates by then.
+/// Returns `true` if the certificate was rejected for being a CA certificate. By that point, rustls
+/// has already checked the dates.
 fn is_authority(error: &Error) -> bool {
     CertificateFlaw::of(error) == Some(CertificateFlaw::Authority)
 }
 
-/// Returns the key of a certificate. `openssl x509 -req` long wrote X.509 version 1, which rustls
-/// parses only for authorities.
+/// Returns a certificate's public key. For a long time, `openssl x509 -req` produced X.509 version
+/// 1 certificates, which rustls only parses as CA certificates.
 pub(crate) fn public_key(
     certificate: &CertificateDer<'_>,
 ) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {

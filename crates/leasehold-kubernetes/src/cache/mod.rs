@@ -2,20 +2,22 @@
 //!
 //! # Implementation
 //!
-//! 1. The task [`Cache::follow`] is the only writer of the Leases in the [`State`]. It applies a
-//!    listing, and then the events above the listing's revision. So the state is always the
+//! 1. The [`Cache::follow`] task is the only writer of the Leases in the [`State`]. It applies a
+//!    listing, and then the events above the listing's revision. The state is therefore always the
 //!    server's state at some revision.
-//! 2. Each new watch starts with a listing. So no history is needed, and the revision can go back
-//!    after a restore.
-//! 3. An operation returns only when the state has reached its reply. If that takes long, the
-//!    watch is replaced. Each renewal is awaited in the same way, which finds a dead watch.
-//! 4. A missed entry would let a later entry be granted. So the next enqueue lists again after a
-//!    silence of the watch, and after its opening. If only etcd was restored, a new watch replays
-//!    the forgotten events and skips the new events with the same revisions. So every enqueue lists
-//!    until a listing has passed these revisions. Otherwise an enqueue costs no listing.
+//! 2. Each new watch starts with a listing. This means that no history is needed, and that it is
+//!    fine for the revision to go backwards after a restore.
+//! 3. An operation only returns once the state has caught up with the server's reply. If that takes
+//!    too long, the watch is replaced. Renewals are awaited in the same way, which detects a dead
+//!    watch.
+//! 4. A missed entry would let a later entry be granted, so the next enqueue lists again whenever
+//!    the watch has been silent or has just been opened. If only etcd was restored, a new watch
+//!    replays the forgotten events and skips the new events with the same revisions. In that case,
+//!    every enqueue lists until a listing has passed these revisions. Otherwise an enqueue doesn't
+//!    need to list.
 //! 5. Listings are numbered when they are sent. A caller waits for the next number, so it gets a
 //!    state newer than its call, and concurrent callers share a request.
-//! 6. A waiter registers at `changed` before it checks. A dropped waiter leaves at most the wish
+//! 6. A waiter registers with `changed` before it checks. A dropped waiter leaves at most a request
 //!    for a listing.
 
 mod state;
@@ -33,10 +35,10 @@ use crate::connection::{Api, Call, Event, Listing, Watch};
 use crate::layout::Layout;
 use crate::lease::Lease;
 
-/// The longest wait for an event that the server must have sent.
+/// How long to wait for an event that the server must have sent.
 const MAX_LAG: Duration = Duration::from_secs(1);
 
-/// The longest time without events that is not taken for a possible gap.
+/// How long the watch can be silent before we suspect that it has missed events.
 const MAX_SILENCE: Duration = Duration::from_millis(250);
 
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -45,7 +47,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The reason why a watch is no longer followed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WatchEnd {
-    /// The watch or a listing has failed, or the revision went back.
+    /// The watch or a listing failed, or the revision went backwards.
     Broken,
     /// A caller wants a new watch.
     Replaced,
@@ -53,7 +55,7 @@ enum WatchEnd {
 
 #[derive(Default)]
 struct Progress {
-    /// The numbers of the last listing that was wanted, sent and applied.
+    /// The numbers of the most recently requested, sent and applied listings.
     wanted: u64,
     sent: u64,
     applied: u64,
@@ -82,7 +84,7 @@ impl Cache {
         self.state.lock().owned.get(name).filter(|lease| lease.entry_record().is_some()).cloned()
     }
 
-    /// Fails if the server refuses the listings.
+    /// Fails if the last listing was rejected with a permanent error.
     pub(crate) fn check_access(&self) -> Result<()> {
         match &self.progress.lock().failure {
             Some(error) if !error.is_transient() => Err(error.duplicate()),
@@ -140,13 +142,13 @@ impl Cache {
         if may_have_gap || is_restored { self.refresh(call).await } else { Ok(()) }
     }
 
-    /// Lists again, and replaces the watch.
+    /// Fetches a new listing and replaces the watch.
     pub(crate) async fn restart(&self, call: &Call<'_>) -> Result<()> {
         self.progress.lock().wants_new_watch = true;
         self.refresh(call).await
     }
 
-    /// Lists again.
+    /// Fetches a new listing.
     pub(crate) async fn refresh(&self, call: &Call<'_>) -> Result<()> {
         let number = {
             let mut progress = self.progress.lock();
@@ -167,7 +169,7 @@ impl Cache {
             .unwrap_or_else(|| call.error(BackendErrorKind::Unavailable, "listing the Leases timed out")))
     }
 
-    /// Lists, and opens a watch from there.
+    /// Lists the Leases and opens a watch from that revision.
     pub(crate) async fn open(&self, call: &Call<'_>, layout: &Layout) -> Result<Watch> {
         self.list(call, layout).await?;
 
@@ -236,7 +238,7 @@ impl Cache {
         }
     }
 
-    /// Applies the events of `watch`, and lists whenever a caller wants it.
+    /// Applies events from `watch`, and fetches a listing whenever a caller requests one.
     async fn follow_watch(&self, api: &Api, layout: &Layout, mut watch: Watch) -> WatchEnd {
         loop {
             let Progress { wanted, sent, wants_new_watch, .. } = *self.progress.lock();
@@ -268,7 +270,8 @@ impl Cache {
 
     fn apply(&self, layout: &Layout, events: Vec<Event>) -> Result<()> {
         {
-            // First, so an enqueue that sees its event also sees the silence before.
+            // Do this first, so that an enqueue that sees its event also sees the silence that
+            // preceded it.
             let mut progress = self.progress.lock();
             let heard_at = progress.heard_at.replace(Instant::now());
             progress.may_have_gap |= heard_at.is_none_or(|at| at.elapsed() > MAX_SILENCE);

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 use crate::lease::{Lease, Record};
 
-/// The difference between the clocks of two API servers that is still plausible.
+/// The largest plausible clock skew between two API servers.
 const MAX_CLOCK_SKEW: Duration = Duration::from_secs(2);
 
-/// The least number of revisions from the creation of an entry to an edit that hides it: one for
+/// The minimum number of revisions from the creation of an entry to an edit that hides it: one for
 /// the stamp, and one for the edit.
 const MIN_REVISIONS_TO_EDIT: u64 = 2;
 
@@ -20,27 +20,27 @@ const MIN_REVISIONS_TO_EDIT: u64 = 2;
 #[derive(Debug, Clone)]
 pub(crate) struct SeenSession {
     pub(crate) lease: Lease,
-    /// A TTL after the last renewal was first received.
+    /// One TTL after this process first saw the latest renewal.
     pub(crate) expires_at: Instant,
-    /// A TTL after the last renewal, according to the server's wall clock. Only a hint.
+    /// One TTL after the latest renewal, according to the server's wall clock. This is only a hint.
     pub(crate) overdue_at: Instant,
 }
 
 impl SeenSession {
-    /// Starts to time a renewal that has just been received, and was written `age` ago.
+    /// Starts the timer for a newly received renewal that was written `age` ago.
     fn new(lease: Lease, ttl: Duration, age: Duration) -> Self {
         let now = Instant::now();
         Self { lease, expires_at: now + ttl, overdue_at: now + ttl.saturating_sub(age) }
     }
 
-    /// Returns `true` if a listing shows the renewal that is being timed already.
+    /// Returns `true` if a listing shows the same renewal that is already being timed.
     fn has_same_renewal(&self, listed: &Lease) -> bool {
         let known = &self.lease;
         known.uid == listed.uid && known.record == listed.record && known.revision <= listed.revision
     }
 }
 
-/// The signals to the core's local copies: of queues by path, or of registers by name.
+/// Change signals for the core's local copies, keyed by queue path or register name.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
     senders: HashMap<String, watch::Sender<()>>,
@@ -48,7 +48,7 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn subscribe(&mut self, key: String) -> watch::Receiver<()> {
-        // The signals without a receiver must not make the map grow.
+        // Prune signals that have no receiver before letting the map grow.
         let is_full = self.senders.len() == self.senders.capacity();
         if is_full {
             self.senders.retain(|_, sender| !sender.is_closed());
@@ -79,10 +79,10 @@ impl Signals {
 #[derive(Debug, Default)]
 pub(crate) struct State {
     pub(crate) revision: u64,
-    /// The highest revision that was seen before the revisions went back. `None` once a listing has
+    /// The highest revision seen before the revisions went backwards, or `None` once a listing has
     /// passed it.
     pub(super) forgotten_revision: Option<u64>,
-    /// By the name of the Lease.
+    /// The sessions, keyed by Lease name.
     pub(crate) sessions: HashMap<String, SeenSession>,
     /// The entries, the tombstones and the damaged Leases with an owner, by name.
     pub(crate) owned: HashMap<String, Lease>,
@@ -112,7 +112,7 @@ impl State {
         self.sessions.get(owner)
     }
 
-    /// Returns `true` if the entries ahead of an entry admit its mode.
+    /// Returns `true` if an entry's mode is compatible with the entries ahead of it.
     pub(crate) fn admits(&self, lease: &Lease) -> bool {
         let Some(record) = lease.entry_record() else { return false };
         let Some(own) = lease.contender() else { return false };
@@ -140,7 +140,7 @@ impl State {
             if let Some(seen) = old_sessions.get(&lease.name)
                 && seen.has_same_renewal(&lease)
             {
-                // A listing is no renewal, so the session keeps its deadlines.
+                // A listing is not a renewal, so the session keeps its deadlines.
                 self.sessions.insert(lease.name.clone(), SeenSession { lease, ..*seen });
             } else {
                 // Without a plausible age, a session is overdue until its next renewal.
@@ -167,7 +167,7 @@ impl State {
         self.note_return(&lease);
         self.revision = lease.revision;
 
-        // A foreign edit is no renewal, so the session keeps its deadlines.
+        // An edit by another program is not a renewal, so the session keeps its deadlines.
         if !lease.is_deleted
             && let Some(seen) = self.sessions.get_mut(&lease.name)
             && seen.lease.record == lease.record
@@ -187,7 +187,7 @@ impl State {
         self.insert(lease, Duration::ZERO);
     }
 
-    /// Notes a change of an entry that is older than this state, but is no entry here.
+    /// Records an entry as returned if it predates this state but is missing from it.
     fn note_return(&mut self, lease: &Lease) {
         let Some(entry) = lease.contender() else { return };
         if lease.is_deleted || self.forgotten_revision.is_some() {
@@ -206,7 +206,8 @@ impl State {
         self.owned.get(name).is_some_and(|lease| lease.entry_record().is_some())
     }
 
-    /// Notes whether a listing has gone back, or has passed the forgotten revisions.
+    /// Records whether a listing's revision has gone backwards or has passed the forgotten
+    /// revisions.
     fn update_forgotten_revision(&mut self, listed_revision: u64) {
         if listed_revision < self.revision {
             self.forgotten_revision = self.forgotten_revision.max(Some(self.revision));

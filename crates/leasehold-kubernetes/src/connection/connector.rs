@@ -1,4 +1,4 @@
-//! The creation of clients: configuration, credentials, and the choice of an address.
+//! Client creation: configuration, credentials, and the choice of an address.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use super::{READINESS_PATH, error_page};
 use crate::Result;
 use crate::config::KubernetesConfig;
 
-/// The source of the clients of all sessions of a backend.
+/// Creates the clients for all of a backend's sessions.
 pub(crate) struct Connector {
     pub(crate) config: KubernetesConfig,
     application_client: Option<Client>,
@@ -49,9 +49,9 @@ pub(super) struct Pool {
 enum Route {
     /// The endpoint is `None` behind a proxy.
     Own(Arc<Cluster>, Option<Endpoint>),
-    /// By default, `kube` repeats a request after a 504, although the first may have been applied.
-    /// It cannot repeat a streamed body, and only a response has such a body. So the field is a
-    /// local client that echoes each body.
+    /// By default, `kube` retries a request after a 504, even though it may already have been
+    /// applied. It cannot retry a streamed body, but the only way to get one is from a response.
+    /// This field is therefore a local client that echoes each body back.
     Application(Client),
 }
 
@@ -104,8 +104,9 @@ impl Connector {
         Ok(pool)
     }
 
-    /// Reads the configuration again, for rotated credentials. A backend never follows the
-    /// configuration to another server, where its locks would exclude nothing.
+    /// Rereads the configuration to pick up rotated credentials. If it now points to another
+    /// server, the backend stays on the old one, because locks taken on the new one would not
+    /// exclude anyone.
     async fn reload(&self) -> Result<Arc<Cluster>> {
         let known = self.cluster.lock().clone();
         let loaded = self.load(known.as_deref()).await;
@@ -164,7 +165,7 @@ impl Connector {
         let from_file = Secret::from_file(path)?;
 
         match known {
-            // The known secret remembers the last accepted token.
+            // Reuse the existing secret, which remembers the last accepted token.
             Some(Cluster { token: Some(token), .. }) if *token == from_file => Ok(Some(token.clone())),
             _ => Ok(Some(from_file)),
         }
@@ -279,15 +280,16 @@ impl Pool {
         }
     }
 
-    /// Sends a request. Repeats it only with another token, after the server has refused the first.
-    /// An [error page](error_page) is an error.
+    /// Sends a request, retrying only if the server rejects the token and another one is available.
+    /// An [error page](error_page) is returned as an error.
     pub(super) async fn send(&self, request: &Request<Bytes>) -> Result<Response<Body>> {
         let Route::Own(cluster, _) = &self.route else { return self.send_once(request, None).await };
 
         if let Some(secret) = &cluster.token {
             secret.log_in(|token| self.send_once(request, Some(token))).await
         } else if let Some(plugin) = &cluster.plugin {
-            // A new certificate takes effect in the next pool, which follows a refusal.
+            // A new certificate only takes effect in the next pool, which is created after a
+            // refusal.
             plugin.log_in(|json| self.send_once(request, Credential::parse(&json).token)).await
         } else {
             self.send_once(request, None).await

@@ -1,4 +1,4 @@
-//! The kind and the remedy of each failure.
+//! Maps each failure to an error kind and a suggested fix.
 
 use std::error::Error;
 use std::fmt::Display;
@@ -17,13 +17,13 @@ fn with_remedy(kind: BackendErrorKind, message: impl Into<String>, remedy: &str)
     BackendError::new(kind, message).with_remedy(kind, remedy)
 }
 
-/// Returns the kind for a request that may have arrived.
+/// Returns the error kind for a request that may have reached the server.
 pub(super) fn no_reply_kind(method: &Method) -> BackendErrorKind {
     if method == Method::GET { Unavailable } else { Indeterminate }
 }
 
 pub(super) fn invalid_config(error: impl Display) -> BackendError {
-    // The rest of a parser's error quotes the file, with its secrets.
+    // The rest of a parse error quotes the file, including its secrets.
     let text = error.to_string();
     let before_quote = text.split_inclusive("YAML").next().unwrap_or_default();
     let cause = before_quote.lines().next().unwrap_or_default();
@@ -81,7 +81,7 @@ pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendErr
     }
 }
 
-/// A reply of the API server with an error status. The body is a `Status`, or the text of a 429.
+/// An error response from the API server. The body is a `Status`, or plain text for a 429.
 pub(super) struct Refusal {
     pub(super) code: StatusCode,
     status: Value,

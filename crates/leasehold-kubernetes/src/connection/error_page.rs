@@ -1,8 +1,8 @@
-//! The replies that are no message of the API, such as the error page of a proxy.
+//! Replies that don't come from the API, such as a proxy's error page.
 //!
-//! A page says nothing about a Lease or the user, and the proxy may have forwarded the request. So
-//! the reply counts as lost. Only before a backend's first session can a page also mean a wrong
-//! configuration.
+//! Such a page tells us nothing about the Lease or the user, and the proxy may have forwarded the
+//! request, so the reply is treated as lost. A page can only indicate a misconfiguration if the
+//! backend has yet to open its first session.
 
 use std::error::Error;
 use std::fmt;
@@ -19,18 +19,19 @@ use crate::Result;
 
 const REMEDY: &str = "check that the address points to an API server, and check any proxy in between";
 
-/// The end of each text with which the API server's filters answer 429.
+/// The suffix shared by all 429 messages from the API server's filters.
 const RETRY_TEXT: &[u8] = b", please try again later.";
 
-/// The status of a page, and the source of its error.
+/// An error page's status code, which serves as the source of the resulting error.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ErrorPage(pub(super) StatusCode);
 
 impl ErrorPage {
     /// Returns the error for a request with `method`.
     ///
-    /// A proxy that checks the credentials forwards nothing. So a 401 is `Unauthenticated` until
-    /// [`settle`], and the pool tries newer credentials first.
+    /// A proxy that rejects the credentials doesn't forward the request. A 401 is therefore treated
+    /// as `Unauthenticated` until [`settle`] is called, which lets the pool try newer credentials
+    /// first.
     pub(super) fn to_error(self, method: &Method) -> BackendError {
         match self.0 {
             StatusCode::UNAUTHORIZED => self.with_kind(Unauthenticated),
@@ -51,8 +52,8 @@ impl fmt::Display for ErrorPage {
 
 impl Error for ErrorPage {}
 
-/// Returns the response, unless it is a page. Reads the body only after an error status, so the
-/// caller must still check the JSON of a success.
+/// Returns the response unless it is an error page. The body is only read for an error status, so
+/// the caller must still validate the JSON in a successful response.
 pub(super) async fn reject(response: Response<Body>, method: &Method) -> Result<Response<Body>> {
     let code = response.status();
     if code.is_success() {
@@ -75,7 +76,7 @@ fn is_refusal_of_server(code: StatusCode, body: &[u8]) -> bool {
     is_status || (code == StatusCode::TOO_MANY_REQUESTS && body.trim_ascii_end().ends_with(RETRY_TEXT))
 }
 
-/// Gives the error of a page its final kind. Returns any other error unchanged.
+/// Assigns the final kind to an error caused by an error page. Other errors are returned unchanged.
 pub(super) fn settle(error: BackendError, method: &Method, had_session: bool) -> BackendError {
     let Some(&page) = error.source().and_then(|source| source.downcast_ref::<ErrorPage>()) else {
         return error;
@@ -84,7 +85,7 @@ pub(super) fn settle(error: BackendError, method: &Method, had_session: bool) ->
     let ErrorPage(status) = page;
     let kind = match status.as_u16() {
         401 if !had_session => Unauthenticated,
-        // A redirect, or plain HTTP at a port with TLS.
+        // A redirect, or plain HTTP on a TLS port.
         300..=400 if !had_session => InvalidConfig,
         _ => no_reply_kind(method),
     };

@@ -1,14 +1,14 @@
-//! The requests of a session to the API server.
+//! Sends a session's requests to the API server.
 //!
 //! # Implementation
 //!
 //! 1. A session has its own pool of HTTP/1.1 connections, with a connection per running request.
-//! 2. A [`Call`] is an operation of several requests. In a call of the application, each success
-//!    restarts the timeout. The engine limits these calls.
-//! 3. A request is repeated only after a refusal that proves that nothing was applied. An
-//!    [error page](error_page) proves nothing.
-//! 4. Idle connections can die silently. So after a timeout, a slow renewal, a server's error or
-//!    an error page, the pool is discarded. Running requests keep their connections.
+//! 2. A [`Call`] is an operation that consists of several requests. In a call made for the
+//!    application, each successful request restarts the timeout. The engine limits these calls.
+//! 3. A request is only retried after a refusal proves that it wasn't applied. An [error
+//!    page](error_page) is not such proof.
+//! 4. Idle connections can die silently, so the pool is discarded after a timeout, a slow renewal,
+//!    a server error or an error page. Running requests keep their connections.
 //! 5. A single call creates the next pool. Renewals do not wait for that call, which may hang.
 //! 6. Dropping a request closes its connection. A write may still be applied.
 
@@ -41,7 +41,7 @@ pub(crate) use self::watch::{Event, Watch};
 use crate::Result;
 use crate::lease::{Lease, Object};
 
-/// The number of calls of a kind that run at the same time. Each needs a connection.
+/// The maximum number of concurrent calls of each kind. Every call needs its own connection.
 pub(crate) const MAX_CALLS: usize = 16;
 
 /// The verbs that a session needs on Leases.
@@ -100,7 +100,7 @@ fn request(method: &str, path: &str, body: Option<&Value>) -> Result<Request<Byt
         .map_err(error::invalid_config)
 }
 
-/// Returns the pause that a refusal asks for, but at least a second.
+/// Returns the retry delay that the server asked for, with a minimum of one second.
 fn retry_pause(response: &Response<Body>) -> Duration {
     let header = response.headers().get(RETRY_AFTER);
     let seconds: Option<u32> = header.and_then(|value| value.to_str().ok()?.parse().ok());
@@ -127,7 +127,7 @@ impl Api {
         self.connector.server()
     }
 
-    /// Starts a call of the application.
+    /// Starts a call on behalf of the application.
     pub(crate) fn call(&self, what: &'static str) -> Call<'_> {
         Call { is_patient: true, ..self.upkeep(what) }
     }
@@ -196,27 +196,27 @@ impl Call<'_> {
         self.on_lease("POST", "", Some(lease)).await
     }
 
-    /// Sends a merge patch, or a JSON patch as an array. Unlike a PUT, a patch never creates a
-    /// deleted Lease again, and keeps foreign labels.
+    /// Sends a merge patch, or a JSON patch if `patch` is an array. Unlike a PUT, a patch never
+    /// recreates a deleted Lease, and it preserves other programs' labels.
     pub(crate) async fn patch(&self, name: &str, patch: &Value) -> Result<Option<Object>> {
         self.on_lease("PATCH", &format!("/{name}"), Some(patch)).await
     }
 
-    /// Patches a Lease that is still unchanged.
+    /// Patches a Lease, provided that it hasn't changed.
     pub(crate) async fn replace(&self, old: &Lease, mut patch: Value) -> Result<Option<Object>> {
         patch["metadata"]["uid"] = old.uid.as_str().into();
         patch["metadata"]["resourceVersion"] = old.revision.to_string().into();
         self.patch(&old.name, &patch).await
     }
 
-    /// Deletes a Lease that is still unchanged. The reply has no revision.
+    /// Deletes a Lease, provided that it hasn't changed. The reply doesn't include a revision.
     pub(crate) async fn delete(&self, old: &Lease) -> Result<bool> {
         let options = json!({"preconditions": {"uid": old.uid, "resourceVersion": old.revision.to_string()}});
         let deleted = self.on_lease("DELETE", &format!("/{}", old.name), Some(&options)).await?;
         Ok(deleted.is_some())
     }
 
-    /// Deletes a Lease in any state.
+    /// Deletes a Lease unconditionally.
     pub(crate) async fn delete_named(&self, name: &str) -> Result<()> {
         self.on_lease("DELETE", &format!("/{name}"), None).await.map(drop)
     }
@@ -284,7 +284,7 @@ impl Call<'_> {
         }
     }
 
-    /// Decodes the body of a success. A proxy's page can be valid JSON too.
+    /// Decodes the body of a successful response. Note that a proxy's page can be valid JSON too.
     async fn parse<T: DeserializeOwned>(
         &self,
         method: &Method,
@@ -308,7 +308,7 @@ impl Call<'_> {
         }
     }
 
-    /// Sends a request, and repeats it after the refusals that will pass.
+    /// Sends a request, retrying after transient refusals.
     async fn send(&self, request: &Request<Bytes>) -> Result<Reply> {
         let mut may_be_outdated = self.api.pool.lock().is_some();
         let mut is_ready = false;
@@ -352,7 +352,7 @@ impl Call<'_> {
         }
     }
 
-    /// Returns `true` if the server has finished its start.
+    /// Returns `true` if the server has finished starting.
     async fn probe_readiness(&self) -> Result<bool> {
         let probe = request("GET", READINESS_PATH, None)?;
         let status = self.send_once(&probe).await?.status();
@@ -372,7 +372,7 @@ impl Call<'_> {
 
         let had_session = self.api.connector.had_session();
         let failed = |error, method: &Method| self.describe(error_page::settle(error, method, had_session));
-        // The choice of an address only reads.
+        // Choosing an address only involves reads.
         let pool = pool.map_err(|error| failed(error, &Method::GET))?;
 
         let mut sending = std::pin::pin!(timeout_at(self.deadline(), pool.send(request)));

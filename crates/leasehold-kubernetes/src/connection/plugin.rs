@@ -1,7 +1,8 @@
 //! The credential plugin of a kubeconfig.
 //!
-//! `kube` runs a plugin three times per client, and for each request in a token's last minute. So
-//! the backend runs the plugin itself, as `kubectl` does: again at the expiry, or after a refusal.
+//! `kube` runs a plugin three times per client, and for each request in a token's last minute. To
+//! avoid that, the backend runs the plugin itself, as `kubectl` does, and reruns it when the
+//! credential expires or is refused.
 
 use std::io::{self, IsTerminal};
 use std::process::{Child, Command, Stdio};
@@ -18,11 +19,11 @@ use tokio::time::{Instant, sleep};
 use super::error::unauthenticated;
 use crate::Result;
 
-/// The time before the expiry at which the plugin runs again. Also the shortest time until this
-/// run, because a plugin with a cache returns the same credential.
+/// How long before a credential expires to rerun the plugin. This is also the minimum delay before
+/// that rerun, because a caching plugin would return the same credential.
 const LEAD: Duration = Duration::from_secs(10);
 
-/// The time that a plugin gets to exit after it has closed its output.
+/// How long a plugin has to exit after closing its output.
 const EXIT_GRACE: Duration = Duration::from_secs(2);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -37,7 +38,7 @@ pub(super) struct Credential {
 }
 
 impl Credential {
-    /// Parses a password of [`secret`].
+    /// Parses a password produced by [`secret`].
     pub(super) fn parse(json: &str) -> Self {
         serde_json::from_str(json).unwrap_or_default()
     }
@@ -49,7 +50,8 @@ impl Credential {
         }
     }
 
-    /// Returns `None` without a time in UTC. Then only a refusal replaces the credential.
+    /// Returns `None` if there is no expiry time in UTC, in which case the credential is only
+    /// replaced once it is refused.
     fn time_left(&self) -> Option<Duration> {
         let expiry = humantime::parse_rfc3339(self.expiration_timestamp.as_ref()?).ok()?;
         Some(expiry.duration_since(SystemTime::now()).unwrap_or_default())
@@ -76,7 +78,8 @@ pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
     })
 }
 
-/// Returns the plugin's output. Ignores its exit status, which a program loses if it reaps orphans.
+/// Returns the plugin's output. The exit status is ignored, because it can be lost if the
+/// application reaps orphaned processes.
 async fn run(plugin: &ExecConfig) -> Result<String> {
     let cannot_start = |cause| unauthenticated(&format!("the credential plugin cannot be started: {cause}"));
     let process = command_of(plugin).spawn().map_err(cannot_start)?;

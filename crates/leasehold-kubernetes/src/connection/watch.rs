@@ -1,4 +1,4 @@
-//! The events of a watch, which has a line of JSON for each.
+//! Watch events, which arrive as one line of JSON each.
 
 use http_body_util::BodyExt;
 use kube::client::Body;
@@ -26,10 +26,10 @@ impl Watch {
     }
 
     /// Returns the next events, or `None` if the watch has ended. An error such as 410 arrives as
-    /// an event of a further type, and ends the watch too.
+    /// an event of another type, and ends the watch too.
     ///
     /// # Cancel safety
-    /// Dropping the future loses no event.
+    /// No event is lost if the future is dropped.
     pub(crate) async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
             let frame = self.body.frame().await?.ok()?;

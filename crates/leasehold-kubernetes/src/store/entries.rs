@@ -1,21 +1,24 @@
-//! Queues: a Lease per entry.
+//! Queues, stored as one Lease per entry.
 //!
 //! # Implementation
 //!
-//! 1. An entry's order is a revision of its Lease. Kubernetes keeps no revision of the creation,
-//!    and any foreign label raises the current revision. So the owner *stamps* the revision into
-//!    the record, by compare-and-set, before the enqueue returns.
-//! 2. Without a stamp, an entry counts at its current revision. So it can only move back, and only
-//!    before it can be granted. A move would not wake the entry's successor, so an enqueue also
-//!    waits for the stamps of all entries ahead. If an owner is slow, the enqueue stamps for it.
+//! 1. An entry's order is a revision of its Lease. Kubernetes doesn't record the creation revision,
+//!    and any foreign label raises the current revision. The owner therefore *stamps* the revision
+//!    into the record, by compare-and-set, before the enqueue returns.
+//! 2. Without a stamp, an entry is ordered by its current revision, so it can only move back in the
+//!    queue, and only before it can be granted. Such a move would not wake the entry's successor,
+//!    so an enqueue also waits until all entries ahead have been stamped. If an owner is slow, the
+//!    enqueue stamps the entry on that owner's behalf.
 //! 3. The enqueue returns when the cache has reached the stamp. The cache then has every entry with
 //!    a lower order, and no such entry can appear later.
-//! 4. The name contains the attempt. So a repeated creation finds the entry, and a late creation
-//!    finds the tombstone. Every other write has the uid and the revision as preconditions.
-//! 5. A try first reads a queue that looks busy, and then writes nothing. If the queue becomes
-//!    busy during the enqueue, the try deletes its entry.
-//! 6. After a drop or a transient error behind the creation, the outcome counts as unknown, and the
-//!    engine repeats or withdraws the attempt.
+//! 4. The Lease name contains the attempt, so a retried create request finds the existing entry and
+//!    a late one finds the tombstone. Every other write uses the uid and the revision as
+//!    preconditions.
+//! 5. If a queue looks busy, a non-blocking attempt reads it first and doesn't write anything if
+//!    the read confirms this. If the queue becomes busy during the enqueue, the attempt deletes its
+//!    entry.
+//! 6. If the call is dropped or hits a transient error after creating the entry, the outcome is
+//!    treated as unknown, and the engine repeats or withdraws the attempt.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -33,10 +36,10 @@ use crate::connection::Call;
 use crate::layout::{ShownAs, entry_name};
 use crate::lease::{Base64, EntryRecord, Lease, Record};
 
-/// The shortest hold for which `kubectl` stops showing a former waiter as waiting.
+/// How long a former waiter must hold the lock before `kubectl` stops showing it as waiting.
 const MIN_SHOWN_HOLD: Duration = Duration::from_secs(1);
 
-/// The time that the owners of the entries ahead get for their stamps.
+/// How long to wait for the entries ahead to be stamped by their owners.
 const STAMP_PATIENCE: Duration = Duration::from_millis(200);
 
 fn contenders<'a>(leases: impl IntoIterator<Item = &'a Lease>) -> Contenders {
@@ -83,14 +86,14 @@ impl LeaseSession {
             let _ = call.delete_named(&created.name).await;
         }
 
-        // The engine repeats an enqueue after a refused login.
+        // The engine retries an enqueue after an authentication failure.
         if error.kind() == BackendErrorKind::Unauthenticated {
             return Err(after_write(error));
         }
         Err(error)
     }
 
-    /// Completes the enqueue of an entry that this call or an earlier call has created.
+    /// Finishes enqueuing an entry that was created by this call or an earlier one.
     async fn place(
         &self,
         call: &Call<'_>,
@@ -125,7 +128,7 @@ impl LeaseSession {
         }
 
         all.set_revision(lease.revision);
-        // A late creation may have replaced the entry.
+        // A late create request may have replaced the entry.
         let is_listed = all.get(new.attempt).is_some_and(|listed| listed.position == entry.order);
         Ok(EnqueueReply::Placed {
             order: entry.order,
@@ -163,7 +166,7 @@ impl LeaseSession {
                 return Ok(Some(lease));
             }
 
-            // So `kubectl` never shows a waiter as a holder.
+            // This ensures that `kubectl` never shows a waiter as a holder.
             self.cache.reach(call, lease.revision).await?;
             let is_admitted = self.cache.state.lock().admits(&lease);
             let shown_as = if is_admitted { ShownAs::Holder } else { ShownAs::Waiter };
@@ -262,7 +265,7 @@ impl LeaseSession {
         }
     }
 
-    /// Reads the Lease with an entry's name, and waits until the cache is as new.
+    /// Reads an entry's Lease by name and waits for the cache to catch up with it.
     pub(super) async fn read_entry(&self, call: &Call<'_>, name: &str) -> Result<Option<Lease>> {
         let cached = self.cache.entry(name);
         let read = self.get(call, name).await?;
@@ -302,8 +305,8 @@ impl LeaseSession {
         lease.owner.as_ref() == Some(&self.layout.session)
     }
 
-    /// Corrects the text for `kubectl` in entries that have stopped waiting. No grant depends on
-    /// this text, so a short hold saves the request.
+    /// Updates the text that `kubectl` shows for entries that have stopped waiting. No grant
+    /// depends on this text, so the request is skipped for locks that are only held briefly.
     pub(super) async fn show_holders(&self) {
         let mut admitted_before = HashSet::new();
         loop {

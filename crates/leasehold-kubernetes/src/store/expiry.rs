@@ -1,16 +1,17 @@
-//! The removal of dead sessions. Kubernetes never ends a Lease, so the living sessions do.
+//! The removal of dead sessions. Kubernetes never expires a Lease, so the live sessions have to.
 //!
 //! # Implementation
 //!
-//! 1. A session *expires* for an observer that has seen no renewal of its Lease for the TTL
-//!    in that Lease, on the observer's monotonic clock.
+//! 1. An observer considers a session *expired* once it has seen no renewal for the TTL stored in
+//!    the session's Lease, as measured on its own monotonic clock.
 //! 2. The observer deletes the Lease with the last seen revision as a precondition. If that
-//!    succeeds, each acknowledged renewal was sent before the observer began to count. So the
-//!    owner's local deadline has passed, even if the observer's cache was stale.
-//! 3. An entry counts until it is deleted. Any session deletes it after a read has shown that its
-//!    session has ended. So a dropped sweep leaves only work for the next sweep.
-//! 4. A session is *overdue* if the server's wall clock suggests its death. That never ends a
-//!    hold. It makes a try wait for the expiry, instead of reporting a busy lock.
+//!    succeeds, each acknowledged renewal was sent before the observer began to count. The owner's
+//!    local deadline has therefore passed, even if the observer's cache was stale.
+//! 3. An entry remains in effect until it is deleted. Any session can delete it once a read shows
+//!    that the owning session has ended, so a cancelled sweep merely leaves work for the next one.
+//! 4. A session is *overdue* if the server's wall clock suggests that it has died. Being overdue
+//!    never costs a session its locks, but it makes non-blocking attempts wait for the session to
+//!    expire instead of reporting the lock as busy.
 //! 5. Only the sessions that await an expiry sweep on time. The rest sweep three times per TTL, so
 //!    few sessions send the same deletions.
 
@@ -30,8 +31,9 @@ use crate::lease::Lease;
 
 const WHAT: &str = "removing a session";
 
-/// The number of overdue sessions with entries above which every try waits for their expiry.
-/// Otherwise short-lived processes that die with unique locks would fill the namespace.
+/// If more than this many overdue sessions have entries, every non-blocking attempt waits for them
+/// to expire. Otherwise, short-lived processes that die holding unique locks would fill the
+/// namespace.
 const MAX_OVERDUE_SESSIONS: usize = 100;
 
 /// Runs all steps, even if some fail.
@@ -40,7 +42,7 @@ async fn run_all(steps: Vec<impl Future<Output = Result<()>>>) -> Result<()> {
     results.into_iter().collect()
 }
 
-/// Removes the newest entries first, so observers seldom take a dead waiter for the holder.
+/// Removes the newest entries first, so that observers rarely mistake a dead waiter for the holder.
 pub(super) async fn remove_all<F>(mut leases: Vec<Lease>, remove: impl Fn(Lease) -> F) -> Result<()>
 where
     F: Future<Output = Result<()>>,
@@ -50,7 +52,8 @@ where
 }
 
 impl LeaseSession {
-    /// Removes the expired sessions, and the Leases of ended sessions. Usually sends no request.
+    /// Removes expired sessions and the Leases of sessions that have ended. This usually doesn't
+    /// involve any requests.
     pub(super) async fn sweep(&self) -> Result<()> {
         let _sweeping = self.sweeping.lock().await;
 
@@ -88,7 +91,8 @@ impl LeaseSession {
         orphans
     }
 
-    /// Sweeps before a read. After a failure, the read shows the remaining entries.
+    /// Sweeps before a read. If the sweep fails, the read includes the entries that weren't
+    /// removed.
     pub(super) async fn sweep_during(&self, call: &Call<'_>) {
         let time_left = call.deadline() - Instant::now();
         let _ = timeout(time_left / 2, Box::pin(self.sweep())).await;
@@ -99,7 +103,7 @@ impl LeaseSession {
         match self.get(&call, &owner).await? {
             // The watch has skipped the session.
             Some(session) if session.is_session() => return self.cache.restart(&call).await,
-            // A renewal would repair a damaged session, so its Lease goes first.
+            // A renewal would repair a damaged session, so delete the session's Lease first.
             Some(damaged) if !damaged.is_deleted => {
                 let is_deleted = call.delete(&damaged).await?;
                 if !is_deleted {
@@ -145,7 +149,8 @@ impl LeaseSession {
         let state = self.cache.state.lock();
         let now = Instant::now();
 
-        // Behind a broken watch, all sessions look dead. Then a try must fail in time.
+        // If the watch is broken, all sessions look dead, but a non-blocking attempt must still
+        // fail in time.
         let own = state.sessions.get(&self.layout.session)?;
         if own.expires_at <= now + self.ttl / 3 {
             return None;
@@ -157,7 +162,8 @@ impl LeaseSession {
         Some(last_expiry - now)
     }
 
-    /// Returns the last expiry of the overdue sessions in a queue, unless it admits `mode` anyway.
+    /// Returns when the last overdue session in a queue will expire, unless the queue admits `mode`
+    /// anyway.
     fn blocked_until(&self, state: &State, queue: &KeyPath, mode: Mode, now: Instant) -> Option<Instant> {
         let owners = state.entries(queue.as_str()).filter_map(|lease| state.owner_of(lease));
         let overdue = owners.filter(|seen| self.is_overdue(seen, now));
@@ -168,8 +174,8 @@ impl LeaseSession {
         if contenders.admits(mode) { None } else { Some(last_expiry) }
     }
 
-    /// Returns the last expiry of the overdue sessions with entries, if they are too many. Ignores
-    /// those that expire more than this session's TTL from now.
+    /// If too many overdue sessions have entries, returns when the last of them will expire.
+    /// Ignores those that expire more than this session's TTL from now.
     fn crowded_until(&self, state: &State, now: Instant) -> Option<Instant> {
         let has_entry = |seen: &SeenSession| {
             state.owned.values().any(|lease| lease.owner.as_ref() == Some(&seen.lease.name))
@@ -181,7 +187,7 @@ impl LeaseSession {
         if is_crowded { expiries.max() } else { None }
     }
 
-    /// A session is never overdue for itself.
+    /// A session never considers itself overdue.
     fn is_overdue(&self, seen: &SeenSession, now: Instant) -> bool {
         seen.overdue_at <= now && seen.lease.name != self.layout.session
     }

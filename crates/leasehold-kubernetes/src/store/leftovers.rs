@@ -1,16 +1,20 @@
-//! The removal of dead sessions by a new session, for a namespace without long-lived sessions.
+//! Removes dead sessions when a new one opens, for namespaces that have no long-lived sessions.
 //!
 //! # Implementation
 //!
-//! 1. A short-lived process cannot [observe](super::expiry) a session for a TTL. But a session
-//!    without entries has no deadline to wait for, if it can get no further grant.
-//! 2. So an overdue session without entries first gets a *mark*. Its owner sees the mark before any
-//!    later entry, and takes the mark for the end of the session.
+//! 1. A short-lived process cannot [observe](super::expiry) a session for a whole TTL. However,
+//!    there is no need to wait for the deadline of a session that has no entries, as long as it can
+//!    never be granted another lock.
+//! 2. An overdue session without entries therefore first gets a *mark*. Its owner sees the mark
+//!    before any later entry, and treats it as the end of the session.
 //! 3. A later listing shows every earlier entry. If there is none, the Lease is deleted, unless a
-//!    renewal has removed the mark. So a wrong clock can end an idle session, but no hold early.
-//! 4. Under a full quota, no session can open and observe. So the backend remembers the sessions
-//!    between its tries, and deletes a session that has kept its revision for its TTL.
-//! 5. A dropped future leaves at most marks, and the next opening continues from there.
+//!    renewal has removed the mark. A wrong clock can thus expire an idle session, but cannot cut a
+//!    hold short.
+//! 4. When the quota is exhausted, no session can be opened to observe the others. Instead, the
+//!    backend remembers the sessions between connection attempts, and deletes any session whose
+//!    revision hasn't changed for its whole TTL.
+//! 5. At worst, a dropped future leaves marks behind, and the next session to open continues from
+//!    there.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, SystemTime};
@@ -24,19 +28,19 @@ use crate::Result;
 use crate::connection::{Call, MAX_CALLS};
 use crate::lease::{Lease, Record};
 
-/// The bit of the mark in the number of a renewal. So no record of a session occurs twice.
+/// The bit of the renewal number that holds the mark, so that no session record occurs twice.
 const MARK: u64 = 1 << 63;
 
-/// The most sessions that an opening removes.
+/// The maximum number of sessions to remove while opening a new one.
 const MAX_REMOVALS: usize = 64;
 
 /// The time at which a backend first saw each session, by uid and revision.
 pub(crate) type FirstSeen = Mutex<HashMap<(String, u64), Instant>>;
 
-/// The sessions of a listing that an opening may remove.
+/// The listed sessions that may be removed while opening a new one.
 #[derive(Default)]
 struct Leftovers<'a> {
-    /// The sessions that have kept their revision for their TTL.
+    /// The sessions whose revision hasn't changed for their whole TTL.
     expired: Vec<&'a Lease>,
     /// The overdue or marked sessions without entries, each with the record that marks it.
     idle: Vec<(&'a Lease, Record)>,

@@ -34,12 +34,14 @@ pub(crate) struct KubernetesStore {
     session: Arc<LeaseSession>,
 }
 
-/// Marks an error that follows a write, whatever the failed request has done.
+/// Marks an error as `Indeterminate` because an earlier request wrote something, regardless of what
+/// the failed request did.
 fn after_write(error: BackendError) -> BackendError {
     error.reworded(BackendErrorKind::Indeterminate, error.message())
 }
 
-/// Marks an error of a write that has no effect for the caller.
+/// Marks a transient error as `Unavailable`, for a write that has no effect as far as the caller is
+/// concerned.
 fn without_effect(error: BackendError) -> BackendError {
     if error.is_transient() { error.reworded(BackendErrorKind::Unavailable, error.message()) } else { error }
 }
@@ -127,7 +129,7 @@ impl Store for KubernetesStore {
         Ok(entries)
     }
 
-    /// Fails after the end of the session, because its entries outlive it and must not be granted.
+    /// Fails once the session has ended, because its entries outlive it and must not be granted.
     async fn load_queue(&self, queue: &KeyPath, _scope: ReplicaScope) -> Result<LoadedQueue> {
         self.session.cache.check_access()?;
         let state = self.session.cache.state.lock();

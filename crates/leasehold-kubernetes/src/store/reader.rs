@@ -1,7 +1,8 @@
-//! A read-only connection, which needs only the verbs `get` and `list`.
+//! A read-only connection, which needs only the `get` and `list` verbs.
 //!
-//! A reader cannot observe a session for a TTL, or finish a staged write. So it hides the sessions
-//! that are overdue by the server's clock, and shows a register as it was before the staging.
+//! A reader cannot observe a session for a whole TTL or finish a staged write. Instead, it hides
+//! sessions that are overdue by the server's clock, and shows a register as it was before the write
+//! was staged.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::connection::Api;
 use crate::layout::{Layout, register_name};
 use crate::lease::{Base64, Lease, Record};
 
-/// Above this number of sessions, listing all sessions replaces reading each.
+/// With more sessions than this, we list them all instead of reading them one by one.
 const MAX_SINGLE_READS: usize = 4;
 
 pub(crate) struct KubernetesReader {
@@ -26,7 +27,7 @@ pub(crate) struct KubernetesReader {
 }
 
 impl KubernetesReader {
-    /// Lists the selected Leases that belong to a living session.
+    /// Lists the selected Leases that belong to a live session.
     async fn living(&self, what: &'static str, selector: &str) -> Result<Vec<Lease>, BackendError> {
         let call = self.api.call(what);
         let listing = call.list(selector, 0, "").await?;

@@ -1,18 +1,19 @@
-//! Registers: a Lease each. A guarded write depends on two Leases, and there are no transactions.
+//! Registers, stored as one Lease each. A guarded write involves two Leases, but Kubernetes has no
+//! transactions.
 //!
 //! # Implementation
 //!
-//! 1. The writer *stages* the value beside the old value, by compare-and-set.
-//! 2. Then the writer reads the entry. By a second compare-and-set, it commits the value if the
-//!    entry still matches, and otherwise restores the old value with its version.
-//! 3. No operation uses a register with a staged write. It first finishes the write as in step 2.
-//!    So a dropped or dead writer blocks nothing.
-//! 4. A deleted entry never matches again. So a commit proves that the entry existed at the
-//!    staging, and no session has read the register since. The write takes effect at the staging,
-//!    and has that revision as its version.
+//! 1. The writer *stages* the value alongside the old value, by compare-and-set.
+//! 2. The writer then reads the entry. Using a second compare-and-set, it commits the value if the
+//!    entry still matches, and otherwise restores the old value and version.
+//! 3. Before using a register, every operation finishes any staged write as in step 2, so a dropped
+//!    or dead writer never blocks anyone.
+//! 4. A deleted entry never matches again, so a commit proves that the entry existed when the write
+//!    was staged. No session has read the register since then. The write therefore takes effect at
+//!    the moment it was staged, and uses that revision as its version.
 //! 5. Another session may finish the write first. If the entry still matches afterwards, that
-//!    session has committed. Otherwise the register's version shows the outcome, unless a further
-//!    change has followed.
+//!    session must have committed it. Otherwise the register's version shows the outcome, unless
+//!    the register has changed again since.
 
 use leasehold_core::backend::RegisterWriteOutcome::{NotHeld, VersionDiffers, Written};
 use leasehold_core::backend::{
@@ -28,13 +29,13 @@ use crate::lease::{Base64, Lease, Record, RegisterRecord, StagedWrite};
 
 const PAGE_SIZE: usize = 500;
 
-/// The outcome of a try to finish a staged write.
+/// The outcome of an attempt to finish a staged write.
 enum FinishOutcome {
     /// The entry still matched, so the register has the new value.
     Committed,
-    /// The entry no longer matched, so the register is as it was before the staging.
+    /// The entry no longer matched, so the register was restored to its previous state.
     Aborted,
-    /// The Lease has changed since it was read, so this try had no effect.
+    /// The Lease has changed since it was read, so this attempt had no effect.
     Conflict,
 }
 
@@ -42,7 +43,7 @@ fn version_of(register: Option<&Lease>) -> u64 {
     register.map_or(0, Lease::version)
 }
 
-/// Returns the record in a Lease that has the name of a register.
+/// Returns the record stored in a register's Lease.
 pub(super) fn record_of<'a>(call: &Call<'_>, lease: &'a Lease) -> Result<&'a RegisterRecord> {
     if let Some(record) = lease.register_record() {
         return Ok(record);
@@ -86,7 +87,7 @@ impl LeaseSession {
             staged: None,
         });
 
-        // Most writes need no read.
+        // Most writes don't need to read first.
         let mut written = if write.if_version == Some(0) {
             let body = self.layout.encode(&name, &record)?;
             self.put(call, None, body).await?
@@ -219,8 +220,8 @@ impl LeaseSession {
     }
 }
 
-/// Lists the first keys above `after`. Only a hashed kind arrives nearly sorted, so the
-/// remaining kinds are read in full. `session` finishes staged creations.
+/// Lists the first keys that follow `after`. Only hashed kinds arrive nearly sorted, so all other
+/// kinds are read in full. `session` is used to finish staged writes that create a register.
 pub(super) async fn list_keys(
     call: &Call<'_>,
     layout: &Layout,
@@ -230,7 +231,8 @@ pub(super) async fn list_keys(
     limit: usize,
 ) -> Result<Vec<Vec<u8>>> {
     let is_ranked = kind.is_hashed();
-    // A page also has `after` itself, and the key that shows the end of the last rank.
+    // Leave room in the page for `after` itself, and for the key that shows that the last rank is
+    // complete.
     let (min_rank, page_size) = if is_ranked { (rank(after), limit + 2) } else { (0, PAGE_SIZE) };
     let selector = layout.select_registers(kind, min_rank);
     let prefix = KeyPath::prefix(&layout.namespace, kind);
@@ -266,7 +268,7 @@ pub(super) async fn list_keys(
     }
 }
 
-/// Returns `true` if `keys` continue beyond the rank of the last of their first `limit` keys.
+/// Returns `true` if `keys` contains a key with a higher rank than any of its first `limit` keys.
 fn has_passed_last_rank(keys: &[Vec<u8>], limit: usize) -> bool {
     let Some(last_wanted) = keys.get(limit.saturating_sub(1)) else { return false };
     keys.last().is_some_and(|last| rank(last_wanted) < rank(last))

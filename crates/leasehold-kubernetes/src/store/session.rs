@@ -2,13 +2,14 @@
 //!
 //! # Implementation
 //!
-//! 1. A session lives while its Lease has a valid record. The name is never used again.
-//! 2. A renewal is a patch with the uid and a new number, so it always changes the revision.
-//!    Renewals need no order among each other, and a foreign label causes no conflict.
-//! 3. A renewal can repair a damaged record. So other sessions delete a damaged session before its
-//!    entries, with a precondition.
-//! 4. `close` deletes the entries first, so other sessions have nothing to remove. After a drop,
-//!    or for a creation that arrives late, they [remove the rest](super::expiry).
+//! 1. A session is alive for as long as its Lease has a valid record. Session names are never
+//!    reused.
+//! 2. A renewal is a patch containing the uid and a new number, so it always changes the revision.
+//!    Renewals can be applied in any order and don't conflict with labels added by other programs.
+//! 3. A renewal can repair a damaged record, which is why other sessions delete a damaged session
+//!    before its entries, with a precondition.
+//! 4. `close` deletes the entries first, so other sessions have nothing to remove. If it is
+//!    cancelled, or a create request arrives late, they [remove the rest](super::expiry).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -34,7 +35,7 @@ pub(super) struct LeaseSession {
     pub(super) layout: Layout,
     pub(super) cache: Cache,
     pub(super) ttl: Duration,
-    /// Keeps the sweeps of this session from sending the same requests.
+    /// Prevents this session's sweeps from sending duplicate requests.
     pub(super) sweeping: tokio::sync::Mutex<()>,
     pub(super) first_seen: Arc<FirstSeen>,
     open_by: Instant,
@@ -43,7 +44,7 @@ pub(super) struct LeaseSession {
     /// The revision of the cache before the last renewal, and the revision of that renewal.
     renewed: watch::Sender<(u64, u64)>,
     renew_now: Arc<Notify>,
-    /// Passes from `open` to the task.
+    /// The initial watch, which `open` hands over to the task.
     first_watch: Mutex<Option<Watch>>,
 }
 
@@ -61,7 +62,7 @@ impl LeaseSession {
             cache: Cache::default(),
             ttl: new.ttl,
             sweeping: Default::default(),
-            // Before the timeout of the core, so the error names the server.
+            // Time out before the core does, so the error names the server.
             open_by: Instant::now() + options.connect_timeout * 19 / 20,
             uid: OnceLock::new(),
             renewals: AtomicU64::new(0),
@@ -96,7 +97,7 @@ impl LeaseSession {
     }
 
     /// Replaces `old` with `new`, or creates `new` if `old` is `None`. Returns `None` if the server
-    /// has another state than `old`.
+    /// no longer matches `old`.
     pub(super) async fn put(
         &self,
         call: &Call<'_>,
@@ -134,7 +135,8 @@ impl LeaseSession {
         self.api.upkeep_within("opening a session", self.open_by - Instant::now())
     }
 
-    /// Tries the verbs that the opening does not use. Without them, a lock could not be released.
+    /// Tries the verbs that opening a session does not use. Without them, a lock could not be
+    /// released.
     pub(super) async fn check_rights(&self) -> Result<()> {
         let call = self.opening();
         call.probe("patch").await?;
@@ -146,7 +148,7 @@ impl LeaseSession {
         let body = self.layout.encode(&self.layout.session, &self.next_record())?;
         let created = self.put(&call, None, body).await;
         if created.as_ref().is_err_and(|error| error.message().contains("quota: ")) {
-            // The next try may find room.
+            // The next attempt may find room.
             let _ = Box::pin(self.remove_leftovers(&call)).await;
         }
 
@@ -160,7 +162,7 @@ impl LeaseSession {
         *self.first_watch.lock() = Some(watch?);
 
         if self.has_leftovers() {
-            // No renewal is sent meanwhile.
+            // Keep this short, because no renewals are sent in the meantime.
             let time_left = self.open_by - Instant::now();
             let limit = (time_left / 3).min(self.ttl / 6);
             let cleanup = self.api.upkeep_within(call.what, limit);
@@ -210,7 +212,7 @@ impl LeaseSession {
         tokio::join!(follow, self.check_watch(), self.show_holders(), report_end);
     }
 
-    /// Replaces the watch if a renewal does not appear, or if the revisions have gone back.
+    /// Replaces the watch if it fails to report a renewal, or if the revisions have gone backwards.
     async fn check_watch(&self) {
         let mut renewals = self.renewed.subscribe();
         while renewals.changed().await.is_ok() {

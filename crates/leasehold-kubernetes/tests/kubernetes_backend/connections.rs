@@ -173,8 +173,9 @@ async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
     }
 }
 
-/// The server replays the forgotten events up to its cache's revision, and skips the new events up
-/// to there. So the watch skips the holder's creation, or also its stamp, without any silence.
+/// The server replays the forgotten events up to its cache's revision and skips the new ones up to
+/// that point. As a result, the watch misses the holder's creation, and possibly its stamp too,
+/// without ever going silent.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
@@ -217,7 +218,7 @@ async fn a_slow_plugin_runs_once_and_its_token_outlives_the_connections() {
     let runs = place.api().dir().join(&place.namespace);
     let expiry = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(55));
     let output = json!({"status": {"token": "app", "expirationTimestamp": expiry.to_string()}});
-    // The login service fails after the first run.
+    // The authentication service fails after the first run.
     let script = r#"echo >>"$0"; sleep 2; [ "$(wc -l <"$0")" = 1 ] && echo "$1""#;
     let user = json!({"exec": {"command": "sh", "args": ["-c", script, runs, output.to_string()]}});
     let kubeconfig = place.api().kubeconfig_with(&format!("https://{}", place.proxy.endpoint()), user);

@@ -1,4 +1,4 @@
-//! Namespaces, rights and credentials.
+//! Namespaces, permissions and credentials.
 
 use std::fs;
 

@@ -237,7 +237,7 @@ impl TestService for KubernetesTestService {
         self.change_password(password).await;
     }
 
-    /// The server's tokens are fixed. So the gateway turns the right password into a token,
+    /// Because the server's tokens are fixed, the gateway turns the correct password into a token,
     /// and the server refuses any other password. `kubernetes_backend` rotates real tokens.
     async fn change_password(&self, password: &str) {
         let login =

@@ -1,4 +1,4 @@
-//! Faults that a test injects into the calls of a service.
+//! Faults that a test can inject into calls to the service.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,41 +7,42 @@ use std::time::Duration;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, KeyPath};
 
-/// The operation of a call to the service.
+/// The operation that a call asks the service to perform.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Operation {
-    /// A session is opened.
+    /// Opening a session.
     OpenSession,
-    /// A session renews itself.
+    /// Renewing a session.
     Renew,
-    /// A session is closed.
+    /// Closing a session.
     CloseSession,
-    /// `Queue::enqueue`.
+    /// Adding an entry to a queue (`Queue::enqueue`).
     Enqueue,
-    /// `Queue::view`.
+    /// Reading a queue's contenders (`Queue::view`).
     View,
-    /// `Queue::wait`.
+    /// Waiting for a queue or one of its entries to change (`Queue::wait`).
     Wait,
-    /// `Queue::withdraw`.
+    /// Removing an entry from a queue (`Queue::withdraw`).
     Withdraw,
-    /// `Queue::update_entry`.
+    /// Changing an entry's mode or value (`Queue::update_entry`).
     UpdateEntry,
-    /// `Queue::entries` and `Queue::entry`.
+    /// Reading entries along with their values (`Queue::entries` and `Queue::entry`).
     Entries,
-    /// `Session::queues`.
+    /// Listing queues (`Session::queues`).
     Queues,
-    /// `Session::own_entries`, which a coordinator calls three times per TTL.
+    /// Listing the session's own entries (`Session::own_entries`), which a coordinator does three
+    /// times per TTL.
     OwnEntries,
-    /// `Session::read`.
+    /// Reading a register (`Session::read`).
     Read,
-    /// `Session::write`.
+    /// Writing to a register (`Session::write`).
     Write,
-    /// `Session::delete`.
+    /// Deleting a register (`Session::delete`).
     Delete,
-    /// `Session::registers`.
+    /// Listing registers (`Session::registers`).
     Registers,
-    /// `Session::register_changed`.
+    /// Waiting for a register to change (`Session::register_changed`).
     RegisterChanged,
 }
 
@@ -68,8 +69,8 @@ impl fmt::Display for Operation {
     }
 }
 
-/// A call that is about to be sent, as passed to the hook of
-/// [`MemoryService::on_call`](crate::MemoryService::on_call).
+/// A call that is about to be sent, as seen by the
+/// [`MemoryService::on_call`](crate::MemoryService::on_call) hook.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Call {
@@ -77,58 +78,65 @@ pub struct Call {
     pub operation: Operation,
     /// The ID of the calling session, or `None` when opening a session.
     pub session: Option<String>,
-    /// The queue or the register.
+    /// The path of the queue or register, if the call refers to one.
     pub path: Option<KeyPath>,
-    /// The affected attempt, if any.
+    /// The ID of the acquisition attempt that the call refers to, if any.
     pub attempt: Option<AttemptId>,
-    /// The number of this call since the hook was set, starting at 1.
+    /// The call's sequence number. The first call after you set the hook is number 1.
     pub nth: u64,
 }
 
 /// A fault to inject into a call.
 ///
-/// A [cut](crate::MemoryBackend::cut) takes precedence: new requests fail with `Unavailable`, and
-/// delayed replies are lost. A request that was sent before the cut still arrives.
+/// Return a `Fault` from the [`on_call`](crate::MemoryService::on_call) hook to make a call fail,
+/// arrive late or lose its reply.
 ///
-/// `wait` and `register_changed` are waits, not requests. Only these faults affect them:
+/// A [broken connection](crate::MemoryBackend::cut) overrides any fault: new requests fail with
+/// `Unavailable` and delayed replies are lost. Requests that were sent before the connection broke
+/// still arrive.
 ///
-/// - [`Fault::Delay`] delays the report of the change.
-/// - [`Fault::Refuse`] wakes the waiter immediately, without a change.
-/// - [`Fault::Deny`] fails the wait.
-/// - [`Fault::Wake`] and [`Fault::LoseEvent`] apply only to waits.
+/// Unlike ordinary requests, `wait` and `register_changed` wait for something to change. Only the
+/// following faults affect them:
+///
+/// - [`Fault::Delay`] delays the notification.
+/// - [`Fault::Refuse`] wakes the waiter immediately, even if nothing has changed.
+/// - [`Fault::Deny`] makes the call fail.
+/// - [`Fault::Wake`] and [`Fault::LoseEvent`] are specific to these two calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// No fault.
+    /// The call proceeds normally.
     None,
     /// The request fails with `Unavailable` and is not applied.
     Refuse,
-    /// The request fails with the permanent error `PermissionDenied` and is not applied.
+    /// The request fails with a permanent `PermissionDenied` error and is not applied.
     Deny,
-    /// The request arrives after this delay. If the request timeout passes first, the caller gets
+    /// The request arrives after the given delay. If it times out first, the caller gets
     /// `Indeterminate`, but the request still arrives.
     Delay(Duration),
-    /// The request never arrives. The caller gets `Indeterminate`.
+    /// The request never arrives, and the caller gets `Indeterminate`.
     LoseRequest,
-    /// The request is applied, but the reply is lost. The caller gets `Indeterminate`.
+    /// The request is applied but its reply is lost, so the caller gets `Indeterminate`.
     LoseReply,
-    /// The request is applied immediately, but the reply is delayed and may be outdated. If the
-    /// request timeout passes first, the caller gets `Indeterminate`.
+    /// The request is applied immediately, but the reply is delayed and may be out of date when it
+    /// arrives. If the request times out first, the caller gets `Indeterminate`.
     DelayReply(Duration),
-    /// Like `DelayReply`, but the reply also arrives if the connection broke and was repaired
-    /// meanwhile. After a [restore](crate::MemoryService::restore), this is a late reply of the
-    /// former server.
+    /// Like `DelayReply`, except that the reply arrives even if the connection breaks and recovers
+    /// in the meantime. Combine this with [`restore`](crate::MemoryService::restore) to simulate a
+    /// reply that is sent before a failover but arrives after it.
     StrayReply(Duration),
-    /// The caller gets `Indeterminate` immediately, and the request arrives after this delay.
+    /// The caller gets `Indeterminate` immediately, but the request still reaches the service after
+    /// the given delay.
     DeliverLate(Duration),
-    /// The wait ends after this time, even without a change. Simulates a cancelled watch or
-    /// compacted events.
+    /// The waiter wakes up after the given time even if nothing has changed. This simulates a
+    /// server that cancels a watch or discards events during compaction.
     Wake(Duration),
-    /// The event of a change is lost. After this delay, the connection breaks and the waiter reads
-    /// again.
+    /// The change notification is lost. After the given delay, the connection breaks and the waiter
+    /// reads the state again.
     LoseEvent(Duration),
-    /// `view` returns the oldest permitted state: the queue as of this session's last change,
-    /// read or notification. Other operations are unaffected.
+    /// `view` returns the stalest data that a backend is allowed to return: the queue as it was
+    /// when this session last changed it, read it or was notified about it. Other operations are
+    /// unaffected.
     Stale,
 }
 

@@ -12,7 +12,8 @@
 //! 5. A wait ([`Connection::wait_until_changed`]) is woken only by its [topic](Topic) or by the end
 //!    of the session. No change is reported while the network or the service is down, or while the
 //!    network drops notifications. Dropping the wait removes its registration.
-//! 6. No fault bypasses the network. During a cut, every new request fails with `Unavailable`.
+//! 6. No fault bypasses the network. During a partition, every new request fails with
+//!    `Unavailable`.
 
 pub(crate) mod fault;
 pub(crate) mod network;
@@ -68,7 +69,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Calls the service. Ends the liveness if the reply is `SessionLost`.
+    /// Calls the service, and marks the session as lost if the reply is `SessionLost`.
     pub(crate) async fn call<T, A>(&self, call_context: CallContext<'_>, apply: A) -> Result<T, BackendError>
     where
         T: Send + 'static,
@@ -93,7 +94,7 @@ impl Connection {
         T: Send + 'static,
         A: FnOnce(&mut ServiceState, Timestamp) -> Result<T, BackendError> + Send + 'static,
     {
-        // Calls that never wait would starve the other tasks of the thread.
+        // Calls that never wait would starve other tasks on this thread.
         tokio::task::coop::consume_budget().await;
 
         let operation = call_context.operation;
@@ -281,7 +282,7 @@ impl Connection {
         receiver
     }
 
-    /// Waits until `differs` returns `true`, checking at each change of `topic`. Fails with
+    /// Waits until `differs` returns `true`, checking whenever `topic` changes. Fails with
     /// `SessionLost` when `closing` is cancelled.
     pub(crate) async fn wait_until_changed(
         &self,
@@ -353,7 +354,7 @@ impl Connection {
         self.service.is_running() && self.network.state().carries_notifications()
     }
 
-    /// Waits until a notification of the service can arrive.
+    /// Waits until notifications from the service can get through.
     pub(crate) async fn wait_until_notifiable(&self) {
         while !self.is_notifiable() {
             self.network.wait_until(|network| network.carries_notifications()).await;

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. A restore replaces the data in a single transaction, and bypasses the functions that wake
-//!    waiters. The waiters stay registered, so the next change of their topic wakes them.
+//! 1. A restore replaces the data in a single transaction, bypassing the functions that wake
+//!    waiters. The waiters stay registered, so the next change to their topic wakes them.
 //! 2. The event hook gets the difference between the two states, with removals first.
 //! 3. The undo log is cleared, because its changes no longer lead to the current state.
 
@@ -22,7 +22,7 @@ use crate::service::state::{ServiceState, SessionRecord};
 
 type Queues = BTreeMap<Arc<KeyPath>, QueueRecord>;
 
-/// A copy of the data of a [`MemoryService`], for [`MemoryService::restore`].
+/// A snapshot of a [`MemoryService`]'s data, which you can pass to [`MemoryService::restore`].
 #[derive(Clone)]
 pub struct Backup {
     service: Weak<SharedService>,
@@ -41,8 +41,8 @@ impl fmt::Debug for Backup {
 }
 
 impl MemoryService {
-    /// Returns a copy of the sessions, entries, tombstones and registers, for
-    /// [`restore`](Self::restore).
+    /// Takes a snapshot of all sessions, entries, tombstones and registers, so that you can
+    /// [`restore`](Self::restore) it later.
     pub fn backup(&self) -> Backup {
         self.shared.transact(|state, _| Backup {
             service: Arc::downgrade(&self.shared),
@@ -55,15 +55,19 @@ impl MemoryService {
         })
     }
 
-    /// Forgets all writes since `backup`, like a failover to a replica server that was behind.
+    /// Discards all writes made since `backup`, simulating a failover to a lagging replica server.
     ///
-    /// - Later entries vanish, removed entries return, and registers get their former values.
-    /// - The sessions of the backup get at least a full TTL from now. This includes sessions that
-    ///   have ended since the backup, but their owners do not resume them. Later sessions end.
+    /// - Queue entries created since the backup disappear, entries removed since then come back,
+    ///   and registers revert to their old values.
+    /// - Every session in the backup stays alive for at least a full TTL from now. Even sessions
+    ///   that have since ended come back, although their owners won't resume them. Sessions opened
+    ///   after the backup are lost.
     /// - Every connection breaks once, as in a [`restart`](Self::restart).
-    /// - No waiter is woken, because a real server sends no event for a write that it forgot.
-    /// - **Orders and versions go back**, as on a real server. So a fencing token can occur twice,
-    ///   and a version can name two values. Session IDs never repeat.
+    /// - Waiters are not woken, because a real server can't send events for writes that it has
+    ///   forgotten.
+    /// - **The numbers used to order entries and to version data go backwards**, as they would on a
+    ///   real server. The same fencing token can therefore be issued twice, and one version can
+    ///   refer to two different values. Session IDs are never reused.
     ///
     /// # Panics
     /// Panics if `backup` belongs to another service.
@@ -120,7 +124,7 @@ impl ServiceState {
 
 /// Appends the events that turn `before` into `after`.
 fn record_differences(before: &Queues, after: &Queues, changes: &mut Vec<EntryEvent>) {
-    // An attempt with another order was enqueued again, which is another entry.
+    // If the order differs, the attempt was enqueued again and this is a different entry.
     let mode_in = |queues: &Queues, path: &KeyPath, attempt, order| {
         let contender = queues.get(path)?.contenders.get(attempt)?;
         if contender.position == order { Some(contender.mode) } else { None }

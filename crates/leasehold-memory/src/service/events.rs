@@ -5,15 +5,15 @@ use std::sync::Arc;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, KeyPath, Mode};
 
-/// A change of a queue, as passed to the hook of
-/// [`MemoryService::on_change`](crate::MemoryService::on_change).
+/// A change to a queue, as seen by the
+/// [`MemoryService::on_change`](crate::MemoryService::on_change) hook.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct EntryEvent {
-    /// The queue.
+    /// The path of the queue that changed.
     pub path: KeyPath,
-    /// The entry's attempt.
+    /// The ID of the acquisition attempt that the entry belongs to.
     pub attempt: AttemptId,
     /// The kind of change.
     pub kind: EntryEventKind,
@@ -26,7 +26,7 @@ pub struct EntryEvent {
 pub enum EntryEventKind {
     /// The entry was appended to the queue.
     Created {
-        /// The entry's order.
+        /// The number that determines the entry's position in the queue.
         order: u64,
         /// The requested mode.
         mode: Mode,
@@ -48,7 +48,8 @@ pub enum RemovalReason {
     Withdrawn,
     /// The owning session expired or was closed.
     SessionEnded,
-    /// Another session, an administrator or a data loss removed the entry or ended its session.
+    /// The entry was removed, or its session terminated, by another session or an administrator.
+    /// This reason is also used when the service loses data.
     Forced,
 }
 

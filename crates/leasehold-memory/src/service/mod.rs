@@ -1,4 +1,4 @@
-//! The public handle of the service.
+//! The service's public handle.
 
 pub(crate) mod backup;
 pub(crate) mod events;
@@ -26,14 +26,15 @@ use crate::connection::fault::{Call, Fault};
 
 static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLock::new(Mutex::default);
 
-/// An in-process coordination service: sessions with a TTL, queues, registers.
+/// An in-process coordination service that provides sessions, queues and registers.
 ///
-/// Clones are cheap and refer to the same service, which lives as long as any handle, backend or
-/// session. Each [`backend`](MemoryService::backend) is a separate connection, so several
-/// coordinators can share a service.
+/// Use it to test your code without a server, or to coordinate tasks within one process. Each call
+/// to [`backend`](MemoryService::backend) creates a separate connection, so several coordinators
+/// can share a service. Clones are cheap and refer to the same service, which stays alive until all
+/// of its clones, backends and sessions have been dropped.
 ///
-/// A session expires exactly one TTL after its last renewal. The owner's local deadline passes
-/// earlier. The minimum TTL is 100 ms.
+/// A session expires exactly one TTL after its last renewal. By then, the coordinator that owns it
+/// already considers it lost. The minimum TTL is 100 ms.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
@@ -73,26 +74,29 @@ impl MemoryService {
         Self::with_name_and_clock(String::new(), Clock::system())
     }
 
-    /// Creates an independent service on the current Tokio runtime's clock, which a test can pause.
+    /// Creates an independent service that follows the current Tokio runtime's clock, so that tests
+    /// can pause time.
     ///
-    /// The sessions must run on the same runtime. Outside of a runtime, the service uses real time.
+    /// The service's sessions must also run on the current runtime. If you call this function
+    /// outside a runtime, the service uses real time.
     pub fn with_tokio_time() -> Self {
         Self::with_name_and_clock(String::new(), Clock::tokio())
     }
 
-    /// Creates an independent service [on Tokio's clock](Self::with_tokio_time), and
-    /// [connects](MemoryBackend::connect) a coordinator.
+    /// Creates an independent service [on Tokio's clock](Self::with_tokio_time) and
+    /// [connects](MemoryBackend::connect) a coordinator to it.
     ///
     /// # Panics
-    /// Panics outside of a Tokio runtime with timers.
+    /// Panics unless it is called from a Tokio runtime with timers enabled.
     pub async fn for_test() -> (Self, Coordinator) {
         let service = Self::with_tokio_time();
         let coordinator = service.backend().connect().await.expect("a new service has no faults");
         (service, coordinator)
     }
 
-    /// Returns the process-wide service for `memory://NAME`. The service is created on first use,
-    /// and lives until the process exits.
+    /// Returns the process-wide service behind `memory://NAME`.
+    ///
+    /// The service is created on first use and lives until the process exits.
     pub fn named(name: impl AsRef<str>) -> Self {
         let name = name.as_ref();
         let create = || Self::with_name_and_clock(name.into(), Clock::system());
@@ -110,25 +114,30 @@ impl MemoryService {
         MemoryBackend::new(Arc::clone(&self.shared))
     }
 
-    /// Returns the time on the wall clock of the service's coordinators. On [Tokio's
-    /// clock](Self::with_tokio_time), it starts at the Unix epoch.
+    /// Returns the wall-clock time that this service's coordinators see.
+    ///
+    /// If the service uses [Tokio's clock](Self::with_tokio_time), the time starts at the Unix
+    /// epoch.
     pub fn wall_time(&self) -> SystemTime {
         self.shared.wall_clock.now()
     }
 
-    /// Sets the wall clock of all coordinators of this service. The clock runs on from `time`.
+    /// Sets the wall clock for all of this service's coordinators.
     ///
-    /// A [schedule](leasehold_core::Schedule) notices the jump at once, so a test need not wait for
-    /// a due time. Sessions, timeouts and Tokio's timers are not affected.
+    /// The clock keeps running from `time`. A [schedule](leasehold_core::Schedule) notices the jump
+    /// immediately, so your test doesn't have to wait for a job to become due. Sessions, timeouts
+    /// and Tokio's timers are not affected.
     pub fn set_wall_time(&self, time: SystemTime) {
         self.shared.wall_clock.set(time);
     }
 
-    /// Returns immediately, and calls `action` in a task after `delay`. Use this to inject a
-    /// failure in the middle of the code under test.
+    /// Spawns a task that calls `action` after `delay`.
+    ///
+    /// This method returns immediately, so you can use it to inject a failure while the code under
+    /// test is running.
     ///
     /// # Panics
-    /// Panics outside of a Tokio runtime with timers.
+    /// Panics unless it is called from a Tokio runtime with timers enabled.
     pub fn after(&self, delay: Duration, action: impl FnOnce(&Self) + Send + 'static) {
         let service = self.clone();
         let due = tokio::time::sleep(delay);
@@ -140,7 +149,8 @@ impl MemoryService {
 
     /// Sets a hook that chooses a fault for each call, and resets the call counter.
     ///
-    /// The hook runs before the call is sent, with no mutex held, so it may use the service.
+    /// The hook runs just before each call is sent. No internal mutex is held at that point, so it
+    /// is safe to use the service from inside the hook.
     pub fn on_call(&self, hook: impl Fn(&Call) -> Fault + Send + Sync + 'static) {
         self.shared.transact(|state, _| state.undo_log = Some(UndoLog::default()));
         self.shared.faults.set(Some(Arc::new(hook)));
@@ -152,74 +162,82 @@ impl MemoryService {
         self.shared.transact(|state, _| state.undo_log = None);
     }
 
-    /// Returns the number of [stale](Fault::Stale) reads that returned an outdated state since the
-    /// last `on_call`. A read of an unchanged queue does not count.
+    /// Returns how many reads have returned outdated data because of [`Fault::Stale`] since you
+    /// last called `on_call`. A read isn't counted if the queue hadn't changed.
     #[doc(hidden)]
     pub fn stale_reads(&self) -> u64 {
         self.shared.transact(|state, _| state.undo_log.as_ref().map_or(0, |undo_log| undo_log.stale_reads))
     }
 
-    /// Sets a hook that receives each change of a queue's entries, in order, before the request
-    /// that made the change returns.
+    /// Sets a hook that is called whenever a queue's entries change.
     ///
-    /// The hook runs with no mutex held, but must not change the service.
+    /// The hook sees changes in order. A request that causes a change doesn't return until the hook
+    /// has run. The hook must not modify the service, even though it runs with no internal mutex
+    /// held.
     #[doc(hidden)]
     pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
         self.shared.event_hook.set(Arc::new(hook));
         self.shared.transact(|state, _| state.changes = Some(Vec::new()));
     }
 
-    /// Pauses the service until [`resume`](MemoryService::resume), like a stopped process.
+    /// Pauses the service as if its process were frozen, until you call
+    /// [`resume`](MemoryService::resume).
     ///
-    /// Callers wait up to the request timeout, then get `Indeterminate`. Their requests are
-    /// delivered on resume. TTLs keep running.
+    /// Requests hang in the meantime and fail with `Indeterminate` if they time out, but they are
+    /// still delivered when the service resumes. Session TTLs keep counting down.
     pub fn pause(&self) {
         self.shared.running.send_replace(false);
     }
 
-    /// [Pauses](Self::pause) the service now, and resumes it after `time`. Pauses do not nest.
+    /// [Pauses](Self::pause) the service now and resumes it after `time`.
+    ///
+    /// If several pauses overlap, the service resumes as soon as any one of them ends.
     ///
     /// # Panics
-    /// Panics outside of a Tokio runtime with timers.
+    /// Panics unless it is called from a Tokio runtime with timers enabled.
     pub fn pause_for(&self, time: Duration) {
         self.pause();
         self.after(time, Self::resume);
     }
 
-    /// Ends a pause.
+    /// Resumes a paused service.
     pub fn resume(&self) {
         self.shared.running.send_replace(true);
     }
 
     /// Simulates a restart without data loss, by breaking every connection once.
     ///
-    /// Pending requests become indeterminate. Sessions are suspect until their next renewal, which
-    /// starts immediately.
+    /// In-flight requests fail with `Indeterminate`. Each session immediately starts a renewal and
+    /// is reported as suspect (at risk of expiring) until it has been renewed.
     pub fn restart(&self) {
         self.shared.interrupt_networks();
     }
 
-    /// Simulates a restart that loses all sessions, queues and registers, and breaks every
-    /// connection. Orders, versions and fencing tokens keep increasing.
+    /// Simulates a restart that loses all sessions, queues and registers.
+    ///
+    /// Every connection breaks. Despite the data loss, fencing tokens, versions and the numbers
+    /// that order queue entries keep increasing.
     pub fn restart_without_data(&self) {
         self.shared.transact(|state, _| state.lose_data());
         self.shared.interrupt_networks();
     }
 
-    /// Simulates a leader change, which breaks every connection.
+    /// Simulates a leader change in the service's own cluster, breaking every connection.
     ///
-    /// A new leader does not know the last renewals, so every session gets at least its full TTL
-    /// plus `more` from now.
+    /// Because a new leader doesn't know when each session was last renewed, every session is
+    /// extended to at least its full TTL plus `more` from now.
     pub fn change_leader(&self, more: Duration) {
         self.shared.transact(|state, now| state.extend_sessions(now, more));
         self.shared.interrupt_networks();
     }
 
-    /// Sets whether renewals are applied (the default) or only acknowledged.
+    /// Sets whether renewals actually extend sessions (the default) or are acknowledged without
+    /// taking effect.
     ///
-    /// `false` violates the backend contract, like a follower that acknowledges renewals while cut
-    /// off from its leader. A session then expires while its owner still considers its locks held,
-    /// and only fencing protects the resource.
+    /// Passing `false` deliberately violates the backend contract. It simulates a follower server
+    /// that keeps acknowledging renewals while cut off from its leader. A session then expires
+    /// while its owner still believes it holds its locks, leaving fencing tokens as the only
+    /// protection for your data.
     #[doc(hidden)]
     pub fn relay_renewals(&self, relay: bool) {
         self.shared.transact(|state, _| state.ignores_renewals = !relay);
@@ -230,14 +248,16 @@ impl MemoryService {
         self.shared.transact(|state, _| state.sessions.keys().map(u64::to_string).collect())
     }
 
-    /// Ends a session as if its TTL had passed. Returns `true` if the session existed.
+    /// Expires a session as if its TTL had run out, returning `true` if the session existed.
     pub fn expire_session(&self, id: impl AsRef<str>) -> bool {
         let id = id.as_ref();
         let Ok(id) = id.parse() else { return false };
         self.shared.transact(|state, _| state.end_session(id, RemovalReason::Forced))
     }
 
-    /// Ends all sessions, so every holder loses its lock. Registers keep their values.
+    /// Expires all sessions, causing every holder to lose its lock.
+    ///
+    /// Registers keep their values.
     pub fn expire_sessions(&self) {
         self.shared.transact(|state, _| state.end_sessions());
     }
@@ -293,8 +313,8 @@ impl MemoryService {
         keys
     }
 
-    /// Returns `true` if there are no sessions, entries or waits. Registers outlive sessions and do
-    /// not count.
+    /// Returns `true` if the service has no sessions, no queue entries and no calls waiting for a
+    /// change. Registers are ignored, because they outlive sessions.
     #[doc(hidden)]
     pub fn is_empty(&self) -> bool {
         self.shared.transact(|state, _| {

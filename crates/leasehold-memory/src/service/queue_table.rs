@@ -99,7 +99,7 @@ impl ServiceState {
         queue.contenders.set_revision(order);
         queue.entries.insert(new.attempt, EntryRecord { session, value: new.value, version: order });
 
-        // Save a single contender a read, but avoid copying a long queue.
+        // Spare a lone contender the extra read, but avoid copying a long queue.
         let is_alone = queue.contenders.len() == 1;
         let contenders = if is_alone { Some(queue.contenders.clone()) } else { None };
 
@@ -125,8 +125,8 @@ impl ServiceState {
         self.mark_seen(session, path);
 
         if enqueue_status == EnqueueStatus::Unknown {
-            // Only the owning session can have a pending enqueue, so the tombstone ends with this
-            // session.
+            // Only the owning session can have a pending enqueue, so the tombstone doesn't need to
+            // outlive that session.
             let keeper = owner.unwrap_or(session);
             let key = (Arc::clone(path), attempt);
             if let Some(record) = self.sessions.get_mut(&keeper) {

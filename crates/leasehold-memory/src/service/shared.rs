@@ -42,7 +42,7 @@ impl SharedService {
         }
     }
 
-    /// Runs a transaction. Ends expired sessions first. Afterwards, emits events and wakes waiters.
+    /// Removes expired sessions, runs a transaction, and then emits events and wakes waiters.
     pub(crate) fn transact<T>(&self, transaction: impl FnOnce(&mut ServiceState, Timestamp) -> T) -> T {
         let (response, changes, wakeups) = {
             let mut state = self.state.lock();

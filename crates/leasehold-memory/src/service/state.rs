@@ -21,7 +21,7 @@ use crate::service::events::{EntryEvent, RemovalReason};
 use crate::service::queue_table::QueueRecord;
 use crate::service::undo_log::UndoLog;
 
-/// The largest value of an entry or a register.
+/// The maximum size of an entry's or register's value.
 pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024;
 
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub(crate) struct SessionRecord {
     pub(crate) tombstones: BTreeSet<(Arc<KeyPath>, AttemptId)>,
 }
 
-/// The subject of a wait.
+/// What a waiter is watching.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Topic {
     /// One entry of a queue: its existence, mode or value.
@@ -173,7 +173,7 @@ impl ServiceState {
         true
     }
 
-    /// Schedules the report of a session's end.
+    /// Arranges for the owner to be notified that its session has ended.
     pub(crate) fn notify_owner(&mut self, record: SessionRecord) {
         self.wakeups.sessions.push(record.ended);
     }

@@ -45,7 +45,7 @@ struct UndoRecord {
 }
 
 impl ServiceState {
-    /// Records a change of a queue. `before` is the previous revision.
+    /// Records a change to a queue. `before` is the previous revision.
     pub(crate) fn record_change(
         &mut self,
         path: &Arc<KeyPath>,

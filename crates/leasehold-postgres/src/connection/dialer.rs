@@ -1,15 +1,15 @@
-//! New connections to the server that accepts writes.
+//! Opens connections to the server that accepts writes.
 //!
 //! # Implementation
 //!
 //! 1. [`Dialer::dial`] starts a route every [`ATTEMPT_DELAY`]. Within a TCP route, the core's
-//!    `Endpoints` give each address a turn. The first server that can commit wins. So a replaced
-//!    primary is skipped once its commits are [stalled](Settings::setup_sql).
-//! 2. A try owns its socket, and after the login the connection's task. So dropping the future
-//!    closes every connection that was not returned.
-//! 3. Behind a pooler, a try leaves no setting and no named statement on the server.
-//! 4. With two primaries, the race could send clients to different servers. So a new session
-//!    [asks the remaining servers](Dialer::check_single_primary) too.
+//!    `Endpoints` give each address a turn. The first server that can commit wins, which means that
+//!    a replaced primary is skipped once its commits are [stalled](Settings::setup_sql).
+//! 2. Each connection attempt owns its socket and, once authenticated, the connection's task.
+//!    Dropping the future therefore closes every connection that was not returned.
+//! 3. Behind a pooler, an attempt leaves no settings or named statements on the server.
+//! 4. With two primaries, the race could send clients to different servers. To catch this split
+//!    brain, a new session [asks the remaining servers](Dialer::check_single_primary) too.
 
 use std::future::poll_fn;
 use std::time::Duration;
@@ -40,7 +40,7 @@ const GREETING: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_
 /// The oldest major version that is tested.
 const MIN_VERSION: u32 = 12;
 
-/// The factor of the major version in `server_version_num`.
+/// The number that the major version is multiplied by in `server_version_num`.
 const MAJOR_VERSION_FACTOR: u32 = 10_000;
 
 /// A receiver of a connection's notices and notifications.
@@ -48,7 +48,7 @@ pub(crate) trait OnMessage: Fn(AsyncMessage) + Clone + Send + Sync + 'static {}
 
 impl<F: Fn(AsyncMessage) + Clone + Send + Sync + 'static> OnMessage for F {}
 
-/// The source of a backend's connections.
+/// Opens connections for a backend.
 pub(crate) struct Dialer {
     config: PostgresConfig,
     routes: Vec<Route>,
@@ -68,9 +68,9 @@ pub(crate) struct Dialed {
 
 /// A running server, which may have several addresses.
 pub(crate) struct Instance {
-    /// The time of the server's start, as opaque text.
+    /// The server's start time, as opaque text.
     pub(crate) id: String,
-    /// The address that a connection has used.
+    /// The address used to reach the server.
     address: String,
 }
 
@@ -84,7 +84,7 @@ pub(crate) enum Role {
 }
 
 impl Dialer {
-    /// Validates the configuration. Opens no connection.
+    /// Validates the configuration without connecting.
     pub(crate) fn new(config: PostgresConfig) -> Result<Self, BackendError> {
         let routes = Route::all(&config)?;
         let hosts = routes.iter().map(Route::to_string).collect::<Vec<_>>().join(",");
@@ -162,7 +162,7 @@ impl Dialer {
         }
     }
 
-    /// Fails if a further server answers within `limit` as a primary beside `chosen`.
+    /// Fails if a server other than `chosen` also answers as a primary within `limit`.
     pub(crate) async fn check_single_primary(
         &self,
         what: &str,
@@ -239,7 +239,7 @@ impl Dialer {
         Err(error)
     }
 
-    /// Connects to `server` in any role.
+    /// Connects to `server`, whatever its role.
     pub(crate) async fn dial_server(
         &self,
         what: &str,
@@ -268,7 +268,8 @@ impl Dialer {
             _ => Role::Standby,
         };
 
-        // A pooler invents the ID of the handshake, because the pooler routes cancel requests.
+        // A pooler makes up the process ID in the handshake, because it routes cancel requests
+        // itself.
         let server_pid = pid.and_then(|pid| pid.parse().ok());
         let is_pooled = server_pid != handshake_pid(&client);
 
@@ -323,7 +324,7 @@ fn too_old_error(what: &str, server: &Server, version: &str) -> BackendError {
     BackendError::new(kind, message).with_remedy(kind, &format!("upgrade to {MIN_VERSION} or later"))
 }
 
-/// A client after its login, and the task of its connection.
+/// An authenticated client and its connection task.
 pub(super) type Started = (Client, AbortOnDropHandle<()>);
 
 pub(super) async fn log_in_unencrypted(
@@ -372,17 +373,17 @@ fn columns<const N: usize>(row: &SimpleQueryRow) -> Option<[Option<&str>; N]> {
     Some(std::array::from_fn(|index| row.get(index)))
 }
 
-/// The value of a failure as an explanation, in rising order.
+/// How informative a failure is, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Unreachable,
     NotWritable,
-    /// A passing refusal, such as a full connection limit. The server may be the primary.
+    /// A transient refusal, such as a full connection limit. The server may be the primary.
     Busy,
     Refused,
 }
 
-/// The most telling failure of the tries so far.
+/// The most informative failure so far.
 #[derive(Default)]
 struct Failures(Mutex<Option<(Rank, BackendError)>>);
 
@@ -406,7 +407,7 @@ impl Failures {
         }
     }
 
-    /// Prefers `last` among equals, because `last` still has its source.
+    /// Prefers `last` in a tie, because it still carries its source error.
     fn most_telling(&self, last: BackendError) -> BackendError {
         match self.0.lock().take() {
             Some((rank, best)) if rank > Self::rank(&last) => best,

@@ -1,7 +1,7 @@
-//! Logins over TLS, with libpq's fallbacks for `sslmode=allow` and `sslmode=prefer`.
+//! Authentication over TLS, with libpq's fallbacks for `sslmode=allow` and `sslmode=prefer`.
 //!
-//! This module asks the server for TLS, and leaves only the handshake to `tokio-postgres`. So the
-//! caller knows whether a refused login was encrypted.
+//! This module asks the server for TLS itself and leaves only the handshake to `tokio-postgres`.
+//! That way, the caller knows whether a refused login was encrypted.
 
 use std::error::Error as _;
 use std::io;
@@ -21,12 +21,12 @@ use crate::error::{dial_error, invalid_config, socket_error};
 /// The protocol's `SSLRequest`: a length of 8, and the code 80877103.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
-/// The strength of the wish for TLS.
+/// How strictly TLS is required.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Demand {
-    /// TLS follows a refused login without TLS.
+    /// Falls back to TLS if an unencrypted login is refused.
     Allowed,
-    /// A login without TLS follows a failed handshake or a refused login.
+    /// Falls back to an unencrypted connection if the handshake or authentication fails.
     Preferred,
     Required,
 }
@@ -50,7 +50,7 @@ impl Encryption {
         Ok(Self { settings: settings.clone(), client })
     }
 
-    /// Logs in at `server`. `host` is the name that the certificate must match.
+    /// Logs in to `server`. `host` is the name that the certificate must match.
     pub(super) async fn log_in(
         &self,
         what: &str,
@@ -82,7 +82,8 @@ impl Encryption {
         let started = self.start(socket, host, login.clone(), on_message).await;
         match started.map_err(|error| self.error(what, server, error)) {
             Err(first) if demand == Demand::Preferred && is_refusal(&first) => {
-                // A server that insists on TLS refuses again, and the first error says more.
+                // A server that insists on TLS refuses again, and the first error is more
+                // informative.
                 unencrypted().await.map_err(|second| if is_refusal(&second) { first } else { second })
             }
             result => result,
@@ -104,8 +105,8 @@ impl Encryption {
         start(&login, socket, tls, on_message).await
     }
 
-    /// Converts an error of the handshake or the login. With TLS 1.3, the rejection of a client
-    /// certificate arrives during the login.
+    /// Converts a handshake or authentication error. With TLS 1.3, a rejected client certificate is
+    /// only reported during authentication.
     fn error(&self, what: &str, server: &Server, error: Error) -> BackendError {
         use BackendErrorKind::{Unauthenticated, Untrusted};
 
@@ -114,7 +115,7 @@ impl Encryption {
         };
 
         let explained = self.client.handshake_error(&format!("{what}: PostgreSQL at {server}"), cause);
-        // An authority's certificate is accepted here, once it is in `sslrootcert`.
+        // A CA certificate is accepted here, once it is in `sslrootcert`.
         if CertificateFlaw::of(cause).is_some_and(|flaw| flaw != CertificateFlaw::Authority) {
             return explained;
         }

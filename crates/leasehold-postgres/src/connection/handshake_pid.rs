@@ -1,6 +1,6 @@
 //! The process ID that the server announced in the handshake.
 //!
-//! `tokio-postgres` reveals the ID only in a cancel request. So the request is written to memory.
+//! `tokio-postgres` reveals the ID only in a cancel request, so we write one to memory.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -14,10 +14,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_postgres::Client;
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
-/// The place of the ID in a cancel request, after the length and the request code.
+/// The position of the ID in a cancel request, after the length and the request code.
 const PID_BYTES: Range<usize> = 8..12;
 
-/// Returns the ID. Sends nothing.
+/// Returns the ID without sending anything.
 pub(crate) fn handshake_pid(client: &Client) -> Option<i32> {
     let mut request = Vec::new();
     client.cancel_token().cancel_query_raw(Recorder(&mut request), Unencrypted).now_or_never()?.ok()?;
@@ -26,7 +26,7 @@ pub(crate) fn handshake_pid(client: &Client) -> Option<i32> {
     Some(i32::from_be_bytes(pid))
 }
 
-/// A stand-in for TLS, on which the client of an encrypted connection insists.
+/// A stand-in for TLS, which the client insists on if its connection is encrypted.
 struct Unencrypted;
 
 impl<'a> TlsConnect<Recorder<'a>> for Unencrypted {

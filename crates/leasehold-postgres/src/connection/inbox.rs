@@ -1,23 +1,26 @@
 //! The changes that reach a session, merged from notifications and from replies.
 //!
-//! A *channel* is a path after a letter: `w` for all changes of the path, or `o` for the session's
-//! own entries and their predecessors. The server notifies an `o` channel only of two events: an
-//! own entry has become first, or another session has changed an own entry. The replies to the
-//! session's enqueues and withdrawals supply the remaining changes, which so need no `NOTIFY`.
+//! A *channel* is a path prefixed with a letter: `w` for all changes to the path, or `o` for the
+//! session's own entries and their predecessors. The server notifies an `o` channel only of two
+//! events: one of the session's entries has become first, or another session has changed one of
+//! them. The replies to the session's enqueues and withdrawals supply the remaining changes, which
+//! therefore don't need a `NOTIFY`.
 //!
 //! # Implementation
 //!
 //! Notifications and replies arrive on different connections, in any order.
 //!
 //! 1. Replies are in order, because a single task sends the [batches](crate::store::batcher).
-//! 2. A *late* notification is harmless. An entry that has become first stays first, and the
-//!    queue replica ignores the line if the entry is gone. The second event only causes a load.
-//! 3. An *early* notification would be ignored, or overwritten by the older reply. So the
-//!    notifications for the paths of a batch are [held](Inbox::hold) until its reply is delivered.
+//! 2. A *late* notification is harmless. An entry that has become first stays first, and the queue
+//!    replica ignores the line if the entry is gone. The other kind of event only triggers a
+//!    reload.
+//! 3. An *early* notification would be ignored, or overwritten by the older reply. To prevent that,
+//!    the notifications for the paths of a batch are [held](Inbox::hold) until its reply is
+//!    delivered.
 //! 4. Lines for a channel without a subscription are dropped. A new subscription loads a snapshot.
-//! 5. After a reconnection, the server may be a restored server that repeats revisions. So
-//!    notifications of earlier connections are dropped, and the reply to an earlier batch only
-//!    causes a load.
+//! 5. Reconnecting may lead to a server that was restored and is reusing revisions. For that
+//!    reason, notifications from earlier connections are dropped, and the reply to an earlier batch
+//!    only triggers a reload.
 
 use std::collections::HashSet;
 
@@ -28,12 +31,12 @@ use tokio::sync::mpsc;
 /// The line that makes the local replica of a queue or register load a snapshot.
 pub(crate) const RELOAD: &str = "!";
 
-/// Returns the channel for all changes of a queue or register.
+/// Returns the channel for all changes to a queue or register.
 pub(crate) fn watch_channel(path: &KeyPath) -> String {
     format!("w{path}")
 }
 
-/// Returns the channel for the session's own entries of a queue.
+/// Returns the channel for the session's own entries in a queue.
 pub(crate) fn owner_channel(queue: &KeyPath) -> String {
     format!("o{queue}")
 }
@@ -69,14 +72,14 @@ impl InboxState {
         if let Some((_, subscriber)) = &self.subscriber
             && self.channels.contains(&channel)
         {
-            // The subscriber ends with the session.
+            // The subscriber exits when the session ends.
             let _ = subscriber.send((channel, lines()));
         }
     }
 }
 
 impl Inbox {
-    /// Ends all subscriptions, and returns the queue for the connection of this generation.
+    /// Cancels all subscriptions and returns the message queue for the given connection generation.
     pub(crate) fn reset(&self, generation: u64) -> mpsc::UnboundedReceiver<Message> {
         let (sender, receiver) = mpsc::unbounded_channel();
 

@@ -2,30 +2,31 @@
 //!
 //! # Implementation
 //!
-//! The client pipelines concurrent requests but never reconnects. [`Connection`] does:
+//! The client pipelines concurrent requests but never reconnects, so [`Connection`] takes care of
+//! that:
 //!
 //! 1. A caller that finds no usable connection connects under the `connect_count` lock, so
 //!    concurrent callers share the result.
 //! 2. Each connection has a generation. `discarded_up_to` is the highest discarded generation, so a
-//!    late failure does not affect a newer connection. A connection error, a replacement or the end
-//!    of the connection's task raises it.
-//! 3. Requests in flight keep the old connection. After the last request, the task is aborted and
-//!    the socket closes.
-//! 4. A new connection is closed again while earlier commits are
-//!    [stalled](Settings::setup_sql). This bounds the server processes left behind.
+//!    late failure does not affect a newer connection. It is raised when a connection fails or is
+//!    replaced, or when the connection's task exits.
+//! 3. In-flight requests keep using the old connection. When the last one finishes, the task is
+//!    aborted and the socket closes.
+//! 4. While earlier commits are [stalled](Settings::setup_sql), new connections are closed straight
+//!    away. This limits the number of server processes left behind.
 //! 5. If the wait for the standby is cancelled, a commit succeeds with a warning. The task counts
 //!    these warnings before it passes on the end of the reply. A request that overlaps with such a
-//!    warning counts as unanswered.
-//! 6. A timeout only makes a connection *slow*, because a full pool or server would give its place
-//!    away. The next caller opens a replacement, and also sends a probe behind the unanswered
-//!    request. The first success decides.
-//! 7. A replaced primary may still answer reads. So a connection's task ends when a newer
-//!    connection of the session reaches a different server.
+//!    warning is treated as unanswered.
+//! 6. A timeout only marks a connection as *slow*, because closing it would give up its slot in a
+//!    full pool or server. The next caller opens a replacement and also sends a probe behind the
+//!    unanswered request. Whichever succeeds first wins.
+//! 7. A replaced primary may still answer reads, so a connection's task exits when the session
+//!    opens a newer connection to a different server.
 //! 8. The `current` lock is never held across an await.
 //!
-//! A request ends within its timeout. If it was not sent by then, it was not applied. A request is
-//! a single message, so it arrives completely or not at all. A dropped request may have been sent,
-//! and the client still reads its reply.
+//! A request returns within its timeout. If it was not sent by then, it was not applied. A request
+//! is a single message, so it arrives completely or not at all. A dropped request may have been
+//! sent, and the client still reads its reply.
 
 pub(crate) mod dialer;
 #[cfg(feature = "tls")]
@@ -63,7 +64,7 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// Creates a request with effects that do not matter if the reply is lost.
+    /// Creates a request whose effects don't matter if the reply is lost.
     pub(crate) fn read(what: &'static str, statements: String) -> Self {
         Self { what, idempotency: Idempotency::ReadOnly, statements }
     }
@@ -93,7 +94,7 @@ pub(crate) struct Destination {
     pub(crate) inbox: Arc<Inbox>,
     /// Notified when a connection replaces an earlier connection.
     pub(crate) reconnected: Notify,
-    /// The [id](Instance::id) of the server of the newest connection.
+    /// The [id](Instance::id) of the server that the newest connection reached.
     pub(crate) instance_id: watch::Sender<String>,
     pub(crate) ttl: Duration,
     pub(crate) connect_timeout: Duration,
@@ -119,14 +120,14 @@ impl Destination {
         }
     }
 
-    /// Returns the time after which a renewal gives up its connection. This is shortly before the
-    /// next renewal, which must use a new connection.
+    /// Returns how long a renewal waits before giving up on its connection. The limit falls shortly
+    /// before the next renewal, which must use a new connection.
     fn renewal_limit(&self) -> Duration {
         renewal_timeout(self.ttl).mul_f32(0.9)
     }
 
-    /// Returns the settings. A commit counts as stalled shortly before a renewal or a request gives
-    /// up its connection, so the replacement finds the stalled commit.
+    /// Returns the settings. A commit counts as stalled shortly before a renewal or request gives
+    /// up on its connection, so that the replacement connection detects the stall.
     pub(crate) fn settings(&self) -> Settings {
         let stall_limit = self.renewal_limit().min(self.request_timeout).mul_f32(0.8);
         Settings {
@@ -137,7 +138,7 @@ impl Destination {
         }
     }
 
-    /// Returns the error of a request that has timed out.
+    /// Returns the error for a request that timed out.
     pub(crate) fn timeout_error(&self, what: &str, kind: BackendErrorKind) -> BackendError {
         BackendError::new(
             kind,
@@ -149,7 +150,7 @@ impl Destination {
 pub(crate) struct Connection {
     pub(crate) destination: Arc<Destination>,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
-    /// The number of tries to connect so far.
+    /// The number of connection attempts so far.
     connect_count: Mutex<u64>,
     discarded_up_to: watch::Sender<u64>,
 }
@@ -229,7 +230,7 @@ impl Connection {
         outcome
     }
 
-    /// Returns the current connection, and connects if needed.
+    /// Returns the current connection, connecting first if necessary.
     pub(crate) async fn server(
         &self,
         deadline: Instant,
@@ -275,7 +276,7 @@ impl Connection {
         BackendError::new(BackendErrorKind::Unavailable, message)
     }
 
-    /// Returns the current connection when it has answered all earlier requests.
+    /// Returns the current connection once it has answered all earlier requests.
     async fn wait_recovered(&self) -> Option<Arc<ServerConnection>> {
         let server = self.current_server()?;
         self.exchange(&server, &Call::read("probe", "SELECT".to_owned())).await.ok()?;
@@ -367,7 +368,7 @@ impl Connection {
         Some(server)
     }
 
-    /// Returns the current connection, even a slow connection. Does not connect.
+    /// Returns the current connection, even if it is slow, without connecting.
     pub(crate) fn current_server(&self) -> Option<Arc<ServerConnection>> {
         let current = self.current.lock();
         let discarded_up_to = *self.discarded_up_to.borrow();
@@ -391,7 +392,7 @@ impl Connection {
     }
 }
 
-/// Returns the rows of all statements of a request.
+/// Collects the rows from all statements in a request.
 fn rows(messages: Vec<SimpleQueryMessage>) -> Rows {
     let row = |message| if let SimpleQueryMessage::Row(row) = message { Some(row) } else { None };
     messages.into_iter().filter_map(row).collect()

@@ -1,4 +1,4 @@
-//! The ways to the configured servers: TCP and Unix sockets.
+//! Routes to the configured servers: TCP and Unix sockets.
 
 use std::path::PathBuf;
 use std::{fmt, io};
@@ -36,7 +36,7 @@ impl Route {
         config.hosts.chunk_by(|host, next| !is_socket(host) && !is_socket(next)).map(route).collect()
     }
 
-    /// Returns the servers that the last lookup has found.
+    /// Returns the servers found by the last lookup.
     pub(crate) fn known_servers(&self) -> Vec<Server> {
         match self {
             Self::Tcp(endpoints) => endpoints.known().into_iter().map(Server::Tcp).collect(),

@@ -7,11 +7,12 @@ use leasehold_core::backend::{BackendError, BackendErrorKind};
 use crate::schema::owner_check_sql;
 use crate::sql::sql;
 
-/// The start of each request, which tells the request from the application's statements. The
-/// first comment makes Pgpool-II send the request to the primary.
+/// The prefix that distinguishes our requests from the application's statements. The first comment
+/// makes Pgpool-II send the request to the primary.
 pub(super) const MARKER: &str = "/*NO LOAD BALANCE*//* leasehold */";
 
-/// The database's owner can set a default path, on which its functions hide the built-in ones.
+/// Overrides the default search path, which the database owner could set so that their functions
+/// shadow the built-in ones.
 pub(crate) const SEARCH_PATH: &str = "search_path = pg_catalog, pg_temp";
 
 const FIXED: [&str; 7] = [
@@ -26,15 +27,15 @@ const FIXED: [&str; 7] = [
     "jit = off",
 ];
 
-/// The times that a session needs on each of its connections.
+/// The timeouts that a session needs on each of its connections.
 #[derive(Clone, Copy)]
 pub(crate) struct Settings {
     pub(super) request_timeout: Duration,
     /// The time after which a commit counts as stalled.
     pub(super) stall_limit: Duration,
-    /// `true` if the server need not be able to commit.
+    /// `true` if a server that cannot commit is acceptable.
     pub(super) is_read_only: bool,
-    /// `true` if requests use the schema without a further check of its owner.
+    /// `true` if requests use the schema without checking its owner again.
     pub(super) is_open: bool,
 }
 
@@ -61,7 +62,8 @@ impl Settings {
 fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
     let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128);
     let timeouts = [
-        // A statement gives up well before its client, so a locked row does not cost a connection.
+        // The statement times out well before the client does, so that a locked row doesn't cost us
+        // the connection.
         format!("lock_timeout = {}", millis(request_timeout / 4)),
         // A paused client can leave a long reply unread, while the statement holds a lock.
         format!("tcp_user_timeout = {}", millis(request_timeout)),
@@ -70,7 +72,7 @@ fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
     let (first, set) = if is_pooled {
         ("SET TRANSACTION ISOLATION LEVEL READ COMMITTED;", "SET LOCAL")
     } else {
-        // The probes end the server processes of a machine that has vanished.
+        // Keepalive probes terminate the server processes of a machine that has vanished.
         ("SET default_transaction_isolation = 'read committed'; SET tcp_keepalives_idle = 60;", "SET")
     };
 
@@ -78,16 +80,17 @@ fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
     settings.fold(first.to_owned(), |all, setting| format!("{all} {set} {setting};"))
 }
 
-/// Returns a query for the wait of a statement of leasehold that has not committed within `limit`.
+/// Returns a query for the wait event of a leasehold statement that has not committed within
+/// `limit`.
 ///
-/// A server process that waits for a standby or a disk ignores the end of its connection. A client
-/// that kept reconnecting and writing would leave a process behind each time.
+/// A server process that waits for a standby or a disk keeps waiting even if its connection closes.
+/// A client that kept reconnecting and writing would leave a process behind each time.
 fn stalled_commit_sql(limit: Duration) -> String {
-    // On a busy machine, a process can rest this long within an ordinary flush.
+    // On a busy machine, a process can spend this long in an ordinary flush.
     let millis = limit.max(Duration::from_secs(2)).as_millis() as u64;
 
-    // A role from `ALTER ROLE … SET role` cannot see the statements of the login role.
-    // The view reads `wait_event` later than the other columns. So an idle process can show its old
+    // A role from `ALTER ROLE … SET role` cannot see the statements of the login role. The view
+    // reads `wait_event` later than the other columns, so an idle process can show its old
     // statement with the wait of its next statement.
     sql!(
         "SET LOCAL ROLE NONE; \

@@ -1,10 +1,10 @@
 //! A session's subscriptions, which share a connection with its renewals.
 //!
-//! The session listens on a single channel of the server, named after the session, and only while
-//! it has subscriptions. A row in `leasehold.watchers` subscribes it to all changes of a path.
+//! The session listens on a single PostgreSQL channel named after itself, and only while it has
+//! subscriptions. A row in `leasehold.watchers` subscribes it to all changes to a path.
 //!
-//! Behind a pooler, `LISTEN` would succeed, hear nothing, and stay on a connection of the pool. So
-//! a subscription sends no request there, and the local replicas poll.
+//! Behind a pooler, `LISTEN` would succeed but never deliver anything, and would linger on a pooled
+//! connection. In that case, subscribing doesn't send anything and the local replicas poll instead.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::sql::sql;
 
 const WHAT: &str = "subscription";
 
-/// Parses the lines of a message. A line that is not a change causes a load.
+/// Parses the lines of a message. Any line that doesn't describe a change triggers a reload.
 pub(crate) fn parse_event<T>(event: WatchEvent<String>, parse: fn(&str) -> Option<T>) -> WatchEvent<Vec<T>> {
     match event {
         WatchEvent::Changed(lines) => match lines.lines().map(parse).collect() {
@@ -42,8 +42,8 @@ impl PostgresSubscriber {
         Self { connection, session_id, server: None, is_listening: false }
     }
 
-    /// Runs statements, unless a pooler is in the way. A crash ends all subscriptions, so the
-    /// commit need not be durable.
+    /// Runs `statements`, except behind a pooler. The commit doesn't have to be durable, because
+    /// subscriptions don't survive a crash anyway.
     async fn run(&self, statements: String) -> Result<(), BackendError> {
         let Some((server, _)) = &self.server else { return Ok(()) };
         if server.is_pooled || statements.is_empty() {
@@ -79,7 +79,8 @@ impl Subscriber for PostgresSubscriber {
     async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
         let mut statements = String::new();
         if !self.is_listening {
-            // The id has only hexadecimal digits. The rows are from before a reconnection.
+            // The id is safe to interpolate because it is hexadecimal. Any existing rows are left
+            // over from an earlier connection.
             statements += &format!("LISTEN leasehold_{};", self.session_id);
             statements += &sql!("DELETE FROM leasehold.watchers WHERE session = {};", self.session_id);
         }

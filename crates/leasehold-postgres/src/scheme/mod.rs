@@ -1,4 +1,4 @@
-//! The URLs of the backend, which follow the rules of libpq.
+//! URL parsing, which follows libpq's rules.
 
 mod parameters;
 mod security;
@@ -17,7 +17,9 @@ use crate::config::PostgresConfig;
 use crate::connection::route::{DEFAULT_PORT, is_socket};
 use crate::error::invalid_config;
 
-/// The schemes `postgres://` and `postgresql://`. See `leasehold::guide::postgres`.
+/// The `postgres://` and `postgresql://` URL schemes.
+///
+/// See `leasehold::guide::postgres` for the available options.
 ///
 /// ```text
 /// postgres://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE/NAMESPACE?sslmode=verify-full
@@ -109,7 +111,7 @@ fn password(parameters: &mut Parameters<'_>) -> Result<Secret, BackendError> {
     Ok(password.into())
 }
 
-/// A URL's hosts and their ports, as the lists of the options `host` and `port`.
+/// A URL's hosts and ports, in the list format of the `host` and `port` options.
 struct HostsAndPorts {
     hosts: String,
     ports: String,
@@ -131,7 +133,8 @@ fn hosts_and_ports(url: &ServiceUrl) -> Result<HostsAndPorts, BackendError> {
     Ok(HostsAndPorts { hosts: names.into_owned(), ports: ports.join(",") })
 }
 
-/// Gives each host its port. A single port applies to all hosts, and an empty item is the default.
+/// Pairs each host with its port. A single port applies to all hosts, and an empty item selects the
+/// default.
 fn pair(hosts: &str, ports: &str) -> Result<Vec<String>, BackendError> {
     let hosts: Vec<_> = hosts.split(',').collect();
     let ports: Vec<_> = ports.split(',').collect();
@@ -166,7 +169,7 @@ fn parse_port(text: &str) -> Result<u16, BackendError> {
     }
 }
 
-/// libpq's default is set at build time. Linux distributions change the original `/tmp`.
+/// libpq's default is set at build time. Upstream uses `/tmp`, but Linux distributions override it.
 fn default_host() -> &'static str {
     const PACKAGED: &str = "/var/run/postgresql";
 

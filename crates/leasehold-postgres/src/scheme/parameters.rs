@@ -6,11 +6,11 @@ use leasehold_core::backend::{BackendError, ServiceUrl};
 
 use crate::error::invalid_config;
 
-/// The lookup of an environment variable.
+/// A function that looks up an environment variable.
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
-/// The unsupported options that change the server or the security of a connection. Each has its
-/// variable, and the values that match this backend's behaviour.
+/// Unsupported options that affect the choice of server or the connection's security. Each is
+/// listed with its environment variable and the values that match this backend's behaviour.
 const UNSUPPORTED: &[(&str, &str, &[&str])] = &[
     ("cluster", "PGCLUSTER", &[]),
     ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"]),
@@ -28,12 +28,12 @@ const UNSUPPORTED: &[(&str, &str, &[&str])] = &[
     ("sslsni", "PGSSLSNI", &["1"]),
 ];
 
-/// The options of other clients that change neither the server, nor the locks, nor the security.
+/// Other clients' options that don't affect the choice of server, the locks or security.
 const IGNORED: &str = "schema currentSchema search_path client_encoding fallback_application_name \
     pgbouncer supa workaround uselibpqcompat connection_limit pool_timeout statement_cache_size \
     statement-cache-capacity keepalives keepalives_idle keepalives_interval keepalives_count tcp_user_timeout";
 
-/// The options of leasehold's remaining services, each with its replacement.
+/// Options that belong to other leasehold backends, each with its PostgreSQL equivalent.
 const FOREIGN_OPTIONS: [(&str, &str); 5] = [
     ("database", "the path /DATABASE/NAMESPACE"),
     ("tls_ca", "sslrootcert"),
@@ -42,14 +42,14 @@ const FOREIGN_OPTIONS: [(&str, &str); 5] = [
     ("tls_key", "sslkey"),
 ];
 
-/// A URL with the environment behind its options.
+/// A URL whose options fall back to environment variables.
 pub(super) struct Parameters<'a> {
     pub(super) url: &'a mut ServiceUrl,
     environment: Environment<'a>,
 }
 
 impl<'a> Parameters<'a> {
-    /// Removes the ignored options, and refuses the parameters that the backend cannot follow.
+    /// Removes ignored options and rejects unsupported parameters.
     pub(super) fn new(url: &'a mut ServiceUrl, environment: Environment<'a>) -> Result<Self, BackendError> {
         let mut parameters = Self { url, environment };
 
@@ -77,7 +77,7 @@ impl<'a> Parameters<'a> {
         Ok(parameters)
     }
 
-    /// Takes an option out of the URL. The last occurrence counts.
+    /// Takes an option out of the URL. The last occurrence wins.
     pub(super) fn option(&mut self, name: &str) -> Option<String> {
         std::iter::from_fn(|| self.url.take_option(name)).last()
     }
@@ -89,12 +89,13 @@ impl<'a> Parameters<'a> {
         Ok(Some(value))
     }
 
-    /// Returns the option, or else the variable. An empty option also hides the variable.
+    /// Returns the option, falling back to the variable. Even an empty option overrides the
+    /// variable.
     pub(super) fn take(&mut self, option: &str, variable: &str) -> Result<Option<String>, BackendError> {
         self.take_or(option, None, variable)
     }
 
-    /// Returns the option, or else the URL's `part`, or else the variable.
+    /// Returns the option, falling back to the URL's `part` and then to the variable.
     pub(super) fn take_or(
         &mut self,
         option: &str,
@@ -107,7 +108,7 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// Takes a parameter that must be among the names of `choices`.
+    /// Takes a parameter whose value must be one of the names in `choices`.
     pub(super) fn take_choice<T: Copy>(
         &mut self,
         option: &str,

@@ -8,7 +8,7 @@ use super::parameters::Parameters;
 use crate::config::PostgresConfig;
 use crate::error::invalid_config;
 
-/// The values of `sslmode`, in rising order of security.
+/// The values of `sslmode`, in increasing order of security.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum SslMode {
     Disable,
@@ -34,7 +34,7 @@ const CHANNEL_BINDINGS: [(&str, ChannelBinding); 3] = [
     ("require", ChannelBinding::Require),
 ];
 
-/// The value of `sslrootcert` for the operating system's authorities.
+/// The value of `sslrootcert` for the system trust store.
 const SYSTEM: &str = "system";
 
 /// The paths in `sslrootcert`, `sslcert` and `sslkey`.
@@ -69,7 +69,7 @@ pub(super) fn configure(
     if needs_tls.is_some_and(|needs_tls| needs_tls != mode_needs_tls) {
         return Err(invalid_config("the ssl option contradicts sslmode; remove ssl"));
     }
-    // A public authority signs a certificate for any owner of a domain.
+    // A public CA will sign a certificate for anyone who owns a domain.
     if trusts_system && mode != SslMode::VerifyFull {
         return Err(invalid_config("sslrootcert=system is safe only with sslmode=verify-full"));
     }
@@ -77,7 +77,7 @@ pub(super) fn configure(
     if mode == SslMode::Disable { Ok(config) } else { encrypt(config, mode, files, parameters) }
 }
 
-/// Returns the mode without `sslmode`. `needs_tls` is the URL's option `ssl`.
+/// Returns the mode to use when `sslmode` is not set. `needs_tls` is the URL's `ssl` option.
 fn default_mode(
     parameters: &Parameters<'_>,
     trusts_system: bool,

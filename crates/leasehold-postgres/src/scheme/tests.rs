@@ -1,4 +1,5 @@
-//! The rules that need no server. The command's tests compare connections with `psql`.
+//! Tests for the rules that can be checked without a server. The CLI's tests compare real
+//! connections against `psql`.
 
 use std::time::Duration;
 

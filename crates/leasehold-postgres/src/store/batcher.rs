@@ -2,19 +2,21 @@
 //!
 //! # Implementation
 //!
-//! 1. A single task sends the batches, one at a time. A batch has the requests that arrived during
-//!    the previous batch, so a lone request is sent at once.
+//! 1. A single task sends the batches, one at a time. A batch contains the requests that arrived
+//!    during the previous batch, so a lone request is sent immediately.
 //! 2. A batch has only withdrawals or only enqueues, because only withdrawals may commit without a
-//!    flush. Withdrawals go first. So a `try_lock` follows the release that was requested before.
+//!    flush. Withdrawals go first, so that `try_lock` runs after a release that was requested
+//!    earlier.
 //! 3. The requests of a batch run in the order of their paths, so batches cannot deadlock.
 //! 4. A refused batch has no effect. Its requests are then sent separately, so a locked or damaged
 //!    queue fails only its own requests.
-//! 5. The task sets `is_sent`, and then checks that the caller still waits. A caller that gives up
-//!    closes its channel, and then reads `is_sent`. So if the caller reads `false`, the request is
-//!    never sent. A dropped caller only closes the channel.
-//! 6. The task passes each reply to the [`Inbox`](crate::connection::inbox::Inbox) before the
-//!    caller, and also if the caller is gone. An unanswered batch makes the queue replicas load.
-//! 7. The task ends with the session. Each caller then gets `SessionLost`.
+//! 5. The task sets `is_sent` and then checks that the caller is still waiting. A caller that gives
+//!    up closes its channel and then reads `is_sent`. It follows that if the caller reads `false`,
+//!    the request is never sent. A dropped caller only closes the channel.
+//! 6. The task passes each reply to the [`Inbox`](crate::connection::inbox::Inbox) before answering
+//!    the caller, and does so even if the caller is gone. If a batch goes unanswered, the queue
+//!    replicas reload.
+//! 7. The task exits when the session ends, and every caller then gets `SessionLost`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,10 +31,10 @@ use crate::connection::inbox::{RELOAD, owner_channel};
 use crate::connection::{Call, Connection};
 use crate::reply::Reply;
 
-/// The size of its calls after which a batch takes no further request.
+/// A batch stops accepting requests once its calls reach this size.
 const MAX_BATCH_BYTES: usize = 1 << 20;
 
-/// The number of hints after which all hints are forgotten.
+/// The hint cache is cleared when it reaches this size.
 const MAX_HINTS: usize = 4096;
 
 #[derive(Clone, Copy)]
@@ -42,7 +44,7 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    /// A batch takes at most 64 locks of queues, which use the server's shared memory.
+    /// A batch takes at most 64 queue locks, which use the server's shared memory.
     fn max_batch_size(self) -> usize {
         match self {
             Operation::Withdraw => 32,
@@ -60,7 +62,7 @@ impl Operation {
 
 struct Request {
     queue: KeyPath,
-    /// The call of the function, as an expression.
+    /// The function call, as an SQL expression.
     expression: String,
     is_sent: Arc<AtomicBool>,
     reply: oneshot::Sender<Result<Reply, BackendError>>,
@@ -124,7 +126,7 @@ impl Batcher {
             Operation::Withdraw => &self.withdrawals,
             Operation::Enqueue => &self.enqueues,
         };
-        // Without the task, the request is dropped, which closes its channel.
+        // If the task has exited, the request is dropped, which closes its channel.
         let _ = requests.send(request);
 
         let in_time = timeout_at(deadline, &mut answer).await;
@@ -133,7 +135,7 @@ impl Batcher {
         }
 
         answer.close();
-        // Both sides use `swap`, so the later side sees all previous steps of the earlier side.
+        // Both sides use `swap`, so whichever goes second sees everything the other did beforehand.
         let was_sent = is_sent.swap(true, Ordering::AcqRel);
         let kind = if was_sent { BackendErrorKind::Indeterminate } else { BackendErrorKind::Unavailable };
         Err(self.connection.destination.timeout_error(operation.what(), kind))
@@ -179,7 +181,7 @@ impl BatchTask {
             }
         };
 
-        // The first column belongs to no request.
+        // The first column doesn't correspond to a request.
         let replies: Vec<_> =
             (1..=batch.len()).map(|column| Reply::new(what, rows.first(), column)).collect();
         inbox.release(|at| replies[at].iter().flat_map(Reply::changes).collect::<Vec<_>>().join("\n"));
@@ -224,7 +226,7 @@ fn collect_batch(
 
 fn batch_statement(operation: Operation, batch: &[Request]) -> String {
     // The server evaluates the columns from left to right. A withdrawal that must be durable turns
-    // the setting on again.
+    // `synchronous_commit` back on.
     let start = match operation {
         Operation::Withdraw => "SELECT set_config('synchronous_commit', 'off', true)",
         Operation::Enqueue => "SELECT NULL",
@@ -237,7 +239,7 @@ fn batch_statement(operation: Operation, batch: &[Request]) -> String {
     statement
 }
 
-/// Answers all callers with `error`, and returns no requests.
+/// Answers all callers with `error`. Returns an empty list, since there is nothing to resend.
 fn fail(batch: Vec<Request>, error: &BackendError) -> Vec<Request> {
     for request in batch {
         let _ = request.reply.send(Err(error.duplicate()));

@@ -1,20 +1,21 @@
-//! The requests of a session, as calls of the functions in `layout.sql`.
+//! A session's requests, implemented as calls to the functions in `layout.sql`.
 //!
 //! # Implementation
 //!
-//! 1. A session has two connections, both open before the session is. Requests run in order on the
-//!    first, and may wait for a queue's lock. Renewals and notifications use the second, which
-//!    never waits for such a lock.
+//! 1. A session has two connections, both of which are established before the session opens.
+//!    Requests run in order on the first, where they may wait for a queue's lock. Renewals and
+//!    notifications use the second, which never waits for such a lock.
 //! 2. Behind a pooler there are no notifications, and a second connection could wait forever for a
-//!    place in the pool. So the session has a single connection.
-//! 3. If the server refuses the second connection later, renewals use the first. So a session that
-//!    can be granted a lock can also renew.
-//! 4. Reads hide the entries of expired sessions, and a load removes them. So a waiter needs no
-//!    sweep of the whole database to succeed. After a failed removal, the loads of this queue do
-//!    not try again for a while.
-//! 5. A replaced primary can show a removal that its synchronous standby never got. So a grant
-//!    there needs a commit after the rule was met: the enqueue into an empty queue, or else the
-//!    [confirmation](Store::confirm_grant). The standby then has all earlier commits too.
+//!    place in the pool. The session therefore uses a single connection.
+//! 3. If the server refuses the second connection later, renewals use the first, so that a session
+//!    that can be granted a lock can also renew.
+//! 4. Reads hide the entries of expired sessions, and loading a queue removes them, so a waiter
+//!    doesn't have to sweep the whole database to succeed. If the removal fails, it isn't retried
+//!    on that queue for a while.
+//! 5. A primary that has been replaced can show a removal that never reached its synchronous
+//!    standby. With such standbys, a grant therefore needs a commit after the rule is satisfied:
+//!    either the enqueue itself, if the queue was empty, or a [confirmation](Store::confirm_grant).
+//!    Once the standby has that commit, it has all earlier ones too.
 
 pub(crate) mod batcher;
 pub(crate) mod reader;
@@ -49,10 +50,11 @@ use crate::layout::{Durability, ensure_layout};
 use crate::reply::{self, Reply};
 use crate::sql::sql;
 
-/// The longest wait for a second primary. Each new session waits this long for a silent server.
+/// How long to wait for a second primary to answer. An unresponsive server delays each new session
+/// by this much.
 const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The pause after a failed removal of a queue's expired entries.
+/// How long to back off after failing to remove a queue's expired entries.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// The outcome of removing a queue's expired entries.
@@ -73,7 +75,7 @@ pub(crate) struct PostgresStore {
     batcher: Batcher,
     subscriptions: Subscriptions<String>,
     pub(crate) durability: Durability,
-    /// The attempts that need no confirmation, until their grant or withdrawal.
+    /// The attempts that don't need confirmation. Each is kept until it is granted or withdrawn.
     placed_first: Mutex<HashSet<AttemptId>>,
     failed_sweeps: Mutex<HashMap<KeyPath, Instant>>,
 }
@@ -133,7 +135,7 @@ impl PostgresStore {
         Ok(reply.is_true())
     }
 
-    /// Works like [`Self::sweep_queue`], but sends nothing if a sweep has just failed.
+    /// Like [`Self::sweep_queue`], but sends nothing if a sweep has just failed.
     async fn sweep_queue_unless_failing(&self, queue: &KeyPath) -> Sweep {
         self.failed_sweeps.lock().retain(|_, failed_at| failed_at.elapsed() < SWEEP_PAUSE);
         if self.failed_sweeps.lock().contains_key(queue) {
@@ -147,7 +149,7 @@ impl PostgresStore {
         if has_removed { Sweep::Removed } else { Sweep::NothingRemoved }
     }
 
-    /// Reads the reply for a new entry, and records if its grant needs no confirmation.
+    /// Parses the reply for a new entry and records whether it can be granted without confirmation.
     fn record_placed(&self, attempt: AttemptId, reply: &Reply) -> Result<EnqueueReply, BackendError> {
         let order = reply.number(1)?;
         let len = reply.number(2).ok();
@@ -170,7 +172,8 @@ impl PostgresStore {
         Ok(EnqueueReply::Placed { order, version: order, len, contenders })
     }
 
-    /// Returns the version that a write has created, if the write is still the register's latest.
+    /// Returns the version that a write created, provided that it is still the register's latest
+    /// write.
     async fn find_write(&self, register: &KeyPath, write_id: &str, deadline: Instant) -> Option<u64> {
         // The row lock is a write, so the reply waits until the register's write is durable.
         let statement = sql!(
@@ -224,7 +227,7 @@ impl Store for PostgresStore {
         }
     }
 
-    /// Also sweeps without waiters, because the server removes nothing by itself.
+    /// Sweeps even when there are no waiters, because the server never removes anything on its own.
     async fn sweep(&self, is_awaited: bool) -> Result<Option<Duration>, BackendError> {
         let statement = sql!(
             "SELECT concat_ws(' ', leasehold.sweep(), (SELECT ceil(1000 * (date_part('epoch', min(expires_at)) \
@@ -286,7 +289,7 @@ impl Store for PostgresStore {
                 "withdrawn" => return Ok(EnqueueReply::Withdrawn),
                 "stale" => {
                     let has_removed = self.sweep_queue(queue).await?;
-                    // Only progress restarts the timeout, so the loop ends.
+                    // The timeout only restarts after progress, so the loop terminates.
                     if has_removed {
                         deadline = self.requests.deadline();
                     }
@@ -371,7 +374,7 @@ impl Store for PostgresStore {
                 match self.sweep_queue_unless_failing(queue).await {
                     Sweep::Removed => continue,
                     Sweep::NothingRemoved => {}
-                    // The listing is still right.
+                    // The listing is still correct.
                     Sweep::Failing => next_expiry = Some(SWEEP_PAUSE),
                 }
             }

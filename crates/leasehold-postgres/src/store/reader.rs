@@ -1,4 +1,5 @@
-//! The reads of sessions and of read-only connections. They need only `SELECT` on the tables.
+//! Read operations shared by sessions and read-only connections. They only need `SELECT` on the
+//! tables.
 
 use std::sync::Arc;
 
@@ -16,13 +17,13 @@ use crate::layout::ensure_layout;
 use crate::reply;
 use crate::sql::sql;
 
-/// Selects entries for [`reply::parse_entry`], and continues with more conditions. A session that
+/// Selects entries for [`reply::parse_entry`]. Callers append their own conditions. A session that
 /// had expired before the statement's snapshot cannot have been renewed in time.
 const SELECT_ENTRIES: &str = "SELECT concat_ws(' ', attempt, entry_order, version, mode), encode(value, 'hex') \
     FROM leasehold.entries e \
     WHERE (SELECT expires_at FROM leasehold.sessions WHERE id = e.session) > statement_timestamp()";
 
-/// The queues per statement of a listing.
+/// The number of queues to list per statement.
 const QUEUES_PAGE_SIZE: usize = 500;
 
 pub(crate) struct PostgresReader {
@@ -69,7 +70,7 @@ impl PostgresReader {
         let mut found = Vec::<String>::new();
         loop {
             let from = match found.last() {
-                // No path contains a space, so this is the first text above the last path.
+                // Paths never contain spaces, so this string sorts immediately after the last path.
                 Some(last) => format!("{last} "),
                 None => prefix.to_owned(),
             };

@@ -113,7 +113,7 @@ async fn an_obstacle_blocks_only_its_own_session(obstacle: &str, repair: &str) {
 
     admin.until_count("leasehold.sessions", 1).await;
     kept.release().await.unwrap();
-    // Behind a pooler, such a wait would occupy a connection that the application needs.
+    // Behind a pooler, waiting like this would tie up a connection that the application needs.
     assert!(!server.log().contains("waiting for ShareLock on transaction"), "{}", server.log());
 }
 
@@ -140,7 +140,7 @@ async fn a_damaged_entry_blocks_only_its_own_session() {
     an_obstacle_blocks_only_its_own_session(damage, repair).await;
 }
 
-/// The try, the removal and the second try together take longer than the timeout.
+/// Together, the first attempt, the removal and the second attempt take longer than the timeout.
 #[tokio::test]
 #[ignore = "needs a machine that is not overloaded"]
 async fn a_try_behind_a_dead_holder_has_a_timeout_per_request() {

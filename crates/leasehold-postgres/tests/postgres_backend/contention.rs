@@ -61,7 +61,7 @@ impl Contended {
         }
     }
 
-    /// Waits for `count` further holds.
+    /// Waits until the lock has been held `count` more times.
     pub(crate) async fn until_held(&self, count: usize) {
         let target = self.holds.get() + count;
         until(async || self.holds.get() >= target).await;

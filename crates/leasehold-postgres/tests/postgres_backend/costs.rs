@@ -9,8 +9,8 @@ use leasehold_testkit::soon;
 
 use crate::support::{Admin, CONNECTIONS, LONG_TTL, coordinator, cycle, server_with};
 
-/// Counts the accesses to the server's queue of notifications. Each commit with a `NOTIFY` adds at
-/// least one, also without a listener.
+/// Counts accesses to the server's notification queue. Each commit with a `NOTIFY` adds at least
+/// one, even if nobody is listening.
 const NOTIFY_ACCESSES: &str =
     "SELECT blks_zeroed + blks_hit + blks_read FROM pg_stat_slru WHERE lower(name) = 'notify'";
 

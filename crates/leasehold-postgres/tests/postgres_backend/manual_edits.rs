@@ -63,7 +63,7 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
     .await;
     assert!(guard.held().is_held());
 
-    // An expiry in the past ends the session.
+    // Setting the expiry time to the past terminates the session.
     let began = Instant::now();
     let id = holder.status().borrow().session.clone().unwrap();
     let end = "UPDATE leasehold.sessions SET expires_at = clock_timestamp() WHERE id = $1";

@@ -56,7 +56,7 @@ async fn a_holder_and_a_waiter_move_to_the_new_primary(ttl: Duration) {
     assert!(!waiter.is_finished());
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
-    // The old primary has stalled commits, so it is no rival.
+    // The old primary cannot compete, because its commits are stalled.
     connect().await.unwrap();
 }
 

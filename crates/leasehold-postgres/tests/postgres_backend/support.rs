@@ -105,8 +105,8 @@ impl Admin {
         until(async move || self.count(rows).await == count)
     }
 
-    /// Ends the coordinator and waits until its connections have closed. A server process publishes
-    /// its last statistics before it disappears.
+    /// Stops the coordinator and waits until its connections have closed. A server process
+    /// publishes its final statistics before it exits.
     pub(crate) async fn disconnect(&self, coordinators: impl IntoIterator<Item = Coordinator>) {
         for coordinator in coordinators {
             coordinator.shutdown(TEST_TIMEOUT).await.unwrap();

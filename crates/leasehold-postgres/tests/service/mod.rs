@@ -147,7 +147,7 @@ impl TestService for PostgresTestService {
         }
     }
 
-    /// No other program writes to the tables. So this adds a foreign queue *below* the path, and
+    /// Since no other program writes to the tables, this adds a foreign queue *below* the path and
     /// sends malformed notifications.
     async fn insert_foreign_data(&self, path: &KeyPath) {
         self.admin_query(
@@ -235,7 +235,8 @@ impl TestService for PostgresTestService {
         self.proxy.endpoint()
     }
 
-    /// Without a login, only the password is missing, because every connection names a user.
+    /// Every connection specifies a user, so connecting without credentials only omits the
+    /// password.
     fn backend_with(&self, access: Access) -> Arc<dyn LockBackend> {
         let default = if self.has_users.load(Ordering::Relaxed) { Access::USER } else { "leasehold" };
         let (user, password) = access.login.unwrap_or_else(|| (default.to_owned(), "".into()));
@@ -244,7 +245,7 @@ impl TestService for PostgresTestService {
         Arc::new(PostgresBackend::new(config).expect("a sound configuration"))
     }
 
-    /// Grants the rights for all namespaces, because they share the tables.
+    /// Grants permissions for all namespaces, because they share the same tables.
     async fn require_password(&self, _namespace: &Namespace, password: &str) {
         self.server.retire();
         self.has_users.store(true, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Further requests for the cause of an error, where the server's message names no cause.
+//! Follow-up requests that find the cause of an error when the server's message doesn't give one.
 
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use redis::Value;
@@ -13,7 +13,8 @@ const SCRIPT_COMMANDS: &str = "DEL EXISTS GET HDEL HEXISTS HGET HMGET HSET MGET 
     TIME TYPE ZADD ZLEXCOUNT ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZREM ZREVRANGEBYLEX ZSCORE";
 
 impl Connection {
-    /// Adds the cause to the error of a request for `keys`, if the server reveals the cause.
+    /// Adds the cause to `error`, if the server reveals it. `keys` are the keys of the failed
+    /// request.
     pub(super) async fn diagnose(&self, error: BackendError, keys: &[&str]) -> BackendError {
         match error.kind() {
             BackendErrorKind::Corrupt => self.name_foreign_keys(error, keys).await,

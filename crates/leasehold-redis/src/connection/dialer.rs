@@ -24,7 +24,7 @@ use crate::config::{RedisConfig, User};
 use crate::connection::read_after_write::ReadAfterWrite;
 use crate::error::{Idempotency, backend_error, login_error};
 
-/// The most advertised hosts to keep. Their known addresses outlast an outage of DNS.
+/// The maximum number of advertised hosts to keep. Their known addresses outlast a DNS outage.
 const MAX_ADVERTISED_HOSTS: usize = 256;
 
 /// The longest reply line during the handshake.
@@ -39,7 +39,7 @@ fn connection_info() -> RedisConnectionInfo {
 pub(crate) struct OpenClient {
     pub(crate) client: MultiplexedConnection,
     task: AbortOnDropHandle<()>,
-    /// The end of the last load of each script, by its hash. Locked during a load.
+    /// When each script last finished loading, by hash. Locked during a load.
     loaded_at: tokio::sync::Mutex<HashMap<String, Instant>>,
 }
 
@@ -52,8 +52,8 @@ impl OpenClient {
         Ok(Self { client, task: AbortOnDropHandle::new(tokio::spawn(task)), loaded_at: Default::default() })
     }
 
-    /// A script is ten times as large as a request. So the requests that have missed it together,
-    /// for example after a restart of the server, share a single load.
+    /// A script is ten times the size of a request, so concurrent requests that find it missing
+    /// (after a server restart, for example) share a single load.
     pub(super) async fn load_unless_loaded_since(
         &self,
         script: &Script,
@@ -93,14 +93,14 @@ pub(crate) struct Dialer {
     tls: Option<TlsClient>,
 }
 
-/// A socket, with TLS or without.
+/// A socket, with or without TLS.
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 impl Dialer {
     /// # Errors
-    /// `InvalidConfig` if the configuration cannot work.
+    /// Returns `InvalidConfig` if the configuration cannot work.
     pub(crate) fn new(config: RedisConfig) -> Result<Self, BackendError> {
         config.validate()?;
 
@@ -186,7 +186,8 @@ impl Dialer {
         let socket = self.dial(user, what, endpoint).await?;
         let opened = OpenClient::new(socket).await.map_err(failed)?;
 
-        // If the `redis` crate selects the database, it drops the code of a refusal.
+        // Select the database ourselves, because the `redis` crate drops the error code if the
+        // server refuses.
         if database > 0 {
             opened.request(redis::cmd("SELECT").arg(database)).await.map_err(failed)?;
         }
@@ -266,7 +267,7 @@ async fn request_line(stream: &mut dyn Socket, command: &Cmd) -> io::Result<Stri
     stream.flush().await?;
 
     let mut line = String::new();
-    // Buffering loses nothing: no data follows the reply until the next request.
+    // Buffering is safe, because no more data arrives until the next request.
     BufReader::new(stream.take(MAX_LINE_BYTES)).read_line(&mut line).await?;
     if line.starts_with(['+', '-']) { Ok(line) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }

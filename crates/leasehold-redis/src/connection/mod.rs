@@ -6,20 +6,21 @@
 //! when needed:
 //!
 //! 1. A caller that finds no open connection connects under the `connecting` lock, so concurrent
-//!    callers share the result. The [topology](crate::connection::topology) finds the primary.
-//!    A renewal continues without the lock when the next renewal is due. So a slow try is awaited,
-//!    and a silent try does not block a new try. The first connection wins.
+//!    callers share the result. The [topology](crate::connection::topology) finds the primary. A
+//!    renewal continues without the lock when the next renewal is due. This gives a slow attempt
+//!    time to finish without letting a hung one block the next. The first connection wins.
 //! 2. A connection is discarded after a failure, a timeout, or a reply from a Redis replica or the
 //!    wrong cluster node. Requests in flight keep using it.
 //! 3. Discarding compares generations, so a late failure does not affect a newer connection.
 //! 4. The `current` lock is never held across an await.
 //! 5. A [wait connection](replication) belongs to a generation. A failed request on either
 //!    connection discards both.
-//! 6. The wait connection and the subscriber use the main connection's address, and not its name.
+//! 6. The wait connection and the subscriber use the main connection's resolved address rather than
+//!    the host name.
 //!
 //! For requests:
 //!
-//! 1. A request ends within its timeout. If it was not sent by then, it was not applied.
+//! 1. A request returns within its timeout. If it was not sent by then, it was not applied.
 //! 2. A dropped request may have been sent. Its reply is still read.
 //! 3. A request is retried only if a cluster node reports that the keys have moved or are moving.
 //! 4. `ASK` redirects are not followed during a slot migration. The scripts read undeclared session
@@ -55,10 +56,10 @@ use self::topology::Topology;
 use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
 
-/// The time that a new session waits for the remaining addresses of its primary's name.
+/// How long a new session waits to hear from the other addresses of the primary's host name.
 const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The pauses before the retries of a request whose keys have moved or are moving.
+/// The backoff for retrying a request whose keys have moved or are moving.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -92,7 +93,7 @@ impl Call<'_> {
     }
 }
 
-/// A command, and the way to send it.
+/// A command and how to send it.
 struct Request<'a> {
     what: &'a str,
     idempotency: Idempotency,
@@ -124,7 +125,7 @@ struct NewestConnection {
 
 #[derive(Default)]
 struct RequestProgress {
-    /// The generation of the connection on which a reply is pending, and the start of this wait.
+    /// The generation of the connection on which a reply is pending, and when we started waiting.
     pending: Option<(u64, Instant)>,
     /// `true` if the request itself was sent.
     is_sent: bool,
@@ -192,7 +193,8 @@ impl Connection {
         let _ = newest.wait_for(is_elsewhere).await.map(drop);
     }
 
-    /// Returns the result of `request`, or `None` after `limit` or when requests leave `server`.
+    /// Returns the result of `request`, or `None` if `limit` elapses or the session switches away
+    /// from `server`.
     async fn while_current<T>(
         &self,
         server: &Endpoint,
@@ -226,7 +228,8 @@ impl Connection {
         Ok(reply)
     }
 
-    /// Runs a script, and returns a receipt for its writes. Each gets the timeout `limit`.
+    /// Runs a script and returns a receipt for its writes. `limit` applies separately to the script
+    /// and to the receipt.
     pub(crate) async fn run_with_receipt(
         &self,
         limit: Duration,
@@ -277,13 +280,13 @@ impl Connection {
         answer.await
     }
 
-    /// Rejects a server that cannot give the session's guarantees. The caller sets the timeout.
+    /// Rejects a server that cannot provide the session's guarantees. The caller sets the timeout.
     pub(crate) async fn check_server(&self) -> Result<(), BackendError> {
         const WHAT: &str = "opening a session";
 
         let server = self.get_or_connect(WHAT).await?;
         let settings = match ServerSettings::read(WHAT, &server.endpoint, &server.opened).await {
-            // No lock depends on a reader.
+            // A read-only connection can skip the check, because no lock depends on it.
             Err(error) if self.is_read_only && error.kind() == BackendErrorKind::PermissionDenied => {
                 return Ok(());
             }
@@ -338,7 +341,7 @@ impl Connection {
         }
     }
 
-    /// Sends a command that changes nothing.
+    /// Sends a read-only command.
     pub(crate) async fn read<T: FromRedisValue>(&self, what: &str, command: &Cmd) -> Result<T, BackendError> {
         let request =
             Request { what, idempotency: Idempotency::ReadOnly, command, script: None, is_confirmed: false };
@@ -405,7 +408,8 @@ impl Connection {
         }
     }
 
-    /// Returns the error for a request that has used up `limit`. Discards a silent connection.
+    /// Returns the error for a request that exceeded `limit`, and discards the connection if it is
+    /// unresponsive.
     fn on_timeout(
         &self,
         request: &Request<'_>,
@@ -434,7 +438,7 @@ impl Connection {
         self.get_or_connect_within(what, self.connect_timeout, Duration::MAX).await
     }
 
-    /// Returns the open connection, or connects within `limit`. After `turn`, the try continues
+    /// Returns the open connection, or connects within `limit`. After `turn`, the attempt continues
     /// without the `connecting` lock.
     async fn get_or_connect_within(
         &self,

@@ -1,11 +1,11 @@
-//! Pauses between failed tries to connect.
+//! Backoff between failed connection attempts.
 //!
 //! # Implementation
 //!
-//! 1. Callers use a [`Pacer`] in turn, under the lock of its connection.
-//! 2. A caller shares the failure of a try begun after the caller asked. So the number of tries
-//!    does not grow with the number of callers.
-//! 3. A dropped try records nothing, and the next caller waits for the rest of the pause.
+//! 1. Callers take turns using a [`Pacer`], while holding the connection's lock.
+//! 2. If an attempt that started after a caller arrived fails, that caller shares its error. This
+//!    keeps the number of attempts from growing with the number of callers.
+//! 3. A cancelled attempt records nothing, and the next caller waits for the rest of the pause.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ struct Failure {
 }
 
 impl Pacer {
-    /// Runs `connect` after the current pause, unless a try since `asked_at` has failed.
+    /// Runs `connect` after the current pause, unless an attempt since `asked_at` has failed.
     pub(super) async fn run<T>(
         &mut self,
         asked_at: Instant,

@@ -2,16 +2,17 @@
 //!
 //! # Implementation
 //!
-//! 1. `WAIT` counts the Redis replicas with the last write *of its own connection*. Redis
-//!    replicates in order, so they also have all earlier writes of all clients.
-//! 2. So a script that needs confirmation runs on the [`WaitConnection`], and writes. Its
-//!    [`Receipt`] waits on the same socket, and so at the same server. A reading script repeats a
-//!    write (`touch.lua`).
+//! 1. `WAIT` counts the Redis replicas that have received the last write made *on the same
+//!    connection*. Because Redis replicates in order, they also have every earlier write from any
+//!    client.
+//! 2. A script that needs confirmation therefore runs on the [`WaitConnection`] and performs a
+//!    write. Its [`Receipt`] waits on the same socket, and hence on the same server. A read-only
+//!    script repeats a write (`touch.lua`).
 //! 3. `WAIT` blocks its connection. Renewals and releases use the main connection, so they never
 //!    wait.
 //! 4. The `WAIT` requests are numbered *rounds*, and only a single round is in flight. A receipt
 //!    notes the newest round after its script's reply, and accepts the result of any later round.
-//!    So any number of concurrent receipts wait for at most two rounds.
+//!    As a result, any number of concurrent receipts wait for at most two rounds.
 //! 5. A round lasts at most half the request timeout, so a script behind it still has time.
 //! 6. A round is a shared future. If all its receipts are dropped, the next receipt completes it.
 //!    The `round` lock is never held across an await.
@@ -51,16 +52,16 @@ struct Round {
     confirmed: Shared<BoxFuture<'static, Result<u32, Arc<BackendError>>>>,
 }
 
-/// The means to wait until the Redis replicas have a script's writes.
+/// A handle for waiting until the Redis replicas have a script's writes.
 pub(crate) struct Receipt {
     /// `None` if no Redis replicas are required.
     pub(super) connection: Option<Arc<WaitConnection>>,
-    /// The end of the wait's timeout.
+    /// When to stop waiting.
     pub(crate) deadline: Instant,
 }
 
 impl WaitConnection {
-    /// Checks the permission for `WAIT`, so a refusal comes before any write.
+    /// Checks for permission to run `WAIT`, so that a refusal surfaces before anything is written.
     pub(super) async fn new(
         opened: OpenClient,
         endpoint: Endpoint,
@@ -79,7 +80,7 @@ impl WaitConnection {
         })
     }
 
-    /// Records a use. Returns `false` if the connection must be replaced instead.
+    /// Marks the connection as used. Returns `false` if it must be replaced instead.
     pub(super) fn try_reuse(&self) -> bool {
         let mut used_at = self.used_at.lock();
         let has_failed = matches!(self.round.lock().confirmed.peek(), Some(Err(_)));

@@ -26,7 +26,7 @@ pub(super) struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Returns the wait connection, after connecting if needed.
+    /// Returns the wait connection, connecting first if necessary.
     pub(super) async fn wait_connection(
         &self,
         dialer: &Dialer,
@@ -45,8 +45,8 @@ impl ServerConnection {
         let opening = async {
             let opened = dialer.open(what, &self.endpoint).await;
             if opened.is_err() {
-                // If the server is gone, this request closes the main connection. Otherwise the
-                // main connection stays for the renewals.
+                // If the server is gone, this request closes the main connection. Otherwise that
+                // connection stays open for renewals.
                 let _ = self.opened.request(&redis::cmd("PING")).await;
             }
 

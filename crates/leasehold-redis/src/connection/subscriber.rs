@@ -1,4 +1,4 @@
-//! The connection of a session's subscriptions.
+//! The connection that carries a session's subscriptions.
 //!
 //! The subscriber follows the session's requests to a new server, because a former primary may not
 //! receive messages published on its successor.

@@ -68,12 +68,12 @@ fn parse_row(attempt: &[u8], order: &[u8], version: &[u8], mode: &[u8]) -> Optio
     Some(ListedEntry { contender, version: parse_number(version)? })
 }
 
-/// Parses a message with a change per line. Skips foreign lines.
+/// Parses a message with one change per line, skipping unrecognised lines.
 pub(crate) fn parse_changes(message: &[u8]) -> Vec<EntryChange> {
     message.split(|byte| *byte == b'\n').filter_map(parse_change).collect()
 }
 
-/// Parses a change. Returns `None` for a foreign message.
+/// Parses a change. Returns `None` if the message is not recognised.
 pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
     let words: Vec<&[u8]> = message.split(|byte| *byte == b' ').collect();
     match words.as_slice() {
@@ -99,7 +99,7 @@ pub(crate) fn parse_change(message: &[u8]) -> Option<EntryChange> {
     }
 }
 
-/// Parses the message of a write or a deletion. Returns `None` for a foreign message.
+/// Parses the message published by a write or deletion. Returns `None` if it is not recognised.
 pub(crate) fn parse_register_state(message: &[u8]) -> Option<RegisterState> {
     match message.strip_prefix(b"- ") {
         Some(number) => parse_number(number).map(|revision| RegisterState { version: 0, revision }),

@@ -1,8 +1,9 @@
 //! The layout of keys.
 //!
-//! The keys of a namespace share a hash tag and so a cluster slot, which lets a script access all
-//! of them. So opening, renewing and closing a session are atomic in a cluster too, and a register
-//! write can depend on any lock. A namespace also needs only one primary of the cluster.
+//! The keys of a namespace share a hash tag and hence a cluster slot, which lets a script access
+//! all of them. As a result, opening, renewing and closing a session are atomic even in a cluster,
+//! and a register write can depend on any lock. A namespace also needs only one primary of the
+//! cluster.
 //!
 //! All locks share a few keys, so a session's cost does not grow with the number of locks. Sorted
 //! sets and hashes are nearly as fast with a million members as with a thousand.
@@ -25,7 +26,8 @@ pub(crate) struct Keyspace {
 impl Keyspace {
     pub(crate) fn new(namespace: &Namespace, database: u32, session: &str) -> Self {
         let mut key_prefix = format!("{{{}}}", namespace.as_str());
-        // All databases of a server share its channels, so the prefix must name the database.
+        // Channels are shared by all databases on a server, so the prefix must include the
+        // database.
         if database > 0 {
             key_prefix += &format!("@{database}");
         }
@@ -47,7 +49,7 @@ impl Keyspace {
         rest.strip_prefix('/').unwrap_or(path)
     }
 
-    /// Returns the path of the queue with a stored name, or `None` for a foreign name.
+    /// Converts a stored name to a queue path. Returns `None` if the name isn't one of ours.
     pub(crate) fn parse_queue(&self, name: &str) -> Option<KeyPath> {
         KeyPath::parse_queue(&self.namespace, &format!("{}/{name}", self.namespace.as_str()))
     }
@@ -61,12 +63,12 @@ impl Keyspace {
         format!("{}:register:{name}", self.key_prefix)
     }
 
-    /// Returns the key of the sorted set with the names of the registers.
+    /// Returns the key of the sorted set that holds the register names.
     pub(crate) fn register_index(&self) -> String {
         format!("{}:registers", self.key_prefix)
     }
 
-    /// Returns the channel for all changes of a queue.
+    /// Returns the channel for all changes to a queue.
     pub(crate) fn queue_channel(&self, name: &str) -> String {
         format!("{}:queue:{name}", self.key_prefix)
     }
@@ -76,7 +78,8 @@ impl Keyspace {
         format!("{}:predecessor:{}:{name}", self.key_prefix, self.session)
     }
 
-    /// Returns the channel for a register's changes, named like its key.
+    /// Returns the channel for changes to a register, which has the same name as the register's
+    /// key.
     pub(crate) fn register_channel(&self, name: &str) -> String {
         self.register_key(name)
     }

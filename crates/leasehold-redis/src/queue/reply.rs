@@ -1,4 +1,4 @@
-//! Parsers for the replies of the scripts for queues. Each returns `None` for a malformed reply.
+//! Parsers for replies from the queue scripts. Each returns `None` for a malformed reply.
 
 use leasehold_core::backend::replica::QueueSnapshot;
 use leasehold_core::backend::store::{EnqueueReply, EntryRevision, LoadedQueue};
@@ -6,7 +6,7 @@ use leasehold_core::backend::{Contenders, NewEntry};
 
 use super::codec::{self, parse_delay, parse_listing, parse_number};
 
-/// Parses the reply to the enqueue of `entry`.
+/// Parses the reply from enqueuing `entry`.
 pub(crate) fn parse_enqueue(reply: &[Vec<u8>], entry: &NewEntry) -> Option<EnqueueReply> {
     let (word, fields) = reply.split_first()?;
     match (word.as_slice(), fields) {
@@ -32,7 +32,8 @@ pub(crate) fn parse_enqueue(reply: &[Vec<u8>], entry: &NewEntry) -> Option<Enque
     }
 }
 
-/// Parses `status`, the revision of a change, and the flag for an entry of this session.
+/// Parses a reply that consists of `status`, the change's revision, and a flag showing whether this
+/// session owns the entry.
 pub(crate) fn parse_revision(reply: &[Vec<u8>], status: &[u8]) -> Option<EntryRevision> {
     match reply {
         [word, revision, is_own] if word == status => {

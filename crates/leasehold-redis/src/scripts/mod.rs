@@ -4,11 +4,11 @@
 //! 2. If the server refuses writes, the first write fails as a whole.
 //! 3. A script publishes its messages after it updates the sequence counter and before its other
 //!    writes, because publishing fails if the Redis user lacks the permission.
-//! 4. So a failed script has changed at most the counter.
+//! 4. It follows that a failed script has changed at most the counter.
 //!
 //! Derived session keys have the same hash tag as the declared keys.
 //!
-//! Lua defines all functions again on each call, so a script includes only the files it uses.
+//! Lua redefines every function on each call, so a script includes only the files it uses.
 
 use std::sync::LazyLock;
 

@@ -2,10 +2,10 @@
 //!
 //! # Implementation
 //!
-//! 1. Each acquisition has a task, which later runs the hold.
-//! 2. While waiting for its local turn or for the key, the task ends if the caller cancels.
-//! 3. During a try, the task always waits for the reply. The guard then either reaches the caller
-//!    or is dropped, which releases the key.
+//! 1. Each acquisition runs in a task, which goes on to maintain the lock once it is held.
+//! 2. While waiting for its local turn or for the key, the task exits if the caller cancels.
+//! 3. Once it has sent a request, the task always waits for the reply. The guard then either
+//!    reaches the caller or is dropped, which releases the key.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +25,10 @@ const FIRST_POLL: Duration = Duration::from_millis(5);
 /// The minimum time allowed for a healthy server's reply.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Margin after a reported expiry time, which is in whole milliseconds.
+/// A margin added to reported expiry times, which only have millisecond resolution.
 const EXPIRY_RESOLUTION: Duration = Duration::from_millis(1);
 
-/// The maximum wait for the key.
+/// How long to wait for the key.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum AcquireTimeout {
     /// Do not wait for another holder.
@@ -62,7 +62,7 @@ impl AcquireTimeout {
 
 /// The task's answer to the caller.
 pub(super) enum AcquireOutcome {
-    /// The hold has begun.
+    /// The lock was acquired.
     Acquired(SingleKeyGuard),
     /// The lock stayed busy until the timeout.
     Busy,
@@ -75,7 +75,7 @@ pub(super) struct Acquisition {
     pub(super) timeout: AcquireTimeout,
 }
 
-/// The reason why the polling has ended.
+/// Why polling stopped.
 enum PollEnd {
     /// The key is set, and its hold must begin.
     Acquired(KeyOwner, Arc<LivenessCell>),
@@ -83,13 +83,13 @@ enum PollEnd {
     Busy,
     /// An error was permanent, or lasted until the timeout.
     Failed(BackendError),
-    /// The caller no longer waits for an answer.
+    /// The caller is no longer waiting for an answer.
     Cancelled,
 }
 
 enum TryOutcome {
     Acquired(KeyOwner, Arc<LivenessCell>),
-    /// With the time until the key expires, if known.
+    /// The lock is busy. Contains the time until the key expires, if known.
     Busy(Option<Duration>),
 }
 
@@ -142,7 +142,7 @@ impl Acquisition {
                 Ok(TryOutcome::Acquired(owner, liveness)) => return PollEnd::Acquired(owner, liveness),
                 Ok(TryOutcome::Busy(expiry)) => (PollEnd::Busy, expiry),
                 Err(error) if !error.is_transient() => return PollEnd::Failed(error),
-                // The timeout cut this try short, so report the previous result.
+                // The timeout cut this attempt short, so report the previous result.
                 Err(_) if was_busy && self.timeout.is_expired() => (PollEnd::Busy, None),
                 Err(error) => (PollEnd::Failed(error), None),
             };
@@ -184,7 +184,8 @@ impl Acquisition {
         let limit = time_left.min(connection.request_timeout());
         let first_limit = (limit / 4).max(MIN_REQUEST_TIMEOUT).min(limit);
 
-        // A wait connection may be blocked for longer, and is replaced when idle.
+        // Skip the early retry on a wait connection, which may block for longer and is replaced
+        // when idle anyway.
         if first_limit == limit || !connection.is_connected() || connection.needs_replicas() {
             return acquire_once(owner, limit).await;
         }
@@ -196,7 +197,7 @@ impl Acquisition {
         };
 
         match acquire_once(retry_owner, limit - first_limit).await {
-            // Only the second request certainly failed. The first may have been applied.
+            // Only the second request is known to have failed. The first may have been applied.
             Err(error) if error.kind() == BackendErrorKind::Unavailable => Err(first_error),
             outcome => outcome,
         }

@@ -24,11 +24,13 @@ use crate::scheme::{self, RedisScheme};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A Redis client for single-key locks shared with redis-py. Cheap to clone: all clones and locks
-/// share a connection.
+/// A Redis client for single-key locks, which you can share with redis-py.
 ///
-/// Unless Python programs use the same keys, prefer a [`Coordinator`](leasehold_core::Coordinator).
-/// Its locks are fair, wait without polling, and have fencing tokens.
+/// Use it when Python programs lock the same keys. Otherwise, prefer a
+/// [`Coordinator`](leasehold_core::Coordinator), whose locks are fair, don't poll and provide
+/// fencing tokens.
+///
+/// The client is cheap to clone, and all of its clones and locks share a connection.
 ///
 /// ```no_run
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -53,7 +55,7 @@ pub struct SingleKeyClient {
 }
 
 impl SingleKeyClient {
-    /// Configures a connection.
+    /// Returns a builder for a client with the given configuration.
     pub fn builder(config: RedisConfig) -> SingleKeyClientBuilder {
         SingleKeyClientBuilder {
             config,
@@ -64,11 +66,11 @@ impl SingleKeyClient {
         }
     }
 
-    /// Configures a connection from a [`RedisScheme`](crate::RedisScheme) URL.
+    /// Returns a builder configured from a [`RedisScheme`](crate::RedisScheme) URL.
     ///
-    /// Supports `ttl`, `connect_timeout`, `request_timeout`, `read_only` and the options of
-    /// [`read_password`](ServiceUrl::read_password). Keys are used verbatim, so the URL's namespace
-    /// is ignored.
+    /// The URL can set `ttl`, `connect_timeout`, `request_timeout`, `read_only` and the options
+    /// described in [`read_password`](ServiceUrl::read_password). Any namespace in the URL is
+    /// ignored, because keys are used verbatim.
     ///
     /// ```
     /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_redis as redis; }
@@ -79,7 +81,7 @@ impl SingleKeyClient {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if the URL is malformed or has an unknown option;
+    /// Returns [`ErrorKind::InvalidConfig`] if the URL is malformed or has an unknown option, and
     /// [`ErrorKind::UnknownScheme`] if it is not a Redis URL.
     pub fn from_url(url: impl AsRef<str>) -> Result<SingleKeyClientBuilder, Error> {
         let url = url.as_ref();
@@ -105,7 +107,9 @@ impl SingleKeyClient {
         Ok(builder.read_only(url.is_read_only()))
     }
 
-    /// Returns the lock stored at exactly this key. Performs no I/O.
+    /// Returns a handle to the lock stored at `key`.
+    ///
+    /// The key is used verbatim. This method does not contact the server.
     pub fn lock(&self, key: impl Into<String>) -> SingleKeyLock {
         SingleKeyLock::new(self.clone(), key.into())
     }
@@ -121,7 +125,7 @@ impl fmt::Debug for SingleKeyClient {
 
 /// A builder for [`SingleKeyClient`].
 ///
-/// An ACL [user](RedisConfig::user) needs access to the keys of the locks, and
+/// An ACL [user](RedisConfig::user) needs access to the lock keys, as well as
 /// `+@read +@write +@scripting +@connection -@dangerous +info`.
 #[derive(Debug, Clone)]
 #[must_use = "a builder does nothing until it connects"]
@@ -134,42 +138,49 @@ pub struct SingleKeyClientBuilder {
 }
 
 impl SingleKeyClientBuilder {
-    /// Sets the TTL for locks without [their own](SingleKeyLock::ttl). Defaults to 15 s.
+    /// Sets the TTL for locks that don't set [their own](SingleKeyLock::ttl). Defaults to 15 s.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
         self
     }
 
-    /// Sets the timeout for connecting, including the lookup of the host names. The default is 5 s,
-    /// and starts only when DNS has answered. More than a year counts as a year.
+    /// Sets the timeout for connecting, including DNS resolution.
+    ///
+    /// The timeout is capped at one year. If you don't set one, the client allows 5 s for
+    /// connecting, not counting DNS resolution.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_limit = ConnectLimit::Total(timeout);
         self
     }
 
-    /// Sets the timeout for each request. Defaults to 5 s. More than a year counts as a year.
+    /// Sets the timeout for each request. Defaults to 5 s and is capped at one year.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
     }
 
-    /// Sets whether the client only reads [holders](SingleKeyLock::holder), which needs only
-    /// `+@read`. Any other call then fails with [`ErrorKind::ReadOnly`]. Defaults to `false`.
+    /// Sets whether the client is read-only. Defaults to `false`.
+    ///
+    /// A read-only client can look up a lock's [holder](SingleKeyLock::holder), for which it needs
+    /// only the `+@read` ACL permission. All other calls fail with [`ErrorKind::ReadOnly`].
     pub fn read_only(mut self, is_read_only: bool) -> Self {
         self.is_read_only = is_read_only;
         self
     }
 
-    /// Connects, and checks the server's settings as for a [session](crate::RedisBackend).
+    /// Connects to the server and checks its settings in the same way as
+    /// [`RedisBackend`](crate::RedisBackend).
     ///
     /// # Errors
     /// * [`ErrorKind::Unavailable`] if the server does not reply within the connect timeout.
     /// * [`ErrorKind::Untrusted`], [`ErrorKind::Unauthenticated`] or
-    ///   [`ErrorKind::PermissionDenied`].
+    ///   [`ErrorKind::PermissionDenied`] if TLS verification, authentication or authorisation
+    ///   fails.
     /// * [`ErrorKind::Unsupported`] if the server is too old or is a cluster node.
-    /// * [`ErrorKind::InvalidConfig`] if the server may evict keys or lacks the database, or if the
-    ///   configuration is invalid, names a cluster or has a zero timeout.
-    /// * [`ErrorKind::DriverGone`] if the library's own thread cannot be started.
+    /// * [`ErrorKind::InvalidConfig`] if the server may evict keys or the database doesn't exist.
+    ///   You also get this error if your configuration is invalid, specifies a cluster or has a
+    ///   zero timeout.
+    /// * [`ErrorKind::DriverGone`] if leasehold's background thread cannot be started.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -178,11 +189,12 @@ impl SingleKeyClientBuilder {
         self.open(limit).await
     }
 
-    /// Connects like [`connect`](Self::connect), but tries until `limit`. The connect timeout then
-    /// applies to each try.
+    /// Like [`connect`](Self::connect), but keeps retrying for up to `limit`.
+    ///
+    /// The connect timeout applies to each attempt.
     ///
     /// # Errors
-    /// As [`connect`](Self::connect).
+    /// Returns the same errors as [`connect`](Self::connect).
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.

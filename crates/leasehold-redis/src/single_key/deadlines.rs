@@ -1,16 +1,16 @@
-//! The enforcement of the deadlines of held keys, on the library's timer thread.
+//! Enforces the deadlines of held keys on the library's timer thread.
 //!
 //! # Implementation
 //!
-//! 1. A holder must learn of its loss even if the driver is blocked. So each hold that lasts gets a
-//!    task on the timer thread, which ends with the hold.
+//! 1. A holder must learn that it has lost the lock even if the driver is blocked, so each
+//!    long-lived hold gets a task on the timer thread, which ends with the hold.
 //! 2. **An acquisition does not wake this thread.** It only adds its hold to a list. The client's
-//!    collector empties the list in each [`INTERVAL`], and starts the tasks. Most holds have ended
-//!    by then.
-//! 3. **The task starts long before the deadline.** A hold with less than [`MIN_REMAINING`] does
-//!    not wait for the collector.
-//! 4. The collector ends with the last handle. The task of each hold owns a handle, so no hold is
-//!    left in the list.
+//!    collector empties the list every [`INTERVAL`], and starts the tasks. Most holds have ended by
+//!    then.
+//! 3. **The task starts long before the deadline.** A hold with less than [`MIN_REMAINING`] left
+//!    does not wait for the collector.
+//! 4. The collector exits when the last handle is dropped. The task of each hold owns a handle, so
+//!    no hold is left in the list.
 
 use std::mem::take;
 use std::sync::{Arc, Weak};
@@ -24,7 +24,8 @@ use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The task then starts before the first renewal is due, and so can tell why a renewal is missing.
+/// Long enough for the task to start before the first renewal is due, so that it can tell why a
+/// renewal is missing.
 const MIN_REMAINING: Duration = INTERVAL.saturating_mul(3);
 
 type NewHolds = Mutex<Vec<Weak<LivenessCell>>>;
@@ -48,7 +49,7 @@ impl Deadlines {
         &self.timer
     }
 
-    /// Makes the timer thread end a new hold at its deadline.
+    /// Registers a new hold so that the timer thread enforces its deadline.
     pub(super) fn add(&self, liveness: &Arc<LivenessCell>) {
         let (Liveness::Live { until } | Liveness::Suspect { until }) = liveness.current() else { return };
 
@@ -93,7 +94,7 @@ mod tests {
 
             deadlines.add(&liveness);
 
-            // The token reads no clock.
+            // Wait on the token, which doesn't check the clock itself.
             soon(liveness.cancellation_token().cancelled()).await;
             assert_eq!(liveness.current(), Liveness::Lost(LossReason::DeadlinePassed));
         }

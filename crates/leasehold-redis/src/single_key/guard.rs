@@ -10,14 +10,16 @@ use tokio::sync::oneshot;
 use super::held::SingleKeyHeld;
 use super::owner::RemoveOutcome;
 
-/// The guard's request to the hold task, with the reply channel of a release.
+/// The guard's request to the hold task. An explicit release includes a reply channel.
 pub(super) type Removal = (Withdrawal, Option<oneshot::Sender<RemoveOutcome>>);
 
-/// A held [`SingleKeyLock`](super::SingleKeyLock). The guard is owned and can move between tasks.
+/// A guard that holds a [`SingleKeyLock`](super::SingleKeyLock) and releases it when dropped.
 ///
-/// Dropping the guard removes the key in the background, ignores errors and needs no runtime.
-/// [`SingleKeyGuard::release`] waits and reports the result. If the removal fails, the key expires
-/// after the TTL. The guard dereferences to [`SingleKeyHeld`].
+/// The guard is owned, so you can move it between tasks. It dereferences to [`SingleKeyHeld`].
+///
+/// Dropping the guard deletes the lock's Redis key in the background and ignores any errors. This
+/// works even outside an async runtime. To wait for the result, call [`SingleKeyGuard::release`]
+/// instead. If the key cannot be deleted, it expires after the TTL.
 #[must_use = "dropping the guard releases the lock"]
 pub struct SingleKeyGuard {
     held: SingleKeyHeld,
@@ -34,20 +36,22 @@ impl SingleKeyGuard {
         Self { held, withdrawals, release: Some(release) }
     }
 
-    /// Returns a cloneable handle to the hold, for tasks that work under the lock.
+    /// Returns a cloneable handle that other tasks can use to check whether the lock is still held.
     pub fn held(&self) -> SingleKeyHeld {
         self.held.clone()
     }
 
-    /// Runs `work` while the hold lasts, and then releases. If the hold is lost first, `work` is
-    /// dropped at its current await point.
+    /// Runs `work` while the lock is held, then releases the lock.
+    ///
+    /// If the lock is lost before `work` finishes, `work` is dropped at its current await point.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`] if the hold was lost during `work` or before the release. A release that
-    /// is not confirmed in time is not an error, and continues in the background.
+    /// Returns [`ErrorKind::Lost`] if the lock was lost while `work` was running or before it could
+    /// be released. If the server doesn't confirm the release in time, the call still succeeds and
+    /// the release continues in the background.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and releases in the background.
+    /// Dropping the future drops `work` and releases the lock in the background.
     pub async fn with<F, W>(self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(SingleKeyHeld) -> W,
@@ -59,12 +63,13 @@ impl SingleKeyGuard {
     /// Releases the lock and waits for the server's confirmation.
     ///
     /// # Errors
-    /// - [`ErrorKind::Lost`] if the lock was lost before the release.
-    /// - [`ErrorKind::Indeterminate`] if the server did not confirm within the request timeout. The
-    ///   removal continues in the background until the key expires.
+    /// - [`ErrorKind::Lost`] if the lock had already been lost.
+    /// - [`ErrorKind::Indeterminate`] if the server did not confirm the release within the request
+    ///   timeout. The client keeps trying to remove the key in the background until it expires.
     ///
     /// # Cancel safety
-    /// After the first poll, the release continues even if the future is dropped.
+    /// Once you have polled the future, dropping it doesn't cancel the release.
+    #[doc(alias = "unlock")]
     pub async fn release(mut self) -> Result<(), Error> {
         let earlier_loss = self.end();
         if let Some(reason) = earlier_loss {
@@ -87,7 +92,8 @@ impl SingleKeyGuard {
         Err(self.add_context(error))
     }
 
-    /// Converts this guard into a cloneable guard. The last clone releases the lock.
+    /// Converts this guard into a cloneable one that releases the lock when its last clone is
+    /// dropped.
     pub fn share(self) -> SharedGuard<Self> {
         Guard::share(self)
     }

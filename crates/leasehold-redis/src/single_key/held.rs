@@ -1,4 +1,4 @@
-//! The hold of a single-key lock.
+//! A handle to a held single-key lock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,10 +12,11 @@ use tokio_util::task::AbortOnDropHandle;
 
 pub(super) const BACKEND: &str = "redis";
 
-/// A handle for observing the hold of a [`SingleKeyLock`](super::SingleKeyLock). Owned, `'static`
-/// and cheap to clone. Its methods need no runtime.
+/// A handle for checking whether a [`SingleKeyLock`](super::SingleKeyLock) is still held.
 ///
-/// Only the guard keeps the lock. An ended hold never resumes. There is no fencing token.
+/// The handle is owned, `'static` and cheap to clone, and its methods work without a runtime.
+/// Unlike the guard, it does not keep the lock held. Once the lock has been released or lost, the
+/// handle never reports it as held again. Single-key locks have no fencing token.
 #[derive(Clone)]
 pub struct SingleKeyHeld {
     key: Arc<str>,
@@ -33,28 +34,29 @@ impl SingleKeyHeld {
         &self.key
     }
 
-    /// Returns the state of the key's renewals. For the watchdog of the `leasehold` command.
+    /// Returns the key's renewal state, which the CLI uses to track when the lock could expire.
     #[doc(hidden)]
     pub fn liveness(&self) -> &LivenessCell {
         &self.liveness
     }
 
-    /// Returns `true` if the lock is held according to the local deadline.
+    /// Returns `true` if the lock is still held, as far as this process can tell.
     ///
-    /// Reads only the local clock. Returns `false` before the key can expire, provided the clock
-    /// rates of this host and the server differ by at most 1 %.
+    /// This method checks the local clock and doesn't contact the server. It starts returning
+    /// `false` before the key can expire, provided that the clock rates of this host and the server
+    /// differ by at most 1%.
     ///
-    /// The lock may be lost before the caller *acts* on the result. There is no fencing token to
-    /// close this gap.
+    /// The lock may still be lost before you *act* on the result, and there is no fencing token to
+    /// protect you if that happens.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.liveness.is_alive()
     }
 
-    /// Waits until the hold ends, and returns the loss with its cause.
+    /// Waits until the lock is lost or released, and returns the reason.
     ///
-    /// [`EntryRemoved`](leasehold_core::LossReason::EntryRemoved) means the key is missing or has
-    /// another holder, which is noticed within a third of the TTL.
+    /// [`EntryRemoved`](leasehold_core::LossReason::EntryRemoved) means that the key is missing or
+    /// belongs to another holder. The client detects either case within a third of the TTL.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -67,16 +69,18 @@ impl SingleKeyHeld {
         }
     }
 
-    /// Returns the loss that follows unless a renewal succeeds. See
-    /// [`Held::impending_loss`](leasehold_core::Held::impending_loss).
+    /// Returns the `Loss` that will be reported if the lock isn't renewed in time.
+    ///
+    /// See [`Held::impending_loss`](leasehold_core::Held::impending_loss) for details.
     pub fn impending_loss(&self) -> Option<Loss> {
         self.liveness.impending_loss()
     }
 
-    /// Waits until the local deadline is nearer than `margin`, or the hold has ended.
+    /// Waits until the lock is about to be considered lost (less than `margin` remains) or is no
+    /// longer held.
     ///
-    /// The margin is limited to a quarter of the TTL. The deadline comes so near only if renewals
-    /// fail. The holder can use the remaining time to stop its work.
+    /// Use this as an early warning that gives you time to stop your work. `margin` is capped at a
+    /// quarter of the TTL. The lock doesn't get that close to expiring unless renewals are failing.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -84,30 +88,32 @@ impl SingleKeyHeld {
         let Self { liveness, timer, .. } = self.clone();
         async move {
             let warning = timer.spawn(async move { liveness.expiring(margin).await });
-            // The timer thread ends only with the process.
+            // The timer thread runs until the process exits.
             let _ = AbortOnDropHandle::new(warning).await;
         }
     }
 
-    /// Returns a token that is cancelled when the hold ends.
+    /// Returns a token that is cancelled when the lock is released or lost.
     pub fn cancellation_token(&self) -> CancellationToken {
         self.liveness.cancellation_token()
     }
 
-    /// Checks that the work should go on. See
-    /// [`Held::check_stop`](leasehold_core::Held::check_stop).
+    /// Checks whether your task should keep running.
+    ///
+    /// See [`Held::check_stop`](leasehold_core::Held::check_stop) for details.
     ///
     /// # Errors
-    /// [`Stopped`](leasehold_core::ErrorKind::Stopped) if the hold has ended.
+    /// Returns [`Stopped`](leasehold_core::ErrorKind::Stopped) if the lock is no longer held.
     pub fn check_stop(&self) -> Result<(), Error> {
         Hold::check_stop(self)
     }
 
-    /// Waits for `future`, unless the work should stop first. See
-    /// [`Held::unless_stopped`](leasehold_core::Held::unless_stopped).
+    /// Waits for `future`, but returns early if your task should stop.
+    ///
+    /// See [`Held::unless_stopped`](leasehold_core::Held::unless_stopped) for details.
     ///
     /// # Errors
-    /// Same as [`Self::check_stop`].
+    /// Returns the same errors as [`Self::check_stop`].
     ///
     /// # Cancel safety
     /// Dropping the returned future drops `future`.
@@ -115,12 +121,14 @@ impl SingleKeyHeld {
         work_unless_stopped(self, future)
     }
 
-    /// Runs `work` while the hold lasts. See
-    /// [`Held::run_ignoring_stop`](leasehold_core::Held::run_ignoring_stop).
+    /// Runs `work` for as long as the lock is held.
+    ///
+    /// See [`Held::run_ignoring_stop`](leasehold_core::Held::run_ignoring_stop) for details.
     ///
     /// # Errors
-    /// [`Lost`](leasehold_core::ErrorKind::Lost) if the hold ends first. `work` is then dropped at
-    /// its current await. Requests already sent can still take effect.
+    /// Returns [`Lost`](leasehold_core::ErrorKind::Lost) if the lock is lost or released before
+    /// `work` finishes. In that case, `work` is dropped at its current await point, but requests
+    /// that it has already sent can still take effect.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`.

@@ -3,10 +3,11 @@
 //! # Implementation
 //!
 //! 1. The task renews the key until the lock is released or lost.
-//! 2. To release, the guard ends the liveness. Without an await in between, it then sends a
-//!    [`Removal`]. So after `Released`, the task's wait for the channel always ends.
+//! 2. To release the lock, the guard marks the liveness cell as ended and then sends a [`Removal`],
+//!    with no await in between. This ensures that the task never waits on the channel forever after
+//!    `Released`.
 //! 3. After a missed deadline, the key may still exist, and a renewal in flight may extend it
-//!    without a holder. So the task removes the key.
+//!    without a holder. To prevent that, the task removes the key.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ impl Drop for FailClosed {
     }
 }
 
-/// Begins the hold of an acquired key.
+/// Starts holding a newly acquired key.
 pub(super) fn begin(
     owner: KeyOwner,
     liveness: Arc<LivenessCell>,
@@ -65,7 +66,8 @@ impl HoldTask {
             Liveness::Lost(LossReason::Released) => {
                 let request = (&mut self.released).await;
                 match request {
-                    // The withdrawal lasts until the removal ends, so that a local try waits.
+                    // The withdrawal lasts until the removal finishes, so that a local `try_lock`
+                    // waits.
                     Ok((_withdrawal, reply)) => self.remove(reply).await,
                     Err(_) => self.remove(None).await,
                 }

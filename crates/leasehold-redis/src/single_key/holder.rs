@@ -15,7 +15,7 @@ use crate::error::Idempotency;
 /// The reply to `PTTL` for a missing key.
 const NO_KEY: &str = "-2";
 
-/// The holder of a key: its value and remaining time.
+/// The holder of a single-key lock, described by the key's value and remaining TTL.
 ///
 /// The key does not record the holder's identity or host, the acquisition time, or any waiters.
 #[derive(Clone, PartialEq, Eq)]
@@ -25,12 +25,12 @@ pub struct SingleKeyHolder {
 }
 
 impl SingleKeyHolder {
-    /// Returns the key's value: random bytes that differ for each hold.
+    /// Returns the key's value, a random byte string that is different for each acquisition.
     pub fn value(&self) -> &[u8] {
         &self.token
     }
 
-    /// Returns the key's remaining time when it was read, or `None` if the key never expires.
+    /// Returns how long the key had left to live when it was read, or `None` if it never expires.
     pub fn expires_in(&self) -> Option<Duration> {
         self.expires_in
     }
@@ -51,10 +51,10 @@ impl SingleKeyLock {
     /// # Errors
     /// * [`Unavailable`](leasehold_core::ErrorKind::Unavailable) if the server did not reply within
     ///   the request timeout.
-    /// * [`Corrupt`](leasehold_core::ErrorKind::Corrupt), naming the key, if the key is not a
-    ///   string.
-    /// * [`PermissionDenied`](leasehold_core::ErrorKind::PermissionDenied) or a similar kind if the
-    ///   server refuses.
+    /// * [`Corrupt`](leasehold_core::ErrorKind::Corrupt) if the key does not contain a string. The
+    ///   error message includes the key.
+    /// * [`PermissionDenied`](leasehold_core::ErrorKind::PermissionDenied) or a similar error if
+    ///   the server rejects the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -62,18 +62,23 @@ impl SingleKeyLock {
         self.on_driver("look", |lock| async move { read_holder(&lock).await }).await
     }
 
-    /// Removes the key if `holder` still holds it, and returns `true` in this case. Never affects a
-    /// later holder.
+    /// Forcibly releases the lock if `holder` still holds it.
     ///
-    /// The holder notices at its next renewal or release (redis-py raises `LockNotOwnedError`), and
-    /// may keep working until then. Without a fencing token, a resource cannot reject the holder.
+    /// Returns `true` if the key was removed. Anyone who acquired the lock after `holder` is
+    /// unaffected.
+    ///
+    /// The holder doesn't find out that it has lost the lock until it next tries to renew or
+    /// release it, and may keep working in the meantime. In redis-py, that attempt raises
+    /// `LockNotOwnedError`. Because there is no fencing token, the protected resource cannot reject
+    /// the former holder's requests.
     ///
     /// # Errors
-    /// As [`SingleKeyLock::holder`]; [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if
-    /// the removal was sent but got no reply.
+    /// Returns the same errors as [`SingleKeyLock::holder`], or
+    /// [`Indeterminate`](leasehold_core::ErrorKind::Indeterminate) if the request was sent but no
+    /// reply arrived.
     ///
     /// # Cancel safety
-    /// After the first poll, the removal continues even if the future is dropped.
+    /// Once you have polled the future, dropping it doesn't cancel the request.
     pub async fn force_release(&self, holder: &SingleKeyHolder) -> Result<bool, Error> {
         let token = holder.token.clone();
         self.on_driver("force_release", |lock| async move { remove(&lock, &token).await }).await
@@ -97,7 +102,7 @@ impl SingleKeyLock {
     }
 }
 
-/// Uses no script, so that a read-only user can ask.
+/// Avoids scripts, which a read-only user cannot run.
 async fn read_holder(lock: &SingleKeyLock) -> Result<Option<SingleKeyHolder>, BackendError> {
     const WHAT: &str = "reading the key";
     let connection = &lock.client.connection;

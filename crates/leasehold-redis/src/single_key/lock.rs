@@ -19,29 +19,34 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A mutex stored in a single Redis key, compatible with redis-py's `Lock`.
 ///
-/// The key contains the holder's token and expires after the TTL. Use this lock with Python
-/// programs, or any client of `SET key token NX PX ttl`. Both sides must use exactly the same key
-/// and database. Each side has its own TTL (redis-py's `timeout`).
+/// Use this lock to coordinate with Python programs, or with any client that locks with
+/// `SET key token NX PX ttl`. The key contains a random value chosen by the holder and expires
+/// after the TTL. All clients must use exactly the same key and database, but each chooses its own
+/// TTL (`timeout` in redis-py).
 ///
-/// The lock also excludes node-redlock and Go's redsync, but only if they use a single server. With
-/// more servers, they can reach a majority without this key.
+/// The lock also works with node-redlock and Go's redsync, but only if they use a single server.
+/// With several servers, those libraries can acquire the lock on a majority of them even while you
+/// hold the key on yours.
 ///
 /// # Guarantees and limits
 ///
-/// Unless the server loses keys or its clock jumps, the lock has at most one holder across all
-/// clients. The holder is notified before its key can expire. The limits of Redis in
-/// `leasehold::guide::redis` matter even more here, because this lock has **no fencing token**. A
-/// resource cannot detect a former holder, so the lock avoids duplicate work but does not protect
-/// data.
+/// As long as the server doesn't lose keys and its clock doesn't jump, the lock has at most one
+/// holder across all clients, and the holder is notified before its key can expire. The limitations
+/// described in `leasehold::guide::redis` matter even more here, because this lock has **no fencing
+/// token**. Without one, a resource cannot detect a former holder, so use the lock to avoid
+/// duplicate work, not to protect data.
 ///
-/// The lock is **not fair**: the first request after a release wins. redis-py does not publish
-/// releases, so waiters poll. The delay starts at about 5 ms and doubles up to a random 50 to 100
-/// ms (the [interval](SingleKeyLock::poll_interval)). A waiter polls earlier if the key expires
-/// first. Waiters on the same `SingleKeyLock` and its clones form a local FIFO queue. Only the
-/// first waiter polls, and a local release wakes it at once.
+/// The lock is **not fair**: the first request to arrive after a release wins. Waiters have to
+/// poll, because redis-py does not announce releases. The delay between polls starts at about 5 ms
+/// and doubles until it reaches the [poll interval](SingleKeyLock::poll_interval), after which it
+/// varies randomly between 50 and 100 ms by default. A waiter polls sooner if the key is about to
+/// expire.
 ///
-/// The library's own thread renews a held lock every third of the TTL, so blocking the
-/// application's runtime does not lose the lock.
+/// Tasks waiting on the same `SingleKeyLock` or its clones form a local FIFO queue. Only the first
+/// task in that queue polls, and it is woken immediately if the lock is released locally.
+///
+/// While the lock is held, a background thread renews it three times per TTL, so you won't lose it
+/// by blocking your application's runtime.
 #[derive(Clone)]
 pub struct SingleKeyLock {
     pub(super) client: SingleKeyClient,
@@ -67,8 +72,9 @@ impl SingleKeyLock {
         Self { client, key, ttl, poll_interval: POLL_INTERVAL, local_waiters: Arc::default() }
     }
 
-    /// Sets the TTL, the time the key outlives a dead process. Defaults to the [client's
-    /// TTL](super::SingleKeyClientBuilder::ttl).
+    /// Sets the TTL, which is how long the key can outlive a holder that crashes.
+    ///
+    /// Defaults to the [client's TTL](super::SingleKeyClientBuilder::ttl).
     #[must_use]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
@@ -87,7 +93,7 @@ impl SingleKeyLock {
         &self.key
     }
 
-    /// Acquires the lock, runs `work` while the lock is held, and releases.
+    /// Acquires the lock, runs `work` while it is held, and then releases it.
     ///
     /// ```
     /// # use leasehold_core::Error;
@@ -97,10 +103,10 @@ impl SingleKeyLock {
     /// ```
     ///
     /// # Errors
-    /// As [`SingleKeyLock::lock`] and [`SingleKeyGuard::with`].
+    /// Returns the same errors as [`SingleKeyLock::lock`] and [`SingleKeyGuard::with`].
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`, and cleans up as in [`SingleKeyLock::lock`].
+    /// Dropping the future drops `work` and cleans up as described for [`SingleKeyLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(SingleKeyHeld) -> W,
@@ -109,49 +115,53 @@ impl SingleKeyLock {
         self.lock().await?.with(work).await
     }
 
-    /// Acquires the lock. Waits without limit, also while the server is unreachable.
+    /// Waits as long as it takes to acquire the lock, retrying while the server is unreachable.
     ///
     /// # Errors
     /// * [`ErrorKind::InvalidArgument`] if the TTL is not between 100 ms and a year, or the poll
     ///   interval is zero.
-    /// * [`ErrorKind::Corrupt`], naming the key, if the key is not a string.
-    /// * [`ErrorKind::PermissionDenied`] or a similar kind if the server refuses permanently.
+    /// * [`ErrorKind::Corrupt`] if the key does not contain a string. The error message includes
+    ///   the key.
+    /// * [`ErrorKind::PermissionDenied`] or a similar error if the server rejects the request and
+    ///   retrying would not help.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the local queue. A key that is already set, or is set by a
-    /// request in flight, is removed in the background within about a round trip. At the latest,
-    /// the key expires.
+    /// Dropping the future gives up your place among the tasks waiting on this `SingleKeyLock`. If
+    /// the call has already set the key, or a request in flight goes on to set it, the key is
+    /// removed in the background within about one round trip. If it can't be removed, it expires
+    /// after the TTL.
     pub async fn lock(&self) -> Result<SingleKeyGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
     }
 
-    /// Acquires the lock if it is free. May overtake waiters.
+    /// Acquires the lock if it is free, possibly ahead of tasks that are already waiting.
     ///
     /// # Errors
-    /// [`ErrorKind::Busy`] if the lock was held at the server's last reply.
+    /// In addition to the errors from [`SingleKeyLock::lock`], this method returns:
     ///
-    /// Further errors are those of [`SingleKeyLock::lock`], and [`ErrorKind::Unavailable`] or
-    /// [`ErrorKind::Indeterminate`] if the server did not reply within the request timeout. The key
-    /// is then cleaned up as after a cancellation. [`ErrorKind::Unavailable`] also if too few
-    /// [Redis replicas](crate::RedisConfig::replicas) confirm the key.
+    /// * [`ErrorKind::Busy`] if the lock was held when the server last replied.
+    /// * [`ErrorKind::Unavailable`] or [`ErrorKind::Indeterminate`] if the server did not reply
+    ///   within the request timeout. The key is cleaned up as if the call had been cancelled.
+    /// * [`ErrorKind::Unavailable`] if too few [Redis replicas](crate::RedisConfig::replicas)
+    ///   confirmed that they had received the key.
     ///
     /// # Cancel safety
-    /// As [`SingleKeyLock::lock`].
+    /// Dropping the future cleans up as described for [`SingleKeyLock::lock`].
     pub async fn try_lock(&self) -> Result<SingleKeyGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
 
-    /// Acquires the lock, waiting at most `timeout` in total for the server and for other holders.
+    /// Acquires the lock, giving up after `timeout`.
     ///
-    /// Does not wait for
-    /// a request in flight when the timeout expires. A zero timeout acts like
-    /// [`SingleKeyLock::try_lock`].
+    /// The timeout covers both waiting for the server to reply and waiting for the lock to become
+    /// free. When it expires, the call returns even if a request is still in flight. With a zero
+    /// timeout, this method behaves like [`SingleKeyLock::try_lock`].
     ///
     /// # Errors
-    /// As [`SingleKeyLock::try_lock`].
+    /// Returns the same errors as [`SingleKeyLock::try_lock`].
     ///
     /// # Cancel safety
-    /// As [`SingleKeyLock::lock`].
+    /// Dropping the future cleans up as described for [`SingleKeyLock::lock`].
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<SingleKeyGuard, Error> {
         self.acquire("try_lock_for", AcquireTimeout::after(timeout)).await
     }

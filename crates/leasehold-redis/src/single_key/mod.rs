@@ -6,14 +6,14 @@
 //! These rules replace the engine's rules:
 //!
 //! 1. An [acquisition](acquisition) is a task on the library's own thread. It polls the key, with a
-//!    new token per try ([`KeyOwner`](owner::KeyOwner)).
-//! 2. If a reply is lost, a detached task removes the key with the token of that try. The next try
-//!    may take the key over first.
+//!    new token per attempt ([`KeyOwner`](owner::KeyOwner)).
+//! 2. If a reply is lost, a detached task removes the key with that attempt's token. The next
+//!    attempt may take the key over first.
 //! 3. The acquisition's task then runs the [hold](hold_task): it renews the key, and removes it on
 //!    release.
-//! 4. Guard and task share only a channel and a
-//!    [`LivenessCell`](leasehold_core::backend::LivenessCell). The cell keeps the first reason for
-//!    its end: `Released` from the guard, a loss found by a renewal, or the deadline. The timer
+//! 4. The guard and the task share only a channel and a
+//!    [`LivenessCell`](leasehold_core::backend::LivenessCell). The cell records whichever comes
+//!    first: `Released` from the guard, a loss detected by a renewal, or the deadline. The timer
 //!    thread [enforces the deadline](deadlines).
 //! 5. Every script compares the token before changing an existing key, so another holder's key is
 //!    never changed.

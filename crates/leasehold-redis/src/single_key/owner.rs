@@ -1,4 +1,4 @@
-//! The owner of a key in a single try, identified by a unique token.
+//! The owner of a key in a single attempt, identified by a unique token.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -24,14 +24,14 @@ pub(super) struct KeyOwner {
     connection: Arc<Connection>,
     key: Arc<str>,
     token: String,
-    /// The token of the previous try if its request got no reply; otherwise empty.
+    /// The token of the previous attempt if its request got no reply; otherwise empty.
     previous_token: String,
     ttl: Duration,
 }
 
 pub(super) enum AcquireReply {
     Acquired,
-    /// The key is held, with this remaining time; `None` if it never expires.
+    /// The key is held. Contains its remaining TTL, or `None` if it never expires.
     Busy(Option<Duration>),
 }
 
@@ -86,7 +86,7 @@ impl KeyOwner {
                 self.confirm_or_remove(WHAT, &receipt).await?;
                 Ok(AcquireReply::Acquired)
             }
-            // A key that has expired just now has no type any more.
+            // A key that has just expired no longer has a type.
             [word, kind, remaining] if word == b"busy" && matches!(kind.as_slice(), b"string" | b"none") => {
                 let expiry = parse_expiry(WHAT, remaining)?;
                 Ok(AcquireReply::Busy(expiry))
@@ -96,11 +96,11 @@ impl KeyOwner {
         }
     }
 
-    /// Waits until the Redis replicas have the new key. Removes the key after a failure.
+    /// Waits until the Redis replicas have the new key, and removes the key if that fails.
     async fn confirm_or_remove(&self, what: &str, receipt: &Receipt) -> Result<(), BackendError> {
         let confirmed = receipt.wait(what, BackendErrorKind::Unavailable).await;
         if confirmed.is_err() {
-            // The caller's next try should not find this key.
+            // The caller's next attempt should not find this key.
             let owner = self.clone();
             let removal = tokio::spawn(async move { owner.remove().await });
             let _ = timeout_at(receipt.deadline, removal).await;
@@ -108,7 +108,8 @@ impl KeyOwner {
         confirmed
     }
 
-    /// Removes the key if it has our token. Retries for a TTL, after which the key has expired.
+    /// Removes the key if it contains our token. Retries for one TTL, by which time the key will
+    /// have expired.
     pub(super) async fn remove(&self) -> RemoveOutcome {
         let until = Instant::now() + self.ttl;
         let mut backoff = backoff();
@@ -131,13 +132,14 @@ impl KeyOwner {
         RemoveOutcome::Unknown
     }
 
-    /// Removes the key after an unanswered request. The request may arrive after a removal that
-    /// found nothing, so removals repeat for a TTL. A key set even later expires by itself.
+    /// Removes the key after an unanswered request. Because that request may still arrive after a
+    /// removal has found nothing, this keeps trying for one TTL. A key that is set even later
+    /// expires on its own.
     pub(super) async fn clean_up(self) {
         let until = Instant::now() + self.ttl;
         let mut backoff = backoff();
 
-        // A removal that cannot end within the TTL is not waited for.
+        // Don't wait for a removal that cannot finish within the TTL.
         let _ = timeout_at(until, async {
             loop {
                 match self.remove_once().await {

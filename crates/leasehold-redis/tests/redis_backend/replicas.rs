@@ -1,4 +1,4 @@
-//! The option `replicas`: grants and writes wait for Redis replicas.
+//! The `replicas` option, which makes grants and writes wait for Redis replicas.
 
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
     });
 
     let failback = async {
-        // The kill would also end the connections of these commands.
+        // Killing the connections would also disconnect these commands.
         soon(killed.notified()).await;
         until(async || {
             let stats = pair.primary.command(&["INFO", "commandstats"]).await;

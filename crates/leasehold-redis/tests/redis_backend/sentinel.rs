@@ -174,8 +174,9 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     let failed_at = Instant::now();
     fail_over(&sentinels, primary).await;
 
-    // The new primary knows neither the session nor its entry. If the holder reconnects first, its
-    // renewal reports the ended session. If the waiter does, its new entry reveals the removal.
+    // The new primary has neither the session nor its entry. If the holder reconnects first, its
+    // renewal reports that the session is gone. If the waiter does, its new entry reveals the
+    // removal.
     let lost = soon(guard.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
@@ -189,7 +190,7 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     assert_ne!(first.status().borrow().session, session, "the session did not come back");
 }
 
-/// The only documented case of decreasing tokens, and its remedy.
+/// The only documented case in which tokens decrease, and how to fix it.
 #[tokio::test]
 async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;

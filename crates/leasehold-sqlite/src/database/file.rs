@@ -1,20 +1,25 @@
-//! The database file: its creation, its checks, and its identity.
+//! Creates and validates the database file, and tracks its identity.
 //!
 //! # Implementation
 //!
-//! 1. Closing any descriptor of the file cancels this process's SQLite locks. So only SQLite opens
-//!    the file, except for the creation, which excludes all openings in this process.
-//! 2. Nothing is written, not even beside the file, before its header has shown our application id.
-//! 3. SQLite finds the log and its index by name, and a connection keeps the files that it has
-//!    opened. So a session is valid only while all three names lead to its files.
-//! 4. A deleted or replaced database leaves its log, which would damage the next database. So an
-//!    opening removes such a log. Openings exclude each other by a lock on the sessions' directory.
-//! 5. The index has the lock for writers, and the connections of a process share the index. So
-//!    after its deletion, an opening waits until the older connections have closed. Across
-//!    processes, their shared `flock` on the log shows that.
-//! 6. SQLite's own checkpoint never catches up with steady writers, so the log would grow for ever.
-//!    Above its limit, every writer first helps to empty the log. A long read of another program
-//!    prevents that, so a writer soon gives up until the log has grown further.
+//! 1. Closing any descriptor for the file releases this process's SQLite locks, so only SQLite
+//!    opens the file. The one exception is when we create it, during which none of our connections
+//!    in this process can open it.
+//! 2. Nothing is written to the file, or even next to it, until we have found our application id in
+//!    its header.
+//! 3. SQLite finds the write-ahead log and its index by name, but a connection keeps using the
+//!    files it originally opened. A session is therefore only valid while all three names still
+//!    refer to those files.
+//! 4. A deleted or replaced database leaves its log behind. That log would corrupt the next
+//!    database, so it is removed on open. A lock on the sessions directory ensures that connections
+//!    open one at a time.
+//! 5. The write lock lives in the index, which all connections in a process share. If the index is
+//!    deleted, a new connection must therefore wait until the older ones have closed. Connections
+//!    in other processes are detected through their shared `flock` on the log.
+//! 6. SQLite's own checkpointing never catches up with a steady stream of writes, so the log would
+//!    grow forever. Once the log exceeds its limit, every writer helps to empty it before writing.
+//!    A long read by another program makes that impossible, in which case the writer soon gives up
+//!    until the log has grown further.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -39,38 +44,38 @@ use crate::error::{DAMAGED, Failure, Result};
 /// The version of `schema.sql`.
 pub(crate) const FORMAT: u32 = 1;
 
-/// The mark of our files in SQLite's header.
+/// Identifies our files in the SQLite header.
 const APPLICATION_ID: i64 = u32::from_be_bytes(*b"Lhld") as i64;
 
 /// A commit writes whole pages, and our rows are small.
 const PAGE_BYTES: u32 = 1024;
 
-/// The time for which the creator of a database may still be setting the modes of its files.
+/// How long a database's creator may take to set the file permissions.
 const CREATION_TIME: Duration = Duration::from_secs(3);
 
 /// The size above which the log is emptied.
 const MAX_LOG_BYTES: u64 = 4 << 20;
 
-/// The longest time that a writer waits for an empty log.
+/// How long a writer waits, at most, for the log to be emptied.
 const CHECKPOINT_TIME: Duration = Duration::from_millis(250);
 
 /// The database, its log and the log's index.
 type Identity = [Option<FileId>; 3];
 
-/// The places of the three files in an [`Identity`], and in an array of their paths.
+/// The positions of the three files in an [`Identity`], and in an array of their paths.
 const MAIN: usize = 0;
 pub(super) const LOG: usize = 1;
 pub(super) const INDEX: usize = 2;
 
-/// The files of this process's connections.
+/// The files that this process's connections have open.
 static OPEN: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
 
 /// An open and checked database.
 pub(super) struct DatabaseFile {
     pub(super) connection: Connection,
-    /// Has a shared `flock`, and is dropped after the connection.
+    /// Holds a shared `flock` until after the connection has been dropped.
     log: File,
-    /// The size of the log when it could last not be emptied, or 0.
+    /// The size of the log the last time it could not be emptied, or 0.
     stuck_log_bytes: u64,
     pub(super) sessions: SessionFiles,
     pub(super) clock_shift: i64,
@@ -219,7 +224,7 @@ impl Drop for DatabaseFile {
     }
 }
 
-/// Returns `true` if the creator of the database may still be setting the modes of its files.
+/// Returns `true` if the database's creator may still be setting the file permissions.
 fn is_missing_or_new(path: &Path) -> bool {
     let Ok(file) = path.metadata() else { return true };
     let Ok(modified) = file.modified() else { return false };
@@ -228,7 +233,7 @@ fn is_missing_or_new(path: &Path) -> bool {
     file.len() == 0 && age < CREATION_TIME
 }
 
-/// SQLite would apply a log or a journal that a stranger has placed.
+/// SQLite would apply a log or a journal planted by another user.
 fn check_nothing_planted(database: &Path, sessions: &SessionFiles) -> Result<()> {
     for suffix in ["-journal", "-wal", "-shm"] {
         let Ok(file) = with_suffix(database, suffix).symlink_metadata() else { continue };
@@ -254,7 +259,7 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     [path.as_os_str(), suffix.as_ref()].join("".as_ref()).into()
 }
 
-/// Connects for reading. `option` is a parameter of SQLite's URIs.
+/// Opens a read-only connection. `option` is an SQLite URI parameter.
 pub(super) fn connect_read_only(path: &Path, option: &str) -> Result<Connection> {
     let encoded = percent_encode(path.as_os_str().as_bytes(), NON_ALPHANUMERIC);
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
@@ -270,7 +275,7 @@ pub(super) fn check_ours(path: &Path) -> Result<()> {
     Err(Failure::Refused(InvalidConfig, cause, "use a separate file, such as locks.db"))
 }
 
-/// Returns `false` if the file has no tables yet. Fails for another format.
+/// Returns `false` if the file has no tables yet. Fails if it uses a different format.
 pub(super) fn has_tables(connection: &Connection) -> Result<bool> {
     let format: i64 = connection.query_row("PRAGMA user_version", [], |row| row.get(0))?;
     match format {
@@ -293,7 +298,7 @@ fn open_log(path: &Path) -> Result<File> {
 }
 
 fn create_if_missing(path: &Path) -> Result<()> {
-    /// The setgid bit, and the group's permission to write.
+    /// The setgid and group write bits.
     const FOR_GROUP: u32 = 0o2020;
 
     let _open = OPEN.lock();
@@ -309,9 +314,10 @@ fn create_if_missing(path: &Path) -> Result<()> {
 
     match File::options().write(true).create_new(true).mode(mode).open(path) {
         Ok(file) => {
-            // Only root succeeds. A command of an administrator must not lock the owner out.
+            // This only succeeds for root. A command run by an administrator must not lock the
+            // owner out.
             let _ = fchown(&file, Some(directory.uid()), None);
-            // The umask usually removes the group's permission to write.
+            // The umask usually clears the group write bit.
             Ok(file.set_permissions(Permissions::from_mode(mode))?)
         }
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -319,7 +325,7 @@ fn create_if_missing(path: &Path) -> Result<()> {
     }
 }
 
-/// Reads the header. With `immutable`, SQLite takes no lock, recovers nothing and creates no file.
+/// Reads the header. With `immutable`, SQLite doesn't take locks, run recovery or create files.
 fn is_ours(path: &Path) -> Result<bool> {
     let connection = connect_read_only(path, "immutable=1")?;
     // Tolerates a header that a checkpoint has written before the last page.
@@ -333,7 +339,7 @@ fn is_ours(path: &Path) -> Result<bool> {
     }
 }
 
-/// A log that was copied together with its database is a different file, and stays.
+/// A log that was copied along with its database is a different file, so it is kept.
 fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) -> Result<()> {
     let main: Metadata = main.metadata()?;
     // A reader may have left an empty log.
@@ -356,19 +362,19 @@ fn remove_stale_log([main, log, index]: &[PathBuf; 3], sessions: &SessionFiles) 
     Ok(())
 }
 
-/// Connects, and creates the tables in an empty file.
+/// Connects to the database, creating the tables if the file is empty.
 fn connect(path: &Path, has_log: bool) -> Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(path, flags)?;
 
     // Until the file has passed all checks, closing must not copy the log into the file.
     connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, has_log)?;
-    // The caller repeats a busy request, with shorter delays than SQLite's.
+    // The caller retries when the database is busy, with shorter delays than SQLite would use.
     connection.busy_timeout(Duration::ZERO)?;
     connection.set_prepared_statement_cache_capacity(64);
     // Without `fullfsync`, macOS leaves a commit in the disk's cache.
     connection.execute_batch("PRAGMA fullfsync = ON; PRAGMA synchronous = FULL")?;
-    // A long read of another program inflates the log.
+    // A long read by another program inflates the log.
     connection.query_row(&format!("PRAGMA journal_size_limit = {MAX_LOG_BYTES}"), [], |_| Ok(()))?;
 
     if !has_tables(&connection)? {

@@ -1,4 +1,4 @@
-//! The checks that a path and a clock can be shared with other processes.
+//! Checks that the path and the clock can be shared with other processes.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -34,7 +34,7 @@ pub(super) fn check_file(path: &Path, access: Access) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the directory permits `access`, and that no second machine can share it.
+/// Checks that the directory permits `access` and cannot be shared with another machine.
 pub(super) fn check_directory(path: &Path, access: Access) -> Result<()> {
     if let Some(name) = remote_file_system(path)? {
         let cause = format!("the file system ({name}) may be shared with another machine");
@@ -64,7 +64,7 @@ pub(crate) fn is_in_memory(directory: &Path) -> bool {
 }
 
 /// Returns the milliseconds by which a container shifts this process's clock; see
-/// time_namespaces(7). With an unknown shift, this process could expire living sessions.
+/// time_namespaces(7). With an unknown shift, this process could expire live sessions.
 pub(super) fn clock_shift() -> Result<i64> {
     let offsets = match std::fs::read_to_string("/proc/self/timens_offsets") {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error.into()),

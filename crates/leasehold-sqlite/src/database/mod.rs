@@ -5,10 +5,11 @@
 //! 1. The thread runs each request as a single transaction, and never waits inside a transaction.
 //!    While another connection writes, the thread repeats the request until shortly before its
 //!    timeout. The caller then learns that nothing was changed.
-//! 2. Requests wait for their turn in FIFO order, and keep the turn until the thread has finished
-//!    them. Renewals need no turn, so at most a single request is ahead of them.
-//! 3. A future that is dropped before its turn leaves nothing. Later, the request may be applied.
-//! 4. After a commit, the thread wakes the sessions with a changed watch.
+//! 2. Requests wait for their turn in FIFO order and keep it until the thread has finished them.
+//!    Renewals don't wait for a turn, so at most one request is ever ahead of them.
+//! 3. A future that is dropped before its turn has no effect. If it is dropped later, the request
+//!    may still be applied.
+//! 4. After a commit, the thread wakes the sessions whose watches were affected.
 //! 5. The connection closes when the session is closed, the file is gone, or the last handle is
 //!    dropped. Later requests fail with `SessionLost`.
 
@@ -33,7 +34,8 @@ pub(crate) use self::file::FORMAT;
 pub(crate) use self::transaction::{SessionState, Transaction};
 use crate::error::{Failure, Result};
 
-/// The most time that a long wait adds to each pause, so that many writers do not occupy the CPU.
+/// The maximum extra delay between retries after a long wait, which keeps a crowd of writers from
+/// hogging the CPU.
 const MAX_EXTRA_PAUSE: Duration = Duration::from_millis(20);
 
 /// The kind of a transaction.
@@ -42,15 +44,15 @@ pub(crate) enum Access {
     Read,
     /// A write that a power failure may undo.
     Write,
-    /// A write that is on the disk, with all earlier writes, before any session sees it.
+    /// A write that reaches the disk, along with all earlier writes, before any session sees it.
     Durable,
-    /// A write that needs no turn.
+    /// A write that doesn't wait for its turn.
     Renewal,
     /// A write after which the connection closes.
     Last,
 }
 
-/// A function that runs inside a transaction, again after each rollback.
+/// A function that runs inside a transaction and is rerun after each rollback.
 pub(crate) trait Work<T>: Fn(&Transaction<'_>) -> Result<T> + Send + 'static {}
 
 impl<T, F: Fn(&Transaction<'_>) -> Result<T> + Send + 'static> Work<T> for F {}
@@ -135,7 +137,8 @@ impl Database {
 
 impl ThreadState {
     fn run<T>(&mut self, access: Access, give_up_at: Instant, work: &impl Work<T>) -> Result<T> {
-        // A try to open costs much. Many such tries would starve the process that has the turn.
+        // Opening the file is expensive, and frequent attempts would starve the process whose turn
+        // it is.
         let max_pause = Duration::from_millis(if self.was_opened { 2 } else { 200 });
         let mut backoff = Backoff::new(max_pause / 40, max_pause);
         let begun = Instant::now();

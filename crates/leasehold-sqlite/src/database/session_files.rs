@@ -1,11 +1,13 @@
-//! The directory beside the database, with a lock file and a named pipe per session.
+//! The directory next to the database, with a lock file and a named pipe per session.
 //!
 //! # Implementation
 //!
-//! 1. A session keeps the [`file_lock`] of its lock file, and its row has the file's identity.
-//! 2. A byte in the pipe only wakes the session sooner. So errors of a wake-up are ignored.
+//! 1. Each session holds a [`file_lock`] on its own lock file. The session's database row records
+//!    that file's identity.
+//! 2. A byte in the pipe only wakes the session sooner, so wake-up errors are ignored.
 //! 3. The files are created inside the transaction that adds the session's row, and removed after
-//!    the row. So at the start of a write transaction, a file without a row belongs to no session.
+//!    the row. This means that at the start of a write transaction, a file without a row belongs to
+//!    no session.
 
 use std::fs::{self, DirBuilder, File, Metadata, Permissions};
 use std::io::{self, Read, Write};
@@ -20,10 +22,10 @@ use rustix::process::geteuid;
 
 use crate::error::{Failure, Result};
 
-/// The file that names the last log and its database.
+/// The file that records the most recent log and the database it belongs to.
 const LOG_RECORD: &str = "log";
 
-/// The most that is read of the [`LOG_RECORD`].
+/// The maximum number of bytes to read from the [`LOG_RECORD`].
 const MAX_RECORD_BYTES: u64 = 200;
 
 /// The number of hexadecimal digits in the ID of a session.
@@ -35,7 +37,7 @@ const ROOT_UID: u32 = 0;
 pub(super) enum FileLockState {
     /// A process has the lock.
     Locked,
-    /// The session's own file has no lock, which proves that the session has ended.
+    /// The session's original file is unlocked, which proves that the session has ended.
     Released,
     /// The file is missing, has been replaced, or cannot be probed.
     Unknown,
@@ -49,7 +51,7 @@ pub(crate) struct OwnFiles {
 
 pub(super) struct SessionFiles {
     pub(super) directory: PathBuf,
-    /// The database, which gives each file its owner and mode.
+    /// The database's metadata, from which each file takes its owner and mode.
     pub(super) database: Metadata,
 }
 
@@ -60,11 +62,13 @@ impl SessionFiles {
             _ => {}
         }
 
-        // The files can end sessions and condemn the log, so only users of the database own them.
+        // Whoever controls these files can end sessions and cause the log to be deleted, so only
+        // users of the database may own them.
         let found = directory.symlink_metadata()?;
         let files = Self { directory, database };
         if files.is_trusted(&found) && found.is_dir() {
-            // The database may have got another owner or mode. Not every user can follow.
+            // The database's owner or mode may have changed. Not every user is allowed to update
+            // the directory to match.
             if let Ok(directory) = open(&files.directory, OFlags::DIRECTORY) {
                 let _ = files.share(&directory);
             }
@@ -95,7 +99,7 @@ impl SessionFiles {
         is_root_or_owner || (group_may_write && is_in_group()) || all_may_write
     }
 
-    /// Excludes all further openings of the database, until the result is dropped.
+    /// Prevents anyone else from opening the database until the result is dropped.
     pub(super) fn lock_directory(&self) -> Result<File> {
         let directory = open(&self.directory, OFlags::DIRECTORY)?;
         directory.try_lock()?;
@@ -185,7 +189,8 @@ impl SessionFiles {
         self.directory.join(format!("{session}.{extension}"))
     }
 
-    /// Opens both ends, so a reader never sees the end and a writer never gets SIGPIPE.
+    /// Opens both ends of the pipe, so that a reader never sees EOF and a writer never gets
+    /// SIGPIPE.
     fn open_pipe(&self, session: &str) -> io::Result<File> {
         let pipe = open(&self.path(session, "pipe"), OFlags::RDWR)?;
         let is_fifo = pipe.metadata()?.file_type().is_fifo();
@@ -198,7 +203,7 @@ impl SessionFiles {
         Ok(file)
     }
 
-    /// Gives a file to the users of the database. Only root can change the owner.
+    /// Makes a file accessible to the database's users. Only root can change the owner.
     fn share(&self, file: &File) -> io::Result<()> {
         let owner = Some(self.database.uid());
         let group = Some(self.database.gid());

@@ -1,17 +1,17 @@
-//! A single read of the database, by a user that may have no permission to write.
+//! One-off reads of the database, for users who may not have write permission.
 //!
 //! # Implementation
 //!
-//! SQLite creates a missing log and index even for a read. If they belonged to the reader, the
-//! owner of the database could not write any more.
+//! If the log and index are missing, SQLite creates them even for a read. If the reader owned those
+//! files, the database's owner could no longer write.
 //!
 //! 1. Without a log, no session is open and the database is complete. It is read as *immutable*,
-//!    which creates nothing and takes no lock. The result counts only if nothing has changed.
-//! 2. With a log, a user without permission to write opens the index read-only. Any other user must
-//!    not, because the sessions of this process share the index.
+//!    which creates nothing and takes no lock. The result is valid only if nothing has changed.
+//! 2. If there is a log, a user without write permission opens the index read-only. Other users
+//!    must not do so, because the index is shared with this process's sessions.
 //! 3. The last session can delete the log just before SQLite opens it. The reader then removes the
-//!    empty log that it has created. So does the next session.
-//! 4. The connection closes after the read, so an idle reader delays no session.
+//!    empty log that it has created, as does the next session.
+//! 4. The connection closes after the read, so an idle reader never delays a session.
 
 use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
@@ -102,7 +102,7 @@ fn connect_and_read<T: Default>(
     if has_tables(connection)? { work(&tx) } else { Ok(T::default()) }
 }
 
-/// Keeps a log or an index that the read may have created from locking the writers out.
+/// Ensures that any log or index created by the read doesn't lock writers out.
 fn share_or_remove(path: &Path, sessions: &SessionFiles, may_write: bool) {
     let Ok(file) = path.symlink_metadata() else { return };
     if file.uid() != geteuid().as_raw() {

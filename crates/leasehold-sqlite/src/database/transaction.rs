@@ -1,12 +1,13 @@
-//! The statements of a transaction, and the rule for the end of a session.
+//! Runs statements in a transaction, and decides when a session has ended.
 //!
 //! # Implementation
 //!
-//! 1. A session is *over* once its time has passed or its process is proved dead. Both are final,
+//! 1. A session is *over* once it has expired or its process is proved dead. Both are final,
 //!    because a renewal checks the same rule first.
-//! 2. Only a write transaction removes a session. It excludes renewals, so its verdict is current.
-//!    A read may have missed a renewal, so its verdict is only a reason to start a write.
-//! 3. An entry counts until its row is removed.
+//! 2. Only a write transaction removes a session. No renewal can run at the same time, so the
+//!    transaction's verdict is up to date. A read may have missed a renewal, so its verdict is only
+//!    a reason to start a write.
+//! 3. An entry remains in effect until its row is removed.
 
 use std::cell::RefCell;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,15 +19,16 @@ use rusqlite::{Connection, Params, Row};
 use super::session_files::{FileLockState, OwnFiles, SessionFiles};
 use crate::error::{Failure, Result};
 
-/// The most that the wall clock can raise the revision to. Leaves room for further changes.
+/// The highest revision that can be derived from the wall clock. This leaves room for later
+/// changes.
 const MAX_RAISED_REVISION: u128 = 1 << 60;
 
 /// The verdict on a session.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SessionState {
-    /// The session has time left, and its process may live.
+    /// The session has time left, and its process may still be running.
     Alive,
-    /// Its time has passed or its process is dead, but its rows still exist.
+    /// It has expired or its process is dead, but its rows still exist.
     Over,
     /// The session has no row.
     Removed,
@@ -43,7 +45,8 @@ pub(crate) struct Transaction<'a> {
     pub(super) sessions: &'a SessionFiles,
     pub(super) clock_shift: i64,
     pub(crate) session: &'a str,
-    /// The removed sessions. After a rollback, their files must still prove their death.
+    /// The sessions that this transaction removed. If it rolls back, their files are still needed
+    /// to prove that they are dead.
     pub(super) removed: RefCell<Vec<String>>,
 }
 
@@ -64,7 +67,7 @@ impl Transaction<'_> {
         Ok(rows.into_iter().map(|(text,)| text).collect())
     }
 
-    /// Returns the number in the first row, or 0 without a row.
+    /// Returns the number in the first row, or 0 if there are no rows.
     pub(crate) fn number(&self, sql: &str, parameters: impl Params) -> Result<u64> {
         let rows = self.rows::<(i64,)>(sql, parameters)?;
         Ok(rows.first().map_or(0, |(number,)| number.unsigned_abs()))
@@ -75,8 +78,8 @@ impl Transaction<'_> {
         self.number("SELECT revision FROM sequence", [])
     }
 
-    /// Raises the revision to the wall clock's microseconds. Tokens thus keep rising if the file is
-    /// new, or has been restored from a backup.
+    /// Raises the revision to the wall-clock time in microseconds. This keeps tokens increasing
+    /// even if the file is new or was restored from a backup.
     pub(crate) fn raise_revision(&self) -> Result<()> {
         let micros = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
         let revision = micros.min(MAX_RAISED_REVISION) as i64;
@@ -106,8 +109,8 @@ impl Transaction<'_> {
         self.clean_up()
     }
 
-    /// Removes dead sessions and their files. Beyond eight sessions, does so only sometimes, so the
-    /// average time in the transaction does not grow with the sessions.
+    /// Removes dead sessions and their files. With more than eight sessions, this only happens some
+    /// of the time, so that the average transaction time doesn't grow with the number of sessions.
     fn clean_up(&self) -> Result<()> {
         let is_due = self.number("SELECT abs(random() % (count(*) + 1)) <= 8 FROM sessions", [])? != 0;
         if !is_due {
@@ -140,7 +143,7 @@ impl Transaction<'_> {
         let is_over = match file_lock {
             FileLockState::Locked => left <= 0,
             FileLockState::Released => true,
-            // More than the TTL can remain only from an earlier boot.
+            // A session with more than its TTL left must date from an earlier boot.
             FileLockState::Unknown => left <= 0 || left > ttl,
         };
         Ok(if is_over { SessionState::Over } else { SessionState::Alive })
@@ -172,7 +175,7 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Returns the milliseconds since the boot, which are the same in all processes.
+    /// Returns the milliseconds since boot, which are the same in all processes.
     fn now(&self) -> i64 {
         Clock::system().now().since_origin().as_millis() as i64 - self.clock_shift
     }

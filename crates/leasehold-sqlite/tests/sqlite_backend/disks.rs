@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::support::{LONG_TTL, Place, assert_refused, run, start_worker};
 
-/// A mount that ends with this value.
+/// A file system that is unmounted when this value is dropped.
 struct Mount(PathBuf);
 
 impl Mount {

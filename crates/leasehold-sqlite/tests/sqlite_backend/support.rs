@@ -74,7 +74,8 @@ impl Place {
     }
 }
 
-/// Asserts that connecting fails with `kind`, in a line that has `words` and a remedy.
+/// Asserts that connecting fails with `kind`, and that the one-line message contains `words` and
+/// suggests a fix.
 pub(crate) async fn assert_refused(path: &Path, kind: ErrorKind, words: &str) {
     let error = leasehold::connect(&format!("sqlite://{}", path.display())).await.unwrap_err();
     assert_eq!(error.kind(), kind, "{error}");

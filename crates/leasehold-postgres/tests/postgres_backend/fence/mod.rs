@@ -42,8 +42,8 @@ impl Database {
         connect(&self.server.endpoint(), "app").await
     }
 
-    /// Waits until a session has begun to wait for a gate `times` times. So all but the last wait
-    /// have timed out.
+    /// Waits until a session has started waiting for a gate `times` times, which means that every
+    /// attempt but the last has timed out.
     async fn until_gate_waits(&self, times: usize) {
         let waits =
             "SELECT waitstart::text FROM pg_locks WHERE locktype = 'advisory' AND waitstart IS NOT NULL";

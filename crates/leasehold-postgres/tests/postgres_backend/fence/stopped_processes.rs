@@ -1,7 +1,7 @@
 //! Holders with tokens from etcd, stopped beyond their TTL at random points.
 //!
-//! Each update reads the greatest number of a table, and inserts the next number. So a repeated
-//! number is a lost update.
+//! Each update reads the highest number in a table and inserts the next one, so a duplicate
+//! indicates a lost update.
 
 use std::time::Duration;
 

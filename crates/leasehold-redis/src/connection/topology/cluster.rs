@@ -4,7 +4,7 @@
 //!
 //! A `MOVED` redirect is used for the next connection only, so a lagging node cannot mislead the
 //! client for long. Without a redirect, the configured and the discovered nodes are asked for the
-//! slots. So the cluster is found even after all configured nodes were replaced.
+//! slots, so the cluster can be found even after all configured nodes have been replaced.
 
 use std::collections::HashSet;
 use std::time::Duration;

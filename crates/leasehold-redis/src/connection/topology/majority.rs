@@ -18,10 +18,10 @@ struct Tally<T> {
 /// Returns the most common reply, as soon as more than half of all servers agree.
 ///
 /// Without such a majority, counts the replies received within `limit`. The earlier reply wins a
-/// tie. If no request has ended by then, waits for the first. The caller sets the timeout.
+/// tie. If no request has completed by then, waits for the first. The caller sets the timeout.
 ///
 /// # Errors
-/// If no server replies. A permanent error is preferred to a transient error.
+/// Fails if no server replies, preferring a permanent error over a transient one.
 pub(super) async fn majority_response<T: PartialEq>(
     requests: impl IntoIterator<Item = impl Future<Output = Result<T, BackendError>>>,
     limit: Duration,

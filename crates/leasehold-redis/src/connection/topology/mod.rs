@@ -5,10 +5,10 @@
 //! 1. Each new connection looks up the primary again. The only cached result is a cluster node's
 //!    last redirect.
 //! 2. Each address of a sentinel or a node has a vote. Unreachable servers are skipped, and the
-//!    most common timely reply wins ([`majority`]). So a single lagging sentinel or node is
+//!    most common timely reply wins ([`majority`]). This way, a single lagging sentinel or node is
 //!    outvoted while the rest are reachable, even in a partition with an old primary.
-//! 3. If the primary's name has several addresses, the first that replies as a primary is used. So
-//!    neither a frozen server nor a Redis replica is chosen.
+//! 3. If the primary's name has several addresses, the first that replies as a primary is used,
+//!    which rules out frozen servers and Redis replicas.
 //! 4. A new session also asks the remaining addresses, and refuses a name with two primaries.
 
 mod cluster;
@@ -113,8 +113,9 @@ impl Topology {
     ) -> Result<OpenClient, BackendError> {
         let opened = dialer.open(what, &endpoint).await?;
 
-        // Without a choice, the check only costs time: a Redis replica refuses writes or redirects.
-        // But sentinels may still name an old primary after its demotion.
+        // With only one candidate, the check would be a waste of time, since a Redis replica
+        // refuses or redirects writes anyway. Sentinels, however, may still advertise a primary
+        // that has been demoted.
         if candidates.known().len() == 1 && !matches!(self, Self::Sentinel(_)) {
             return Ok(opened);
         }
@@ -123,7 +124,7 @@ impl Topology {
         let info = info.map_err(|error| backend_error(what, &endpoint, error, Idempotency::ReadOnly))?;
         let info: String = redis::from_redis_value(info).map_err(|_| corrupt(what))?;
 
-        // A sentinel has no role. The check of the settings rejects it with a better error.
+        // A sentinel has no role. The settings check rejects it with a better error.
         let mut roles = info.lines().filter_map(|line| line.strip_prefix("role:"));
         if roles.all(|role| role.trim() == "master") {
             return Ok(opened);
@@ -151,7 +152,7 @@ impl Topology {
     }
 }
 
-/// Fails if another address of `host` answers within `limit` as a primary beside `chosen`.
+/// Fails if a server behind `host` other than `chosen` also answers as a primary within `limit`.
 pub(super) async fn check_single_primary(
     dialer: &Dialer,
     what: &str,
@@ -179,7 +180,7 @@ pub(super) async fn check_single_primary(
     Err(error.with_remedy(BackendErrorKind::Unavailable, "make one a replica, or remove its DNS record"))
 }
 
-/// Adds a remedy to the error of a connection to an advertised primary, unless it has one.
+/// Adds a suggested fix to an error from connecting to an advertised primary, unless it has one.
 fn unreachable_primary(dialer: &Dialer, error: BackendError) -> BackendError {
     if error.remedy().is_some() {
         return error;

@@ -14,7 +14,7 @@ use crate::config::User;
 use crate::connection::dialer::Dialer;
 use crate::error::corrupt;
 
-/// The time for listing the replica servers. Their lookups continue afterwards.
+/// The timeout for listing the replica servers. DNS lookups for them continue after it expires.
 const PREFETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
@@ -47,8 +47,8 @@ impl Sentinels {
         Ok(primary)
     }
 
-    /// Looks up the names of the replica servers, so that a failover need not wait for DNS. A
-    /// failure only loses this advantage.
+    /// Resolves the replica servers' names in advance, so that a failover doesn't have to wait for
+    /// DNS. This is only an optimisation, so failures are harmless.
     async fn prefetch_replicas(self, dialer: Dialer, sentinels: Vec<Endpoint>) {
         let mut command = redis::cmd("SENTINEL");
         command.arg("REPLICAS").arg(&self.master);
@@ -92,7 +92,7 @@ impl Sentinels {
     }
 }
 
-/// Explains the errors that have a special cause at a sentinel.
+/// Explains the errors that are specific to sentinels.
 fn query_error(what: &str, sentinel: &Endpoint, error: BackendError) -> BackendError {
     if error.kind() == BackendErrorKind::Unsupported {
         let kind = BackendErrorKind::InvalidConfig;
