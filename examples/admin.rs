@@ -1,4 +1,4 @@
-//! An administrator lists the contenders and forces a release.
+//! Lists a lock's contenders and forces its release.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         println!("{contender}");
     }
 
-    // The holder is asked first, and has the grace period to release the lock.
+    // This asks the holder first, giving it the grace period to release the lock on its own.
     admin.force_release(Recipe::Mutex, "deploy", "ops: maintenance").await?;
     println!("the holder is notified: {}", stuck.lost().await);
 

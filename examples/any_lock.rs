@@ -1,4 +1,4 @@
-//! Generic code over any lock, and over any guard with a fencing token.
+//! Shows how to write code that is generic over locks, or over guards that have a fencing token.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ async fn compact<L: Lock>(lock: &L, what: &str) -> Result<(), Error> {
     guard.with(async |held| println!("compacting {what}; held: {}", held.is_held())).await
 }
 
-// The guard of a multi-lock has no single token, so passing it here does not compile.
+// A multi-lock guard has a token for each member, so passing one here won't compile.
 async fn export<G: Guard<Target = Held>>(guard: G) -> Result<(), Error> {
     guard.with(async |held| println!("exporting with token {}", held.fencing_token())).await
 }

@@ -1,4 +1,4 @@
-//! A worker waits until the end of maintenance.
+//! Uses a barrier to make a worker wait until maintenance is over.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let operator = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        println!("the maintenance ends");
+        println!("maintenance is over");
         maintenance.lift().await
     };
     tokio::try_join!(maintenance.wait(), operator)?;

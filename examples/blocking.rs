@@ -1,4 +1,4 @@
-//! A mutex in a program without async.
+//! Uses a mutex from synchronous code.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::blocking::connect(&url)?;
 
     coordinator.mutex("import").with(|held| {
-        // Blocking work cannot be cancelled, so check for a loss or a stop between the steps.
+        // Blocking code can't be cancelled, so check for a lost lock or a stop request at each
+        // step.
         for file in 1..=3 {
             held.check_stop()?;
             println!("importing file {file} with token {}", held.fencing_token());

@@ -1,4 +1,5 @@
-//! Cache update: concurrent misses cause a single load, also after the value has expired.
+//! Updates a cache without a stampede: concurrent misses share a single load, whether the value is
+//! missing or has expired.
 
 use std::error::Error;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 const LIFETIME: Duration = Duration::from_millis(500);
 
-/// A stand-in for a cache that all processes share: a value and its expiry.
+/// Stands in for a cache shared by all processes. Holds a value and its expiry time.
 static CACHE: RwLock<Option<(u32, Instant)>> = RwLock::const_new(None);
 
 #[tokio::main]
@@ -35,7 +36,7 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     println!("served {} from the cache", get().await?);
 
     sleep(LIFETIME).await;
-    println!("served {:?} after the expiry", tokio::try_join!(get(), get(), get())?);
+    println!("served {:?} after it expired", tokio::try_join!(get(), get(), get())?);
 
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

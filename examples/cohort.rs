@@ -1,4 +1,4 @@
-//! Tasks of a process pass a busy mutex on without requests.
+//! Passes a contended mutex between tasks in one process without contacting the service.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
     let coordinator = leasehold::connect(&url).await?;
 
-    // After ten turns, the process joins the end of the queue again.
+    // After ten turns, the process goes to the back of the queue.
     let stock = coordinator.mutex("stock").cohort(CohortConfig::new().max_turns(10));
     let sell = |order| {
         stock.with(async move |held| {

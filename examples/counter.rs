@@ -1,4 +1,4 @@
-//! Concurrent callers draw distinct ticket numbers.
+//! Uses a counter to hand out unique ticket numbers to concurrent callers.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let tickets = coordinator.counter("tickets");
 
     let numbers = tokio::try_join!(tickets.add(1), tickets.add(1), tickets.add(1))?;
-    println!("drew the tickets {numbers:?}");
+    println!("issued tickets {numbers:?}");
     println!("{} tickets in total", tickets.read().await?);
 
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)

@@ -1,4 +1,4 @@
-//! Parties start and finish each step together.
+//! Uses a double barrier to make several parties start and finish each step together.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         for step in 1..=2 {
             let inside = barrier.enter().await?;
             println!("{name} computes step {step}");
-            // Fails with `PeerLost` if a party has died during the step.
+            // Fails with `PeerLost` if a party died during the step.
             inside.leave().await?;
         }
         Ok::<_, leasehold::Error>(())

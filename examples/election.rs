@@ -1,6 +1,6 @@
-//! A leader works until the shutdown, finishes its step, and releases the leadership.
+//! Leader election with graceful shutdown: the leader finishes its current step, then resigns.
 //!
-//! In a rolling restart, the next candidate then leads without waiting for a TTL.
+//! During a rolling restart, this lets the next candidate take over without waiting for the TTL.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::connect(&url).await?;
     let election = coordinator.election("scheduler").value("10.0.0.1:4000");
 
-    // A server would wait for SIGTERM.
+    // A real server would wait for SIGTERM here.
     let shutdown = sleep(Duration::from_secs(1));
 
-    // After an error, a panic or a loss, `lead` campaigns again.
+    // `lead` campaigns again if the closure fails or panics, or if leadership is lost.
     let leading = election.lead(shutdown, async |held| {
         let mut steps = interval(Duration::from_millis(300));
         loop {

@@ -1,4 +1,4 @@
-//! A store rejects the late write of a holder that has lost its lock.
+//! Uses fencing tokens to reject a late write from a holder that has lost its lock.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let stale = mutex.lock().await?;
     let balance = store.read(stale.fencing_token())?;
 
-    // A pause longer than the TTL has the same effect.
+    // Take the lock away, as if the holder had been paused for longer than the TTL.
     coordinator.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "balance", "example").await?;
     mutex.with(async |held| store.update(held.fencing_token(), |balance| *balance += 50)).await??;
 

@@ -8,10 +8,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::connect(&url).await?;
     let servers = coordinator.group("servers");
 
-    // A persistent member joins again after a lost session.
+    // A persistent member rejoins automatically if its session is lost.
     let membership = servers.join_persistent("10.0.0.1:4000").await?;
 
-    // To follow the changes, use `watch` or `events`.
+    // To follow membership changes, use `watch` or `events`.
     for member in servers.members().await? {
         println!("process {} serves at {:?}", member.holder().pid, member.value());
     }

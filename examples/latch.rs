@@ -1,4 +1,4 @@
-//! A report waits for three uploads.
+//! Uses a countdown latch to wait for three uploads before starting a report.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         Ok(())
     };
     tokio::try_join!(uploads.wait(), upload("north"), upload("south"), upload("west"))?;
-    println!("the report starts");
+    println!("starting the report");
 
-    // The latch stays open until a reset.
+    // The latch stays open until you reset it.
     uploads.reset().await?;
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }

@@ -1,4 +1,5 @@
-//! Prometheus metrics, and an alert for a long hold. Needs `--features metrics`.
+//! Exports Prometheus metrics and raises an alert when a lock is held for too long.
+//! Needs `--features metrics`.
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     coordinator.mutex("slow").with(async |_held| sleep(Duration::from_millis(300)).await).await?;
 
-    // Metrics are delivered in the background, and a shutdown waits for the last of them.
+    // Metrics are delivered in the background, so shut down first to flush them.
     coordinator.shutdown(Duration::from_secs(5)).await?;
     print!("{}", exporter.render());
     Ok(())

@@ -1,6 +1,6 @@
-//! Dual write: a lock moves to another service without downtime. Takes two URLs.
+//! Moves a lock to another service without downtime, using dual writes. Takes two URLs.
 //!
-//! Each step is a deploy of all workers. `MultiLock` documents the rules.
+//! In production, you would roll out each step to all workers. See `MultiLock` for the rules.
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let store = FencedRegister::new(0);
     let add_order = |token| store.update(token, |orders| *orders += 1);
 
-    // Step 1: lock the old service.
+    // Step 1: take the lock on the old service.
     old.mutex("orders").with(async |held| add_order(held.fencing_token())).await??;
 
-    // Step 2: lock both services, and send the old token.
+    // Step 2: take the lock on both services, but keep sending the old token.
     let both = MultiLock::new().member("old", old.mutex("orders")).member("new", new.mutex("orders"));
     let guard = both.lock().await?;
     let token = |label| guard.member_fencing_token(label, "orders").ok_or("unknown member");
@@ -34,7 +34,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     store.hand_over(token("old")?, token("new")?)?;
     guard.release().await?;
 
-    // Step 5: lock the new service.
+    // Step 5: take the lock on the new service only.
     new.mutex("orders").with(async |held| add_order(held.fencing_token())).await??;
     println!("{} orders are stored", store.into_inner());
 

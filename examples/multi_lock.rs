@@ -1,4 +1,4 @@
-//! Opposite transfers lock two accounts without a deadlock.
+//! Locks two accounts for transfers in opposite directions, without deadlocking.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let coordinator = leasehold::connect(&url).await?;
 
     let transfer = async |from: &str, to: &str| {
-        // The members are locked in a fixed order, regardless of the order here.
+        // Members are always locked in the same order, no matter how you list them.
         let accounts =
             MultiLock::new().member("bank", coordinator.mutex(from)).member("bank", coordinator.mutex(to));
         let pay = accounts.with(async |held| {

@@ -1,4 +1,4 @@
-//! A guard, a timeout, and a guard with several owners.
+//! Locks a mutex, waits for it with a timeout and shares a guard between tasks.
 
 use std::time::Duration;
 

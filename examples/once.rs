@@ -1,4 +1,4 @@
-//! A schema change completes once, and every caller gets the result.
+//! Completes a schema change once and gives every caller the result.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let change = coordinator.once("schema 42");
     for _ in 0..2 {
-        // After an error or a crash, the next caller runs the work again.
+        // If this fails or the process crashes, the next caller tries again.
         let run = change.run(async |held| {
             println!("changing the schema with token {}", held.fencing_token());
             io::Result::Ok("3 tables changed")

@@ -14,12 +14,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for name in ["ada", "bob"] {
         let booked = seats.compare_and_set(version, format!("pilot, {name}")).await.optional()?;
         match booked {
-            Some(version) => println!("{name} has booked, in version {version}"),
-            None => println!("{name} has a conflict"),
+            Some(version) => println!("{name} booked a seat (version {version})"),
+            None => println!("{name} hit a conflict"),
         }
     }
 
-    // `update` reads, computes and writes, and starts again after a conflict.
+    // `update` does the read-modify-write for you and retries on conflict.
     let update = seats.update(|seen| {
         let booked = seen?.value;
         Some([&booked[..], b", bob"].concat().into())

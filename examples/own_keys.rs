@@ -1,4 +1,4 @@
-//! etcd refuses a former holder's transaction on the application's own keys.
+//! Fences your own etcd keys, so that a former holder's transaction is rejected.
 
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
 use leasehold::fencing::EtcdCondition;
@@ -22,11 +22,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let condition = guard.etcd_condition()?;
     let put = |value| Txn::new().when(if_held(&condition)).and_then([TxnOp::put("routes", value, None)]);
     let fresh = client.txn(put("fresh")).await?;
-    println!("the holder writes: {}", fresh.succeeded());
+    println!("the holder's write succeeded: {}", fresh.succeeded());
 
-    // A pause longer than the TTL has the same effect.
+    // Give up the lock, as if the holder had been paused for longer than the TTL.
     guard.release().await?;
     let stale = client.txn(put("stale")).await?;
-    println!("the former holder writes: {}", stale.succeeded());
+    println!("the former holder's write succeeded: {}", stale.succeeded());
     Ok(())
 }

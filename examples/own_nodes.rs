@@ -1,4 +1,4 @@
-//! ZooKeeper refuses a former holder's transaction on the application's own nodes.
+//! Fences your own ZooKeeper nodes, so that a former holder's transaction is rejected.
 
 use leasehold::fencing::ZooKeeperCondition;
 use zookeeper_client::{Acls, CheckWriteError, Client, CreateMode, Error};
@@ -24,11 +24,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let guard = coordinator.mutex("routes").lock().await?;
     let condition = guard.zookeeper_condition()?;
     let is_written = write(&client, &condition, b"fresh").await?;
-    println!("the holder writes: {is_written}");
+    println!("the holder's write succeeded: {is_written}");
 
-    // A pause longer than the TTL has the same effect.
+    // Give up the lock, as if the holder had been paused for longer than the TTL.
     guard.release().await?;
     let is_written = write(&client, &condition, b"stale").await?;
-    println!("the former holder writes: {is_written}");
+    println!("the former holder's write succeeded: {is_written}");
     Ok(())
 }

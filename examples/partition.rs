@@ -1,4 +1,4 @@
-//! Workers divide shards. When a worker leaves, its shards move.
+//! Divides shards among workers and rebalances them when a worker leaves.
 
 use std::future::pending;
 use std::time::Duration;
@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
         let work = shards.run(shutdown, async move |shard| {
             println!("{name} takes {}", shard.item());
-            // The shard moves only after this work has returned.
+            // The shard isn't handed over until this closure returns.
             let stopped = shard.unless_stopped(pending()).await;
             println!("{name} gives up {}", shard.item());
             stopped?

@@ -1,4 +1,4 @@
-//! A lock on a majority of independent services. Takes three URLs.
+//! Holds a lock on a majority of independent services. Takes three URLs.
 
 use std::time::Duration;
 

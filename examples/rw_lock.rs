@@ -1,4 +1,4 @@
-//! Many readers or a single writer, and a downgrade.
+//! Takes a write lock, then downgrades it so that other readers can share it.
 
 use std::time::Duration;
 

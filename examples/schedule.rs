@@ -1,4 +1,4 @@
-//! Task scheduling: two replicas share a periodic job, and the second retries a failed run.
+//! Task scheduling: two replicas share a periodic job, and one retries the other's failed run.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use leasehold::{BoxError, CancellationToken, Timetable};
 
 async fn write_report(replica: &str, timetable: &Timetable, run: &Run) -> Result<(), BoxError> {
     let due = timetable.format_time(run.due());
-    println!("{replica} makes attempt {} for {due}, with token {}", run.attempt(), run.fencing_token());
+    println!("{replica} starts attempt {} for {due}, with token {}", run.attempt(), run.fencing_token());
 
     if run.attempt() == 1 {
         return Err("the disk is full".into());
@@ -18,11 +18,11 @@ async fn write_report(replica: &str, timetable: &Timetable, run: &Run) -> Result
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let url = std::env::args().nth(1).unwrap_or("memory://".into());
-    // With the feature `cron`: Timetable::cron("30 2 * * *", "Europe/Berlin")
+    // With the `cron` feature: Timetable::cron("30 2 * * *", "Europe/Berlin")
     let timetable = Timetable::every(Duration::from_secs(2))?;
     let shutdown = CancellationToken::new();
 
-    // Each replica is normally a process of its own.
+    // Each replica would normally be a separate process.
     let replica = async |name: &str| {
         let coordinator = leasehold::connect(&url).await?;
         let report = coordinator
@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     tokio::try_join!(replica("web-1"), replica("web-2"))?;
 
-    // An operator sees the same in `leasehold schedule ls`.
+    // `leasehold schedule ls` shows the same information.
     let operator = leasehold::connect(&url).await?;
     for job in operator.admin().schedules("").await? {
         let error = job.last_failure.and_then(|run| run.error).unwrap_or_default();

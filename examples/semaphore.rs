@@ -1,4 +1,4 @@
-//! Four exports share two permits.
+//! Uses a semaphore to limit four exports to two at a time.
 
 use std::time::Duration;
 

@@ -60,4 +60,4 @@ tests:
         exp_alerts:
           - exp_labels: { schedule: report, outcome: failed, severity: warning }
             exp_annotations:
-              summary: The scheduled job report has failed, and gets no further attempt. Run leasehold schedule ls.
+              summary: The scheduled job report failed, and this occurrence will not be retried. Run leasehold schedule ls.

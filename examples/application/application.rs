@@ -1,7 +1,9 @@
-//! An application with aws-lc-rs, sqlx, and older versions of etcd-client and kube.
+//! Adds leasehold to an application that already uses aws-lc-rs, sqlx, and older versions of
+//! etcd-client and kube.
 //!
-//! The arguments are URLs of leasehold with TLS. `ETCD` (`HOST:PORT`), `DATABASE_URL` and
-//! `KUBECONFIG` name the application's own services. `ci/nightly.sh application` provides all.
+//! Pass leasehold URLs that use TLS as arguments, and point `ETCD` (`HOST:PORT`), `DATABASE_URL`
+//! and `KUBECONFIG` at the application's own services. `ci/nightly.sh application` sets all this up
+//! for you.
 
 use std::env;
 
@@ -13,7 +15,7 @@ type Result = std::result::Result<(), Box<dyn std::error::Error>>;
 
 #[tokio::main]
 async fn main() -> Result {
-    // The build has neither leasehold's feature `ring` nor `aws-lc-rs`.
+    // leasehold's `ring` and `aws-lc-rs` features are both disabled in this build.
     for url in env::args().skip(1) {
         let error = leasehold::connect(&url).await.expect_err("no provider is installed yet");
         assert!(
@@ -37,7 +39,7 @@ async fn main() -> Result {
     beside_etcd_client(&env::var("ETCD")?).await
 }
 
-/// Takes a lock and a leadership over from etcd-client's own calls.
+/// Takes over a lock and an election from code that calls etcd-client directly.
 async fn beside_etcd_client(host: &str) -> Result {
     let mut client = etcd_client::Client::connect([host], None).await?;
     let lease = client.lease_grant(60, None).await?.id();

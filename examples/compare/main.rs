@@ -1,4 +1,4 @@
-//! A comparison of the speed and the guarantees of all backends.
+//! Compares the speed and guarantees of all backends.
 //!
 //! ```sh
 //! ci/compare.sh                           # installs and starts etcd and ZooKeeper

@@ -1,4 +1,4 @@
-//! The measurement of a service.
+//! Measures the latency and throughput of one service.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ pub(crate) struct Measurement {
     pub(crate) lock_p99: Duration,
     pub(crate) pair_p50: Duration,
     pub(crate) handoffs_per_second: f64,
-    /// T: the median time until each of the N nodes has been granted once.
+    /// T: the median time it takes for all N nodes to acquire the lock once.
     pub(crate) last_grant: Duration,
     /// L = N/T.
     pub(crate) throughput: f64,
@@ -42,7 +42,7 @@ pub(crate) async fn measure(
 
     let lock = format!("together-{run}");
     let contended = contended_rounds(rounds, workers);
-    // Warm up the queue's directory, the watch streams and a server's JIT compiler.
+    // Warm up the queue's directory, the watch streams and the server's JIT compiler, if any.
     measure_contended(&nodes, &lock, contended).await?;
     let handoffs = measure_contended(&nodes, &lock, contended).await?;
 
@@ -70,7 +70,7 @@ pub(crate) async fn measure(
     })
 }
 
-/// Returns a single worker's times for acquiring, and for acquiring plus releasing.
+/// Measures how long a single worker takes to acquire the lock, and to acquire and release it.
 async fn measure_uncontended(
     node: &Coordinator,
     lock: &str,
@@ -95,13 +95,13 @@ async fn measure_uncontended(
     Ok((locks, pairs))
 }
 
-/// The times of a contention, counted from its start.
+/// Timings for a contended run, measured from its start.
 struct Contention {
     last_grant: Duration,
     last_release: Duration,
 }
 
-/// Lets all nodes contend `rounds` times.
+/// Makes every node acquire the same lock `rounds` times.
 async fn measure_contended(nodes: &[Coordinator], lock: &str, rounds: usize) -> Result<Contention, Error> {
     let start = Instant::now();
     let mut workers = JoinSet::new();

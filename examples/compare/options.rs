@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line parsing.
 
 use std::error::Error;
 
@@ -6,14 +6,14 @@ pub(crate) const HELP: &str = "\
 compare [--etcd URL] [--zookeeper URL] [--redis URL] [--postgres URL] [--sqlite URL]
         [--workers N] [--rounds N]
 
-Measures memory and every service given by an option or by the variables LEASEHOLD_ETCD_URL,
+Measures the in-memory backend and every service specified by an option or by LEASEHOLD_ETCD_URL,
 LEASEHOLD_ZOOKEEPER_URL, LEASEHOLD_REDIS_URL, LEASEHOLD_POSTGRES_URL and LEASEHOLD_SQLITE_URL
 (ci/with-servers.sh sets them).
 
   --workers N   number of contending nodes (default 8)
   --rounds N    total rounds of each measurement (default 2000)";
 
-/// The services and the size of the measurement.
+/// Which services to measure, and with how many workers and rounds.
 pub(crate) struct Options {
     pub(crate) services: Vec<(&'static str, String)>,
     pub(crate) workers: usize,

@@ -1,4 +1,4 @@
-//! The two databases, and the fenced checkpoint of a tenant.
+//! The source and target databases, with a fenced checkpoint for each tenant.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,24 +8,24 @@ use rusqlite::{Connection, OptionalExtension, TransactionBehavior};
 
 const BATCH_SIZE: u32 = 100;
 
-/// SQLite has a single writer at a time, so the ids rise in the order of the commits.
+/// SQLite allows only one writer at a time, so ids increase in commit order.
 const SOURCE_SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY AUTOINCREMENT, tenant TEXT, amount INTEGER);
     CREATE INDEX IF NOT EXISTS orders_by_tenant ON orders (tenant, id);";
 
-/// `id` is not unique here, so that a doubled order would show.
+/// `id` deliberately has no unique constraint, so that we can detect an order being copied twice.
 const TARGET_SCHEMA: &str = "
     CREATE TABLE IF NOT EXISTS orders (id INTEGER, tenant TEXT, amount INTEGER);
     CREATE TABLE IF NOT EXISTS checkpoints (tenant TEXT PRIMARY KEY, position INTEGER, token TEXT);";
 
-/// The source and the target, as two files in a directory.
+/// The source and target databases, stored as two files in one directory.
 #[derive(Clone)]
 pub(crate) struct Databases {
     directory: PathBuf,
 }
 
 impl Databases {
-    /// Creates the files and their tables, unless they exist.
+    /// Creates the files and their tables if they don't exist.
     pub(crate) fn create(directory: PathBuf) -> rusqlite::Result<Self> {
         let databases = Self { directory };
         let source = databases.open_source()?;
@@ -53,20 +53,20 @@ impl Databases {
     }
 }
 
-/// The copying of a tenant's orders during a single hold.
+/// Copies a tenant's orders under a single fencing token.
 pub(crate) struct Copier {
     source: Connection,
     target: Connection,
     tenant: String,
-    /// The text of a token has a fixed width, so SQL compares it correctly.
+    /// Tokens have a fixed width in text form, so SQL compares them correctly.
     token: String,
     /// The id of the last copied order.
     position: i64,
 }
 
 impl Copier {
-    /// Raises the tenant's fence and reads its checkpoint, in a single statement. From then on, the
-    /// target refuses the batches of all earlier owners.
+    /// Raises the tenant's fence and reads its checkpoint in a single statement. From then on, the
+    /// target rejects batches from any previous owner.
     pub(crate) fn claim(
         databases: &Databases,
         tenant: String,
@@ -89,7 +89,7 @@ impl Copier {
         Ok(Self { source, target, tenant, token, position })
     }
 
-    /// Copies the next orders. Returns their number.
+    /// Copies the next batch of orders and returns how many there were.
     pub(crate) fn copy_batch(&mut self) -> Result<usize, BoxError> {
         const ADVANCE: &str = "UPDATE checkpoints SET position = ?1 WHERE tenant = ?2 AND token = ?3";
 
@@ -112,7 +112,7 @@ impl Copier {
         Ok(orders.len())
     }
 
-    /// Returns the id and the amount of the orders after the checkpoint.
+    /// Returns the id and amount of each order in the next batch after the checkpoint.
     fn read_batch(&self) -> rusqlite::Result<Vec<(i64, i64)>> {
         const NEXT: &str = "SELECT id, amount FROM orders WHERE tenant = ?1 AND id > ?2 ORDER BY id LIMIT ?3";
 

@@ -1,12 +1,12 @@
-//! Data synchronisation: replicas divide tenants, and copy their orders from one SQLite file to
-//! another. No order is lost or doubled. `replica.rs` has the code that uses leasehold.
+//! Data synchronisation: replicas divide up tenants and copy their orders from one SQLite file to
+//! another, without losing or duplicating any. The code that uses leasehold is in `replica.rs`.
 //!
-//! Run `cargo run --example data_sync`, which needs no server. It shows three replicas in one
-//! process, with a failing database and a replica that leaves.
+//! You can run `cargo run --example data_sync` without a server. It starts three replicas in one
+//! process and shows what happens when the database fails and when a replica leaves.
 //!
-//! With a URL and a directory, the program is a single replica, and runs until SIGTERM:
-//! `data_sync etcd://127.0.0.1:2379 DIRECTORY`. The files are `source.db` and `target.db`.
-//! Build it with `--features log` to see failed work.
+//! To run a single replica until SIGTERM, pass a URL and the directory for `source.db` and
+//! `target.db`: `data_sync etcd://127.0.0.1:2379 DIRECTORY`. Build with `--features log` to see
+//! failures as they happen.
 
 mod databases;
 mod replica;
@@ -25,7 +25,7 @@ const TENANTS: usize = 50;
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    // Failed work and lost locks are reported to the log.
+    // leasehold logs failed work and lost locks through `tracing`.
     #[cfg(feature = "log")]
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
 
@@ -59,7 +59,7 @@ async fn tell_story(url: &str, directory: &Path) -> Result<(), BoxError> {
     };
 
     let story = async {
-        println!("3 replicas divide {TENANTS} tenants");
+        println!("3 replicas share {TENANTS} tenants");
         add_orders(&source)?;
         wait_until_copied(&source, &target).await?;
 
@@ -109,6 +109,6 @@ async fn wait_until_copied(source: &Connection, target: &Connection) -> Result<(
         return Err(format!("the target has {copies} copies of {wanted} orders").into());
     }
 
-    println!("  the target has all {wanted} orders, each once");
+    println!("  the target has all {wanted} orders, with no duplicates");
     Ok(())
 }

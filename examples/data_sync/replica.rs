@@ -1,4 +1,4 @@
-//! A replica: its share of the tenants, and the work for a tenant.
+//! A replica, which claims its share of the tenants and copies their orders.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use tokio::time::sleep;
 
 use crate::databases::{Copier, Databases};
 
-/// The time between two looks at a tenant without new orders.
+/// How often to poll a tenant that has no new orders.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Copies the orders of this replica's tenants, until `shutdown` resolves.
+/// Copies orders for this replica's tenants until `shutdown` resolves.
 pub(crate) async fn run(
     url: &str,
     databases: Databases,
@@ -22,14 +22,14 @@ pub(crate) async fn run(
     let coordinator = leasehold::connect(url).await?;
     let partition = coordinator.group("order-sync").partition(tenants)?;
 
-    // Whenever the work of a tenant ends, it starts again at the checkpoint.
+    // Whenever a tenant's task exits, it is restarted and resumes from the checkpoint.
     partition.run(shutdown, |tenant| copy_orders(databases, tenant)).await?;
 
     print_last_failure(&coordinator);
     Ok(coordinator.shutdown(Duration::from_secs(5)).await?)
 }
 
-/// Copies the orders of a tenant, batch by batch. Ends only with an error, such as a stop.
+/// Copies a tenant's orders in batches until it fails or is asked to stop.
 async fn copy_orders(databases: Databases, tenant: OwnedItem) -> Result<(), BoxError> {
     let name = tenant.item().to_owned();
     let token = tenant.fencing_token();
@@ -38,7 +38,8 @@ async fn copy_orders(databases: Databases, tenant: OwnedItem) -> Result<(), BoxE
     loop {
         tenant.check_stop()?;
 
-        // SQLite blocks its thread. The thread runs on after a loss, so each batch is fenced.
+        // SQLite calls need a blocking thread, which keeps running even if the lock is lost. That
+        // is why each batch is fenced.
         let batch = spawn_blocking(move || copier.copy_batch().map(|copied| (copier, copied)));
         let copied;
         (copier, copied) = batch.await??;
@@ -49,7 +50,7 @@ async fn copy_orders(databases: Databases, tenant: OwnedItem) -> Result<(), BoxE
     }
 }
 
-/// A service would install a subscriber of `tracing` instead, which logs each failure.
+/// A real application would install a `tracing` subscriber instead, to log every failure.
 fn print_last_failure(coordinator: &Coordinator) {
     if let Some(failure) = &coordinator.status().borrow().last_failure {
         println!("  a replica's last failure: {failure}");

@@ -1,5 +1,5 @@
-# An image with the `leasehold` command and your programs. This file has never been built.
-# In the root of the checkout, with `serve` or `job` in the folder PROGRAMS:
+# An image containing the `leasehold` CLI and your programs. This file has never been built.
+# Put `serve` or `job` in a folder (PROGRAMS below), then run this from the repository root:
 #
 #     docker build --file examples/deploy/Dockerfile --build-context app=PROGRAMS --tag your-image:1 .
 
@@ -10,7 +10,7 @@ COPY . .
 RUN cargo install --locked --path crates/leasehold-cli --root /out
 
 FROM debian:bookworm-slim
-# TLS needs the authorities, and `leasehold cron` needs the time zones.
+# TLS needs CA certificates, and `leasehold cron` needs time zone data.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tzdata \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=build /out/bin/leasehold /usr/local/bin/

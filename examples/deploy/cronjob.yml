@@ -1,5 +1,5 @@
-# The occurrence is the Job's name, which contains the scheduled time. So a retried pod gets the same
-# occurrence, even after midnight. A manually created Job is a separate occurrence.
+# The Job's name, which contains the scheduled time, identifies the occurrence. This gives a retried
+# pod the same occurrence, even after midnight. A manually created Job is a separate occurrence.
 apiVersion: batch/v1
 kind: CronJob
 metadata: { name: nightly }

@@ -1,4 +1,4 @@
-# For development only: a single etcd server, and no authentication. Needs Compose 2.23.1 or later.
+# For development only: a single etcd server without authentication. Needs Compose 2.23.1 or later.
 name: leasehold
 services:
   etcd:

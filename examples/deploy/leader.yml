@@ -1,5 +1,5 @@
-# Only the leading pod runs /app/serve. After a lost leadership, the container exits with 74, restarts
-# and campaigns again. For a program that calls `Election::lead`, remove `command`.
+# Only the leader runs /app/serve. If it loses leadership, the container exits with 74, restarts and
+# campaigns again. Remove `command` if your program calls `Election::lead` itself.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: worker }
@@ -11,8 +11,8 @@ spec:
     metadata:
       labels: { app: worker }
     spec:
-      shareProcessNamespace: true # the pod then reaps orphaned processes
-      terminationGracePeriodSeconds: 30 # longer than the program's shutdown
+      shareProcessNamespace: true # lets the pod reap orphaned processes
+      terminationGracePeriodSeconds: 30 # longer than your program takes to shut down
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

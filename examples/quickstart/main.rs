@@ -1,8 +1,8 @@
-//! Several processes add to a total in one file, under a lock. A holder is killed and another is
-//! paused, but no update is lost. `worker.rs` has the code that uses the lock.
+//! Several processes use a lock to update a total in a shared file. One holder is killed and
+//! another is paused, but no update is lost. The locking code is in `worker.rs`.
 //!
-//! Run `cargo run --example quickstart`, which needs no server. For a service, append `--features
-//! etcd -- etcd://127.0.0.1:2379`.
+//! You can run `cargo run --example quickstart` without a server. To use a service such as etcd,
+//! append `--features etcd -- etcd://127.0.0.1:2379`.
 
 mod total;
 mod worker;
@@ -40,41 +40,41 @@ fn main() -> Result<()> {
 fn tell_story(url: &str, file: &Path) -> Result<()> {
     let service = leasehold::builder(url)?.backend_name();
     if service == "memory" {
-        return Err("processes cannot share memory://; omit the URL, or name a service".into());
+        return Err("processes cannot share memory://; omit the URL or specify a service".into());
     }
 
     let total = Total::create(file)?;
-    println!("5 processes add to a total in one file, under a lock on {service}.");
+    println!("5 processes update a total in a shared file, protected by a lock on {service}.");
 
     let mut first = Worker::start("slow", url, file)?;
-    println!("worker 1 holds the lock, with token {}", first.line()?);
+    println!("worker 1 gets the lock with token {}", first.line()?);
 
     let mut second = Worker::start("slow", url, file)?;
     let killed = first.signal(Signal::SIGKILL)?;
     println!("worker 1 is killed");
     let token = second.line()?;
-    println!("worker 2 holds the lock {:.2} s later, with token {token}", killed.elapsed().as_secs_f64());
+    println!("worker 2 gets the lock {:.2} s later, with token {token}", killed.elapsed().as_secs_f64());
 
     let mut rest = (3..=5).map(|_| Worker::start("fast", url, file)).collect::<Result<Vec<_>>>()?;
     let paused = second.signal(Signal::SIGSTOP)?;
     if service == "sqlite" {
         unblock_database(url, &second)?;
     }
-    println!("worker 2 has read the total, and is paused until its TTL of {SHORT_TTL:?} has run out");
+    println!("worker 2 reads the total, then is paused until its {SHORT_TTL:?} TTL expires");
     let token = rest[0].line()?;
-    println!("worker 3 holds the lock {:.2} s later, with token {token}", paused.elapsed().as_secs_f64());
+    println!("worker 3 gets the lock {:.2} s later, with token {token}", paused.elapsed().as_secs_f64());
 
     for worker in &mut rest {
         let status = worker.process.wait()?;
         if !status.success() {
-            return Err("a worker has failed".into());
+            return Err("a worker failed".into());
         }
     }
-    println!("workers 3, 4 and 5 take turns, and add 1 to the total {ADDITIONS} times each");
+    println!("workers 3, 4 and 5 take turns incrementing the total, {ADDITIONS} times each");
 
     second.signal(Signal::SIGCONT)?;
     second.process.stdin.as_ref().ok_or("no pipe")?.write_all(b"write\n")?;
-    println!("worker 2 continues, and writes its outdated total");
+    println!("worker 2 resumes and tries to write its stale total");
     println!("the file {}", second.line()?);
     second.process.wait()?;
 
@@ -88,8 +88,8 @@ fn tell_story(url: &str, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Rarely, the pause hits one of leasehold's own transactions, and blocks the file for all. The
-/// worker then gets a moment to finish it.
+/// Occasionally, the worker is paused in the middle of one of leasehold's own transactions, which
+/// blocks the database for everyone. If so, this resumes it briefly to let it finish.
 fn unblock_database(url: &str, paused: &Worker) -> Result<()> {
     let is_blocked = tokio::runtime::Runtime::new()?.block_on(leasehold::connect(url)).is_err();
     if is_blocked {
@@ -100,14 +100,14 @@ fn unblock_database(url: &str, paused: &Worker) -> Result<()> {
     Ok(())
 }
 
-/// A copy of this program.
+/// A child process running this same program.
 struct Worker {
     process: Child,
     output: Lines<BufReader<ChildStdout>>,
 }
 
 impl Worker {
-    /// Starts a worker, and gives it the time to join the lock's queue.
+    /// Starts a worker and gives it time to join the lock's queue.
     fn start(role: &str, url: &str, file: &Path) -> Result<Self> {
         let mut command = Command::new(env::current_exe()?);
         let mut process =
@@ -121,7 +121,7 @@ impl Worker {
     }
 
     fn line(&mut self) -> Result<String> {
-        Ok(self.output.next().ok_or("a worker has failed")??)
+        Ok(self.output.next().ok_or("a worker failed")??)
     }
 
     fn signal(&self, signal: Signal) -> Result<Instant> {

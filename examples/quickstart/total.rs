@@ -1,4 +1,4 @@
-//! The protected resource: a file with a number, which rejects the tokens of former holders.
+//! The protected resource: a file that stores a number and rejects tokens from former holders.
 
 use std::fs::{self, File};
 use std::io::read_to_string;
@@ -29,13 +29,13 @@ impl Total {
         self.path.display().to_string()
     }
 
-    /// Reads without a token, after all workers have ended.
+    /// Reads the total without a token, for use once all workers have exited.
     pub(crate) fn peek(&self) -> Result<u64> {
         let (_fence, value) = decode(&fs::read_to_string(&self.path)?)?;
         Ok(value)
     }
 
-    /// A read raises the fence too. Otherwise a former holder could write before the next write.
+    /// Reading raises the fence too, or a former holder could write between our read and our write.
     pub(crate) fn read(&self, token: FencingToken) -> Result<u64> {
         self.access(token, None)
     }

@@ -1,4 +1,4 @@
-//! A process that reads the total, adds 1 and writes the total back.
+//! A worker process, which reads the total, adds 1 and writes it back.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use leasehold::{Held, Mutex};
 use crate::Result;
 use crate::total::Total;
 
-/// The additions of each fast worker.
+/// How many times each fast worker adds to the total.
 pub(crate) const ADDITIONS: u64 = 20;
 
-/// The TTL of the slow workers. The default of 15 s would make the story long.
+/// The TTL for slow workers. The demo would take too long with the default of 15 s.
 pub(crate) const SHORT_TTL: Duration = Duration::from_secs(2);
 
 #[tokio::main]
@@ -35,7 +35,7 @@ pub(crate) async fn run(role: &str, url: &str, total: Total) -> Result<()> {
     Ok(coordinator.shutdown(Duration::from_secs(10)).await?)
 }
 
-/// Takes the lock anew for each addition.
+/// Acquires the lock separately for each addition.
 async fn add_repeatedly(mutex: &Mutex, total: &Total) -> Result<()> {
     for addition in 0..ADDITIONS {
         let add = async |held: Held| {
@@ -59,8 +59,8 @@ async fn add_slowly(mutex: &Mutex, total: &Total) -> Result<()> {
     let value = total.read(token)?;
     println!("{token}");
 
-    // The process is killed or paused here. No check of the lock before the write can help,
-    // because the pause can also come just after the check.
+    // This is where the process is killed or paused. Checking the lock before writing wouldn't
+    // help, because the pause could just as well come right after the check.
     std::io::stdin().read_line(&mut String::new())?;
 
     match total.write(token, value + 1) {

@@ -1,8 +1,8 @@
-//! PostgreSQL rejects the transaction of a holder that has lost its lock.
+//! Makes PostgreSQL reject a transaction from a holder that has lost its lock.
 //!
-//! Install the fence: `leasehold schema --fence-only | psql "$DATABASE_URL"`. Then
-//! `cargo run --example sqlx` locks in the same database. To lock with etcd, add
-//! `--features etcd -- etcd://127.0.0.1:2379`.
+//! Install the fence with `leasehold schema --fence-only | psql "$DATABASE_URL"`, then run
+//! `cargo run --example sqlx`. By default, the lock is kept in the same database. To keep it in
+//! etcd instead, add `--features etcd -- etcd://127.0.0.1:2379`.
 
 use std::env;
 use std::error::Error;
@@ -13,7 +13,7 @@ use sqlx::{PgPool, query, query_scalar};
 
 const NAME: &str = "invoices";
 
-/// Rejects a write outside the fence's transaction. `OR REPLACE` needs PostgreSQL 14.
+/// Rejects writes made outside a fenced transaction. `OR REPLACE` needs PostgreSQL 14.
 const TRIGGER: &str = "CREATE OR REPLACE TRIGGER fenced BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE
     ON invoices FOR EACH STATEMENT EXECUTE FUNCTION leasehold.require_fence('invoices')";
 
@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let number = add_invoice(&pool, old_token).await?;
     println!("the first holder adds invoice {number}");
 
-    // A pause beyond the TTL has the same effect.
+    // Give up the lock, as if the holder had been paused for longer than the TTL.
     old.release().await?;
 
     let new = coordinator.mutex(NAME).lock().await?;

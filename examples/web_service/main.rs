@@ -1,4 +1,4 @@
-//! An axum service in three replicas. `replica.rs` is the part to copy.
+//! Runs three replicas of an axum service. The part to copy into your own project is `replica.rs`.
 //!
 //! ```sh
 //! cargo run --example web_service --features axum,log
@@ -8,8 +8,8 @@
 //! curl -X POST 127.0.0.1:3003/report                        # runs the nightly job now
 //! ```
 //!
-//! The arguments are a URL and the ports of the replicas. With a real service, start a process per
-//! port, and stop the leader with Ctrl-C: another replica leads at once.
+//! You can pass a URL followed by a port for each replica. With a real service, try starting one
+//! process per port and stopping the leader with Ctrl-C: another replica takes over immediately.
 
 mod replica;
 
@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    // Failed work and lost locks are reported to the log.
+    // leasehold logs failed work and lost locks through `tracing`.
     #[cfg(feature = "log")]
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
 

@@ -1,4 +1,5 @@
-//! A replica: a lock per user, a leader loop, a status endpoint, a nightly job and a shutdown.
+//! One replica of the service, with per-user locks, leader election, a status endpoint, a nightly
+//! job and graceful shutdown.
 
 use std::error::Error;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use leasehold::{CancellationToken, Coordinator, ErrorKind, OptionalExt, Timetabl
 use tokio::net::TcpListener;
 use tokio::time::{interval, sleep};
 
-/// Serves requests until `shutdown` is cancelled. Then finishes the work and hands the locks over.
+/// Serves requests until `shutdown` is cancelled, then finishes its work and hands over its locks.
 pub(crate) async fn run(
     coordinator: Coordinator,
     listener: TcpListener,
     shutdown: CancellationToken,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let address = listener.local_addr()?.to_string();
-    println!("{address} listens");
+    println!("{address} is listening");
 
     let routes = Router::new()
         .route("/users/{id}/export", post(export))
@@ -33,22 +34,23 @@ pub(crate) async fn run(
         async { Ok(run_nightly_job(&coordinator, &address, &shutdown).await?) },
     )?;
 
-    // The coordinator stops last, because the requests in progress still need their locks.
+    // Shut the coordinator down last, because in-flight requests still need their locks.
     coordinator.shutdown(Duration::from_secs(10)).await?;
     println!("{address} has stopped");
     Ok(())
 }
 
-/// Exports a user's data, unless any replica is doing so for more than another 500 ms.
+/// Exports a user's data. If any replica is already doing so, waits up to 500 ms for it to finish.
 async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> Result<String, Refusal> {
     let mutex = coordinator.mutex(format!("user/{id}"));
-    // The timeout limits only the wait. A timeout around `with` would interrupt the work.
+    // This timeout only applies to acquiring the lock. Wrapping `with` in a timeout would interrupt
+    // the export too.
     let locked = mutex.try_lock_for(Duration::from_millis(500)).await;
     let Some(guard) = locked.optional().map_err(unavailable)? else {
         return Err((StatusCode::CONFLICT, format!("user {id} is busy\n")));
     };
 
-    // axum drops the handler if the client disconnects. A spawned task continues.
+    // axum drops the handler if the client disconnects, so spawn a task to let the export finish.
     let exported = tokio::spawn(guard.with(async move |held| {
         sleep(Duration::from_secs(2)).await; // writes to storage that checks the token
         format!("exported user {id} with token {}\n", held.fencing_token())
@@ -58,17 +60,18 @@ async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> 
 
 type Refusal = (StatusCode, String);
 
-/// Answers for an unreachable service or a lost lock.
+/// Builds the response for an unreachable service or a lost lock.
 fn unavailable(error: leasehold::Error) -> Refusal {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
 }
 
-/// Reads the local deadline, so the answer is right even directly after a pause of the process.
+/// `is_leader` checks the local deadline, so it is correct even right after a process pause.
 async fn status(State(coordinator): State<Coordinator>) -> &'static str {
     if coordinator.election("web").is_leader() { "leader\n" } else { "follower\n" }
 }
 
-/// Does periodic work while this replica leads, and campaigns again after an error or a loss.
+/// Does periodic work while this replica is the leader. Campaigns again after an error or after
+/// losing leadership.
 async fn lead(
     coordinator: &Coordinator,
     address: String,
@@ -87,7 +90,7 @@ async fn lead(
     leading.await
 }
 
-/// Takes part in a nightly job. Another replica retries a failed run.
+/// Shares a nightly job with the other replicas. If a run fails, another replica retries it.
 async fn run_nightly_job(
     coordinator: &Coordinator,
     address: &str,
@@ -97,13 +100,13 @@ async fn run_nightly_job(
     let report = coordinator.schedule("nightly report", timetable.clone()).timeout(Duration::from_secs(3600));
 
     let running = report.run(shutdown.cancelled(), async |run| {
-        println!("{address} writes the report of {}", timetable.format_time(run.due()));
+        println!("{address} writes the report for {}", timetable.format_time(run.due()));
         Ok(())
     });
     running.await
 }
 
-/// Starts the nightly job at once, on the replica that leads the job.
+/// Triggers the nightly job immediately, on whichever replica leads it.
 async fn report_now(State(coordinator): State<Coordinator>) -> Result<StatusCode, Refusal> {
     match coordinator.admin().run_now("nightly report").await {
         Ok(()) => Ok(StatusCode::ACCEPTED),

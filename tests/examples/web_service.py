@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Tests the example `web_service`: three replicas in a process, or a process each on a service.
+"""Tests the `web_service` example with three replicas.
+
+By default, the replicas share one process. If you pass a service URL, each gets its own process.
 
     tests/examples/web_service.py target/debug/examples/web_service [URL]
 """
@@ -34,7 +36,7 @@ def wait_until(description, condition):
 def collect_output(process):
     for line in process.stdout:
         lines.append(line)
-        if line.endswith(" listens\n"):
+        if line.endswith(" is listening\n"):
             processes[line.split()[0]] = process
 
 
@@ -54,7 +56,8 @@ def check_replicas():
     wait_until("the schedule", lambda: request(leader, "POST", "/report")[0] == 202)
     wait_until("the nightly job", lambda: count("writes the report"))
 
-    # Two of three concurrent requests are refused. The shutdown lets the third finish.
+    # Two of the three concurrent requests are rejected. The third completes even though its replica
+    # is told to shut down.
     with ThreadPoolExecutor() as pool:
         sent = {pool.submit(request, address, "POST", "/users/7/export"): address for address in processes}
         replies = as_completed(sent)
