@@ -8,15 +8,15 @@
 #     ci/chaos.sh --service etcd --scenario load|endurance|member
 #     ci/chaos.sh --list          lists the faults
 #
-# Histories, a report and a page with a timeline go to target/chaos. After a violation, the script
-# prints the command that repeats the run, and exits with status 1.
+# Writes histories, a report and a timeline page to target/chaos. If it finds a violation, the
+# script prints the command to repeat the run and exits with status 1.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 . ci/lib/packages.sh
 
-# The first program starts the other two. With the example and without the benchmark, the build has
-# the features of the gate's build.
+# The first binary launches the other two. Including the example and excluding the benchmark gives
+# this build the same features as the one in ci/verify.sh.
 cargo build --quiet "${workspace[@]}" --exclude leasehold-bench --example quickstart \
     --bin leasehold-chaos --bin leasehold-chaos-worker --bin leasehold-chaos-resource
 target=${CARGO_TARGET_DIR:-target}

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs and starts etcd and ZooKeeper, and compares them with the example `compare`:
+# Installs and starts etcd and ZooKeeper, then runs the `compare` example against them:
 #
 #     ci/compare.sh [--workers N] [--rounds N]
 set -euo pipefail

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Checks the programs of the tests, and installs those that are missing or too old. Leaves no server
-# running.
+# Checks for the programs that the tests need and installs any that are missing or too old, without
+# leaving a server running.
 #
 #     ci/install.sh test    for ci/test.sh and ci/compare.sh
 #     ci/install.sh gate    also for ci/verify.sh
 #     ci/install.sh         also for ci/nightly.sh
 #
-# The first choice is apt, as root or with sudo. Otherwise micromamba installs the programs of the
-# level `test` into the target directory, and ci/lib/installed.sh selects them.
+# Prefers apt, run as root or with sudo. Failing that, micromamba installs the programs for the
+# `test` level into the target directory, where ci/lib/installed.sh picks them up.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -44,7 +44,7 @@ need() {
     "$@" >/dev/null 2>&1 || missing+=("$package")
 }
 
-# Sets `unmet`. Selects an earlier local copy where the system's program is unfit.
+# Sets `unmet`. Falls back to an existing local copy if the system's program is unsuitable.
 check_requirements() {
     local name
     unmet=()
@@ -61,7 +61,7 @@ check_requirements() {
     done
 }
 
-# The user's own choice is never replaced.
+# Never override a program that the user selected.
 refuse_unfit_selections() {
     local name
     for name in "${unmet[@]}"; do
@@ -75,11 +75,11 @@ refuse_unfit_selections() {
     done
 }
 
-# Installs the missing packages, and each requirement of which apt has a fit version.
+# Installs the missing packages, plus any requirement for which apt has a suitable version.
 install_with_apt() {
     local name package packages=("${missing[@]}")
     for name in "${unmet[@]}"; do
-        # A server that is installed may be in use, so it is not upgraded.
+        # Don't upgrade an installed server, since it may be in use.
         [ -z "$(server_version "$name")" ] || continue
 
         for package in ${debian_packages[$name]}; do
@@ -90,7 +90,7 @@ install_with_apt() {
     done
     [ ${#packages[@]} -gt 0 ] || return 0
 
-    # After a failure, micromamba may still help.
+    # If apt fails, we can still try micromamba.
     apt_install "${packages[@]}" || return 0
     missing=()
     check_requirements
@@ -99,7 +99,7 @@ install_with_apt() {
 install_with_micromamba() {
     local name
     for name in "${unmet[@]}"; do
-        # ZooKeeper may have lacked only Java.
+        # ZooKeeper may only have been missing Java.
         if is_met "$name" || is_chosen_by_user "$name"; then
             continue
         fi

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
-# The ignored tests, and the checks that are too long for the gate. A workflow runs them every
-# night.
+# Runs the ignored tests and the checks that are too slow for ci/verify.sh. A workflow runs this
+# script every night.
 #
 #     ci/nightly.sh --list           the steps, with the crates that they test
 #     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...
 #     ci/nightly.sh STEP...          these steps
 #     ci/nightly.sh                  all steps, which takes hours
 #
-# The script edits only the target directory, with two exceptions. `versions` writes the table of
-# server versions into the guide. proptest writes a failed case into `proptest-regressions`: commit
-# that file with the fix, and the gate repeats the case.
+# The script only writes to the target directory, with two exceptions. `versions` updates the
+# guide's table of server versions, and proptest saves failing cases in `proptest-regressions`.
+# Commit that file along with your fix so that ci/verify.sh reruns the case.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -32,8 +32,8 @@ case ${1:-} in
     *) choose "$@" ;;
 esac
 
-# nightly STEP 'CRATE...' COMMAND...: defines a step and the crates that it tests. Nearly every step
-# tests the core, so only the three most relevant steps name it.
+# nightly STEP 'CRATE...' COMMAND...: defines a step and the crates it tests. Nearly every step
+# exercises the core, so only the three most relevant ones list it.
 nightly() {
     local crate
     if [ -n "$list" ]; then
@@ -58,14 +58,14 @@ all_tests() {
     cargo test "${without_tools[@]}" --no-fail-fast "$@" --include-ignored --test-threads=8
 }
 
-# tests_in FOLDER [OPTION...]: runs each test program of a package.
+# tests_in FOLDER [OPTION...]: runs every test binary in a package.
 tests_in() {
     local programs
     mapfile -t programs < <(programs_in "$1")
     all_tests "${programs[@]/#/--test=}" -- "${@:2}"
 }
 
-# Also runs all seeds of the engine's tests. Their ignored tests belong to `fleets`.
+# Also runs the engine tests with all seeds. The ignored engine tests run in `fleets`.
 over_memory() {
     local status=0
     tests_in crates/leasehold-memory || status=$?
@@ -77,7 +77,7 @@ behind_a_session_pool() {
     LEASEHOLD_POOL_MODE=session all_tests --test conformance_postgres_pooled --
 }
 
-# The last two modules check times, so they get the machine for themselves.
+# The last two modules are timing-sensitive, so they get the machine to themselves.
 processes() {
     local status=0
     tests_in tests/system --skip={application,byte_sweep,data_sync,partition_traffic,recovery,cut_from_quorum}:: || status=$?
@@ -86,7 +86,7 @@ processes() {
     return "$status"
 }
 
-# Runs partitions with 100 members, and prints their figures.
+# Runs partitions with 100 members and prints the measurements.
 fleets() {
     cargo test "${without_tools[@]}" --test={engine,system} -- --ignored --nocapture --test-threads=1 \
         partition::shares:: work::partition_traffic::
@@ -101,7 +101,7 @@ kubernetes() {
     tests_in crates/leasehold-kubernetes
 }
 
-# Runs the command against servers that it must refuse.
+# Runs the CLI against servers that it must reject.
 unfit_servers() {
     local server selected
     for server in etcd:3.2.21 kine:0.17.6 zookeeper:3.5.10 postgres:11.5; do
@@ -111,7 +111,8 @@ unfit_servers() {
     all_tests --test cli -- unfit_servers::
 }
 
-# Builds a package outside the workspace, with its own versions and cryptography, and runs it.
+# Builds and runs a package outside the workspace, with its own dependency versions and crypto
+# provider.
 application() {
     local selected target manifest=$PWD/examples/application/Cargo.toml
     selected=$(ci/lib/servers.sh kubernetes 1.34.3)
@@ -123,15 +124,15 @@ application() {
     all_tests --test security -- application::
 }
 
-# The tools of the tests: servers, proxy, history checker, chaos harness, benchmark. Also runs any
-# ignored unit test.
+# Tests the test tooling (servers, proxy, history checker, chaos harness and benchmark) and runs any
+# ignored unit tests.
 test_tools() {
     local programs
     mapfile -t programs < <(programs_in crates/leasehold-testkit tests/{fixtures,history} tests/tools/{bench,chaos})
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench "${programs[@]/#/--test=}" -- --include-ignored
 }
 
-# Compares the guide's tables with the record of the earlier steps.
+# Checks the guide's tables against the results recorded by earlier steps.
 tables() {
     cargo build "${without_tools[@]}" --example quickstart --bin leasehold-conformance-table --bin leasehold-interop-table
     local built=${CARGO_TARGET_DIR:-target}/debug
@@ -142,7 +143,7 @@ tables() {
     echo 'the tables of the guide agree with the record'
 }
 
-# Gives the decoders random bytes. Then libFuzzer searches for bytes that reach new code.
+# Feeds random bytes to the decoders, then lets libFuzzer search for inputs that reach new code.
 fuzzing() {
     local host build=${CARGO_TARGET_DIR:-target}
     host=$(rustc -vV | sed -n 's/^host: //p')
@@ -159,14 +160,15 @@ byte_sweep() {
     cargo test "${without_tools[@]}" --test system -- byte_sweep:: --include-ignored --test-threads=1 --nocapture
 }
 
-# member SERVICE [VERSION]: checks that a fault of a single cluster member loses no lock.
+# member SERVICE [VERSION]: checks that no lock is lost when a single cluster member fails.
 member() {
     local selected=
     [ $# -eq 1 ] || selected=$(ci/lib/servers.sh "$@")
     env ${selected:+"$selected"} ci/chaos.sh --service "$1" --scenario member --minutes 5
 }
 
-# member_etcd VERSION: first tests a leader with a slow disk, which a chaos run seldom keeps.
+# member_etcd VERSION: first tests a leader with a slow disk, because in a chaos run such a member
+# rarely stays leader.
 member_etcd() {
     local selected
     selected=$(ci/lib/servers.sh etcd "$1")
@@ -174,7 +176,7 @@ member_etcd() {
     member etcd "$1"
 }
 
-# Eight processes are killed and paused at random. A second run adds an administrator's faults.
+# Kills and pauses eight processes at random. A second run adds administrator faults.
 chaos_sqlite() {
     ci/chaos.sh --service sqlite --fault pause+kill-worker --minutes 5.7
     ci/chaos.sh --service sqlite --minutes 2
@@ -186,14 +188,14 @@ endurance() {
     ci/chaos.sh --service "$1" --scenario endurance --minutes 20
 }
 
-# The conformance suites then run every case over every recipe, and some tests run more rounds.
+# Makes the conformance suites run every case for every recipe, and some tests run more rounds.
 export LEASEHOLD_NIGHTLY=1
 export LEASEHOLD_RECORD=$PWD/target/conformance
 
 if [ -z "$list" ]; then
     ci/install.sh >"$logs/install.log" 2>&1 || { cat "$logs/install.log"; exit 1; }
     . ci/lib/installed.sh
-    # A full run begins a new record.
+    # A full run discards previously recorded results.
     [ ${#chosen[@]} -gt 0 ] || [ ${#crates[@]} -gt 0 ] || rm -rf "$LEASEHOLD_RECORD"
 fi
 

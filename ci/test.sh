@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests the core, the engine and every recipe over memory, and the contract and the mutex on real
-# etcd and ZooKeeper. First installs the programs that are missing or too old: with apt, or without
-# root into the target directory. See ci/install.sh.
+# Tests the core, the engine and every recipe on the memory backend, plus the backend contract and
+# the mutex on real etcd and ZooKeeper servers. Missing or outdated programs are installed first,
+# either with apt or, without root, into the target directory. See ci/install.sh.
 #
 #     ci/test.sh            all steps
 #     ci/test.sh STEP...    only these steps

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# The gate, which every commit must pass. Installs missing packages, and edits only the target
-# directory.
+# Runs the CI checks that every commit must pass. Apart from installing missing packages, it only
+# writes to the target directory.
 #
 #     ci/verify.sh            the three stages below
 #     ci/verify.sh test       ci/test.sh
@@ -14,7 +14,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/lib/steps.sh
 choose "$@"
 
-# The crates of the services' clients. Only the feature of a service may add them to an application.
+# Client crates, which an application must only pull in if it enables that service's feature.
 readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|kube|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
 readonly most_quickstart_crates=55
 
@@ -59,7 +59,7 @@ no_client_by_default() {
             return 1
         fi
     done
-    # Tests the check itself: the features of the services must add their clients.
+    # Test the check itself: enabling the service features must pull in their clients.
     list=$(crates --package leasehold --features etcd,zookeeper,redis,postgres,sqlite,kubernetes)
     if [ "$(grep -cE '^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|kube) ' <<<"$list")" -ne 6 ]; then
         printf 'the features of the services do not add the expected clients:\n%s\n' "$list" >&2
@@ -67,7 +67,8 @@ no_client_by_default() {
     fi
 }
 
-# With two providers, rustls panics in a program that installs none. zookeeper-client forces one.
+# With two providers enabled, rustls panics unless the program installs one. zookeeper-client always
+# enables one.
 no_crypto_provider() {
     local list
     list=$(crates --package leasehold --features etcd-tls,redis-tls,postgres-tls,kubernetes)
@@ -109,7 +110,7 @@ for package in json.load(sys.stdin)["packages"]:
 }
 
 manifests() {
-    # ci/steps/release.sh is offline, and reads the manifests of the dependencies.
+    # ci/steps/release.sh runs offline but needs the dependencies' manifests.
     cargo fetch --locked
     single_msrv
     no_client_by_default
@@ -127,29 +128,29 @@ linted() {
 
 documentation() {
     local doc=${CARGO_TARGET_DIR:-target}/doc crate
-    # rustdoc links only to the crates that already have a folder. Cargo removes the folder of a
-    # crate while it documents the crate, so it must not run two jobs.
+    # rustdoc only links to crates that already have a folder. Cargo removes a crate's folder while
+    # documenting it, so we can't run jobs in parallel.
     for crate in crates/*; do mkdir -p "$doc/$(basename "${crate//-/_}")"; done
     RUSTDOCFLAGS='--deny warnings' cargo doc "${without_tools[@]}" --lib --no-deps --jobs 1
     ci/steps/links.py "$doc"
 }
 
-# The test programs that ci/test.sh does not run completely.
+# The test binaries that ci/test.sh does not run in full.
 mapfile -t programs < <(programs_in tests/* crates/* | grep -vxFf <(programs_in "${essential_folders[@]}"))
-# ci/test.sh has run the unit tests of the core and the memory backend.
+# ci/test.sh already covers the unit tests for the core and the memory backend.
 readonly rest=("${without_tools[@]}" --exclude=leasehold-{core,memory}) units=(--lib --bin leasehold)
 
 # run_program NAME: the tests mostly wait, so they get more threads than there are cores.
 run_program() {
     local skipped=()
-    # A program that is chosen by name also repeats the suites of ci/test.sh.
+    # A binary that is selected by name also reruns the suites covered by ci/test.sh.
     if [[ $1 == conformance_@(etcd|zookeeper) && " ${chosen[*]} " != *" $1 "* ]]; then
         skipped=("${essential_suites[@]/#/--skip=}")
     fi
     RUST_TEST_THREADS=8 cargo test "${rest[@]}" --test "$1" -- "${skipped[@]}"
 }
 
-# Runs the quickstart without a server, and one example over each service.
+# Runs the quickstart without a server, and one example against each service.
 run_examples() {
     local examples=${CARGO_TARGET_DIR:-target}/debug/examples
     cargo build "${rest[@]}" --example quickstart --example compare
@@ -175,7 +176,8 @@ step documentation linted documentation
 begin_stage rest
 step build cargo test "${rest[@]}" --no-run "${units[@]}" "${programs[@]/#/--test=}"
 ! has_failed build || finish
-# A conformance program keeps all cores busy. Beside a second program, its connections time out.
+# A conformance binary keeps all cores busy, and its connections time out if another binary runs
+# alongside it.
 for program in "${programs[@]}"; do
     [[ $program != conformance_* ]] || step "$program" run_program "$program"
 done

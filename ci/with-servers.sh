@@ -16,7 +16,7 @@ popd >/dev/null
 built=$(
     cd "$root"
     . ci/lib/packages.sh
-    # Reuses the build of ci/test.sh. The test only keeps the features of the dev-dependencies.
+    # Reuse the ci/test.sh build. The test is only there to keep dev-dependency features enabled.
     cargo build "${essentials[@]}" --package leasehold-fixtures --bin leasehold-with-servers --test conformance_memory &&
         realpath "${CARGO_TARGET_DIR:-target}/debug"
 )

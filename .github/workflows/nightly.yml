@@ -38,9 +38,9 @@ jobs:
         exclude:
           - step: tables
     runs-on: ubuntu-latest
-    # A step takes at most 30 minutes, after the installation and the first build.
+    # A step takes at most 30 minutes, not counting installation and the initial build.
     timeout-minutes: 60
-    # The faults need privileges: network namespaces, packet filters and mounts.
+    # Fault injection needs privileges for network namespaces, packet filters and mounts.
     container: &container
       image: rust:1.95-bookworm
       options: --init --privileged --shm-size 4g
@@ -49,7 +49,7 @@ jobs:
       - &setup
         uses: ./.github/actions/setup
         with:
-          # The gate's cache. A cache for each step would exceed the repository's quota.
+          # Reuse the ci/verify.sh cache. One cache per step would exceed the repository's quota.
           cache: rest
       # ci/lib/servers.sh and ci/lib/tool.sh need micromamba, and a newer Go than Debian's.
       - uses: mamba-org/setup-micromamba@v2
@@ -77,7 +77,7 @@ jobs:
             target/fuzz/*-*
             target/mutants/log
 
-  # Compares the guide's tables with the records of the jobs above.
+  # Checks the guide's tables against the results recorded by the jobs above.
   tables:
     needs: step
     if: ${{ !cancelled() }}

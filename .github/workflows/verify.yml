@@ -23,7 +23,7 @@ jobs:
           - { name: public-api, command: ci/nightly.sh public-api }
     runs-on: ubuntu-latest
     timeout-minutes: 40
-    # The tests use Debian's servers. The Rust version is fixed, because each release adds lints.
+    # The tests use Debian's servers. Rust is pinned because each release adds lints.
     container:
       image: rust:1.95-bookworm
       options: --init --shm-size 2g
@@ -44,7 +44,7 @@ jobs:
           name: logs-${{ matrix.name }}
           path: target/logs
 
-  # The next two jobs have never run. They start no server, because the fixtures need Linux.
+  # The next two jobs have never run. They don't start any servers, because the fixtures need Linux.
   macos:
     runs-on: macos-latest
     timeout-minutes: 40
@@ -57,7 +57,7 @@ jobs:
       - run: cargo run --locked --example quickstart
       - run: cargo test --locked
 
-  # SQLite, and so the quickstart, and the command need Unix. etcd would need protoc.
+  # The CLI and SQLite (and therefore the quickstart) require Unix. etcd would need protoc.
   windows:
     runs-on: windows-latest
     timeout-minutes: 40

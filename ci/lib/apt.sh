@@ -3,7 +3,7 @@
 
 as_root=()
 
-# Gets the rights of root, and updates the lists of packages. Fails if apt cannot be used.
+# Obtains root privileges and updates the package lists. Fails if apt cannot be used.
 open_apt() {
     command -v apt-get >/dev/null || return 1
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Selects the programs that ci/install.sh has put into the target directory, if any. Source this
-# file in the repository's root. A variable that is already set stays.
+# Selects any programs that ci/install.sh installed in the target directory. Source this file from
+# the repository root. Variables that are already set are left alone.
 
 if [ -e "${CARGO_TARGET_DIR:-target}/servers/selected" ]; then
     # shellcheck disable=SC1091 # written by ci/install.sh

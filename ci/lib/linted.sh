@@ -1,4 +1,4 @@
 #!/usr/bin/env bash
 # A RUSTC_WORKSPACE_WRAPPER that runs clippy and denies warnings. `cargo check` and `cargo doc` both
-# use it, so they share their results. Not for builds, because clippy produces slow programs.
+# use it so that they can share results. Don't use it for builds, as clippy produces slow binaries.
 exec clippy-driver "$@" --deny warnings

@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
-# The selections of packages for cargo. Source this file in the repository's root.
+# Package selections for cargo. Source this file from the repository root.
 #
-# Cargo unifies the features of the selected packages, so a different selection compiles again. So
-# does a build without any test or example, which drops the features of the dev-dependencies.
+# Cargo unifies features across the selected packages, so changing the selection triggers a rebuild.
+# Building without any test or example does too, because it drops the dev-dependencies' features.
 # shellcheck disable=SC2034 # for the scripts that source this
 
-# The data for incremental builds makes the first build of our crates take half as long again.
+# Incremental compilation makes the first build of our crates take 50% longer.
 export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 
-# The packages of ci/test.sh: no TLS, and no client but etcd's and ZooKeeper's.
+# The packages for ci/test.sh: only the etcd and ZooKeeper clients, without TLS.
 readonly essentials=(--locked --package=leasehold-{core,memory,engine-tests,etcd,zookeeper,workspace-hack})
 readonly workspace=(--locked --workspace --all-features)
 readonly tools=(leasehold-{bench,chaos,fuzz,micro,simulation})
-# The packages of all further tests.
+# The packages for all other tests.
 readonly without_tools=("${workspace[@]}" "${tools[@]/#/--exclude=}")
 
-# The folders that ci/test.sh tests completely, and its suites on etcd and ZooKeeper.
+# The folders that ci/test.sh tests in full, and the suites it runs on etcd and ZooKeeper.
 readonly essential_folders=(crates/leasehold-core crates/leasehold-memory tests/engine)
 readonly essential_suites=(contract:: mutex::)
 

@@ -3,7 +3,7 @@
 # A *local copy* is an installation in the target directory.
 # shellcheck disable=SC2034 # for the script that sources this
 
-# The check of ZooKeeper needs Java, so Java comes first.
+# Java comes first because the ZooKeeper check needs it.
 readonly requirements=(protoc tzdata etcd java zookeeper)
 
 declare -rA oldest_version=([etcd]=3.4.23 [zookeeper]=3.6.4)
@@ -38,7 +38,7 @@ selection() {
     printenv "${variable[$1]}" || true
 }
 
-# is_chosen_by_user REQUIREMENT: a local copy belongs to the installation, which may replace it.
+# is_chosen_by_user REQUIREMENT: false for a local copy, which the installer owns and may replace.
 is_chosen_by_user() {
     [ -n "$(selection "$1")" ] && [ "$(selection "$1")" != "${local_copy[$1]}" ]
 }
@@ -68,7 +68,7 @@ is_met() {
     esac >/dev/null 2>&1
 }
 
-# problem REQUIREMENT: says why it is not met.
+# problem REQUIREMENT: explains why it is not met.
 problem() {
     local found oldest=${oldest_version[$1]:-}
     found=$(server_version "$1")
@@ -114,9 +114,9 @@ build_etcd() {
 }
 
 fetch_zookeeper() {
-    # Maven runs in the server's folder, and splits its options at spaces.
+    # Maven runs in the server's folder and splits its options on spaces.
     local store options=-Dmaven.repo.local=../cache/maven
-    # conda-forge's Java does not know the authorities of this system, such as that of a proxy.
+    # conda-forge's Java doesn't trust this system's certificate authorities, such as a proxy's.
     for store in /etc/ssl/certs/java/cacerts /etc/pki/java/cacerts; do
         [ ! -r "$store" ] || options+=" -Djavax.net.ssl.trustStore=$store"
     done
@@ -129,7 +129,8 @@ fetch_zookeeper() {
 # install_local_copy REQUIREMENT: the caller tests the status, so `set -e` has no effect here.
 install_local_copy() {
     local path=${local_copy[$1]#"$copies/"}
-    # An earlier copy has failed its check. A server without this mark was not checked, and stays.
+    # Remove an earlier copy that failed its check. Servers without this marker were never checked,
+    # so keep them.
     if [ -e "$copies/$1.installed" ]; then
         rm -rf "$copies/$1.installed" "${copies:?}/${path%%/*}"
     fi

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs a server version in the target directory, and prints the variable that selects it:
+# Installs a server version in the target directory and prints the variable that selects it:
 #
 #     export "$(ci/lib/servers.sh etcd 3.7.4)"          from the Go module proxy, with Go 1.26+
 #     export "$(ci/lib/servers.sh kine 0.17.6)"         from the Go module proxy, with Go 1.26+
@@ -20,8 +20,8 @@ readonly version=$2
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 dir=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}/servers/$1-$version")
 
-# `go install` refuses etcd because of its replace directives. A tool dependency of our own module
-# ignores them.
+# `go install` rejects etcd because of its replace directives, but they are ignored if we build it
+# as a tool dependency of our own module.
 go_build() { # PROGRAM MODULE
     local go=${LEASEHOLD_GO_BIN:-go}
     rm -f go.mod go.sum
@@ -30,7 +30,7 @@ go_build() { # PROGRAM MODULE
     "$go" build -trimpath -o "$1" "$2"
 }
 
-# The module exists since 3.5.
+# This module was introduced in 3.5.
 etcd() {
     case $version in
         3.[0-4].*) conda_forge etcd && ln -sf bin/etcd etcd ;;

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs named steps; sourced by ci/test.sh, ci/verify.sh and ci/nightly.sh. Each step has its own
-# log, and prints a line with its time and counts. A failed step does not stop the run. The summary
-# lists the failures with the commands that repeat them.
+# Runs named steps; sourced by ci/test.sh, ci/verify.sh and ci/nightly.sh. Each step writes its own
+# log and prints a line with its duration and test counts. The run continues if a step fails, and
+# the summary lists each failure with a command to rerun it.
 
 script=ci/$(basename "$0")
 logs=${CARGO_TARGET_DIR:-$PWD/target}/logs/$(basename "$0" .sh)
@@ -9,7 +9,7 @@ results=$(mktemp -d)
 readonly script logs results
 mkdir -p "$logs"
 
-# Each concurrent step has a process group, which an interrupt does not reach.
+# Concurrent steps run in their own process groups, so an interrupt doesn't reach them.
 clean_up() {
     local group
     for group in $(jobs -pr); do kill -- "-$group" 2>/dev/null || true; done
@@ -17,12 +17,12 @@ clean_up() {
 }
 trap clean_up EXIT
 
-# The steps and stages to run; all if empty. A stage is a name for several steps.
+# The steps and stages to run, or empty to run everything. A stage is a named group of steps.
 chosen=()
 stage=
 stages=()
 
-# choose NAME...: selects steps and stages. For an option, prints the script's header and exits.
+# choose NAME...: selects steps and stages. If given an option, prints the usage header and exits.
 choose() {
     if [[ " $*" == *' -'* ]]; then
         sed -n '2,/^set/s/^# \{0,1\}//p' "$script" >&2
@@ -61,8 +61,8 @@ step() {
     printf '%-6s %-27s %5d s  %s\n' "$verdict" "$name" $((SECONDS - start)) "$(summary "$logs/$name.log")"
 }
 
-# concurrent step NAME COMMAND...: starts a step in the background. Test programs mostly wait, and
-# two at a time keep two cores busy.
+# concurrent step NAME COMMAND...: starts a step in the background. Test binaries spend most of
+# their time waiting, and running two at a time keeps two cores busy.
 concurrent() {
     while [ "$(jobs -pr | wc -l)" -ge 2 ]; do wait -n || true; done
     set -m
@@ -85,7 +85,7 @@ summary() {
     ' "$@"
 }
 
-# finish: waits for all steps. Prints the commands to repeat failed steps, and the total.
+# finish: waits for all steps, then prints the total and the commands to rerun any that failed.
 finish() {
     local name failed=() read_logs=() total
     wait
@@ -116,7 +116,7 @@ finish() {
     [ ${#failed[@]} -eq 0 ] || exit 1
 }
 
-# failed_tests LOG: prints a command per test program to repeat only its failed tests.
+# failed_tests LOG: for each test binary, prints a command that reruns only the failed tests.
 failed_tests() {
     awk -v nightly="${LEASEHOLD_NIGHTLY:+LEASEHOLD_NIGHTLY=$LEASEHOLD_NIGHTLY }" '
         /^failures:$/ { names = "" }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a tool that Debian does not have, and installs the tool in the target directory if necessary:
+# Runs a tool that Debian doesn't package, installing it in the target directory if necessary:
 #
 #     ci/lib/tool.sh actionlint [ARGUMENT...]          from conda-forge, with micromamba
 #     ci/lib/tool.sh cargo-deny [ARGUMENT...]          from conda-forge, with micromamba
@@ -11,7 +11,7 @@ conda_forge() {
     micromamba create --yes --prefix "$dir" --override-channels --channel conda-forge "$tool=$version" >/dev/null
 }
 
-# A debug build is fast enough, and saves minutes.
+# A debug build is fast enough and saves minutes of compilation.
 crate() {
     CARGO_PROFILE_DEV_DEBUG=false cargo install --debug --locked --root "$dir" "$tool@$version"
 }
@@ -20,7 +20,7 @@ tool=${1:-}
 case $tool in
     actionlint) version=1.7.12 install=conda_forge ;;
     cargo-deny) version=0.19.0 install=conda_forge ;;
-    # Must read the rustdoc JSON of the toolchain in ci/steps/public-api.sh.
+    # Must understand the rustdoc JSON from the toolchain in ci/steps/public-api.sh.
     cargo-public-api) version=0.52.0 install=crate ;;
     *)
         sed -n '4,6s/^# \{5\}//p' "${BASH_SOURCE[0]}" >&2

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Compiles a Curator program if necessary, and prints its class path: `ci/peers/curator-peer.sh
-# [SOURCE]`. The default is the tests' peer. A pom.xml beside the source selects a Maven release of
-# Curator. Without this file, Debian's release is used.
+# `ci/peers/curator-peer.sh [SOURCE]` compiles a Curator program if necessary and prints its class
+# path. SOURCE defaults to the test peer. If there is a pom.xml next to it, that selects a Curator
+# release from Maven; otherwise, Debian's release is used.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds a program of tests/peers/go if necessary, and prints its path: `ci/peers/go-peer.sh
-# [FOLDER]`. The default is the peer of the interoperability tests, which uses etcd's own client.
+# `ci/peers/go-peer.sh [FOLDER]` builds a program in tests/peers/go if necessary and prints its
+# path. FOLDER defaults to the interoperability test peer, which uses the official etcd client.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -19,7 +19,7 @@ mkdir -p "${program%/*}"
 exec 9>"$program.lock"
 flock 9
 cd "$root/tests/peers/go/${1:-}"
-# Needs no C compiler, and uses the client pinned in go.sum.
+# Build without a C compiler, using the client version pinned in go.sum.
 CGO_ENABLED=0 "$go" build -mod=readonly -trimpath -o "$program" . >&2 ||
     fail "cannot build tests/peers/go/${1:-} with its modules from the module proxy"
 printf '%s\n' "$program"

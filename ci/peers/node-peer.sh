@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the node-redlock peer of the interoperability tests if necessary, and prints its path.
+# Installs the node-redlock peer for the interoperability tests if necessary and prints its path.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Creates a Python environment if necessary, and prints its interpreter's path:
-# `ci/peers/python-venv.sh [REQUIREMENTS]`. The default is the tests' list of packages.
+# `ci/peers/python-venv.sh [REQUIREMENTS]` creates a Python environment if necessary and prints the
+# path to its interpreter. By default, it installs the packages that the tests need.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Counts the engine's instructions, allocations and allocated bytes per round of each scenario, with
-# valgrind and the memory backend. Fails if a count differs from the table in
-# tests/tools/micro/README.md. Fix or explain a higher cost. Record a lower cost, so it stays low.
+# Uses valgrind and the memory backend to count the engine's instructions, allocations and allocated
+# bytes per round of each scenario. Fails if a count differs from tests/tools/micro/README.md. If a
+# cost goes up, fix or explain it. If it goes down, update the table so that it stays down.
 #
 #     ci/steps/engine-cost.sh [--write]     --write updates the table
 set -euo pipefail
@@ -22,7 +22,7 @@ instructions() {
         sed -n 's/^.* Collected : \([0-9]*\)$/\1/p'
 }
 
-# allocations SCENARIO ROUNDS: prints the number of allocations and their bytes.
+# allocations SCENARIO ROUNDS: prints the number of allocations and their total size in bytes.
 allocations() {
     valgrind --tool=memcheck --leak-check=no --undef-value-errors=no "$program" "$@" 2>&1 |
         sed -n 's/^.* total heap usage: \([0-9,]*\) allocs, .* frees, \([0-9,]*\) bytes allocated$/\1 \2/p' | tr -d ,

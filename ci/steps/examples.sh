@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Runs every example without a server, and the workspace's examples also on each service. Runs the
-# example for sqlx on PostgreSQL. Then tests the data sync under faults, and the guide's
-# walkthrough.
+# Runs every example without a server, the workspace examples against each service, and the sqlx
+# example against PostgreSQL. It then tests the data sync example under faults and checks the
+# guide's walkthrough.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -24,7 +24,7 @@ host_of() {
 
 if [ "${1:-}" != with-servers ]; then
     cargo build --quiet "${without_tools[@]}" --examples --bin leasehold
-    # The gate does not see this workspace.
+    # ci/verify.sh doesn't cover this workspace.
     cargo fmt --check --manifest-path examples/sqlx/Cargo.toml
     RUSTC_WORKSPACE_WRAPPER=$PWD/ci/lib/linted.sh \
         cargo build --quiet --examples --manifest-path examples/sqlx/Cargo.toml --target-dir "$target"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks leasehold with one feature at a time: `ci/steps/features.sh FEATURE...`, where '' means
-# none. No code depends on a combination of features, so pairs need no check.
+# none. No code depends on a combination of features, so there is no need to check pairs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 

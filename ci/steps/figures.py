@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Checks that the measured figures of the README are on the result pages of the benchmark.
+"""Checks that the README's figures match the benchmark result pages.
 
-A measured table follows a comment `<!-- figures: PAGE N -->`. Its rows have groups of N figures,
-such as the values of two clients. Each group must be in a single row of PAGE, in the same order.
+Each table to check follows a `<!-- figures: PAGE N -->` comment. Its rows contain groups of N
+figures, such as one per client. Each group must appear in a single row of PAGE, in the same order.
 """
 import re
 import sys
@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "tests/tools/bench/results"
 
 TABLE = re.compile(r"^<!-- figures: (\S+) (\d+) -->\n((?:\|.*\n)+)", re.M)
-# A cell with a figure, and perhaps its range.
+# A cell containing a figure and an optional range.
 FIGURE = re.compile(r" *(\d[\d,.]*)(?: \(.*\))? *")
 
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the line length of comments, as CONTRIBUTING.md asks."""
+"""Checks that comments stay within the line length set in CONTRIBUTING.md."""
 import subprocess
 import sys
 from pathlib import Path
@@ -17,7 +17,7 @@ def files():
 
 
 def problems_in(name):
-    """Yields the problems of the comments in a file."""
+    """Yields a message for each overlong comment line in a file."""
     comment = "# " if name.endswith(".sh") else "//"
 
     for number, line in enumerate((ROOT / name).read_text("utf-8").splitlines(), 1):

@@ -1,12 +1,12 @@
 #!/usr/bin/env python3
-"""Checks that no crate has an import cycle above five files, and no core import points up a layer.
+"""Checks that no import cycle spans more than five files and no core import points up a layer.
 
 The table in the core's lib.rs defines the layers and their order. A path counts as an import of
-the file that defines the item, also behind a re-export. Comments and tests do not count.
-The check does not see method calls: `coordinator.mutex(..)` needs no import of `recipes`.
+the file that defines the item, even through a re-export. Comments and tests are ignored.
+Method calls go undetected, since `coordinator.mutex(..)` works without importing `recipes`.
 
-Also checks that the command's folder `supervise` imports no subcommand, and that a backend names
-a recipe's kind only for the layout of another client.
+Also checks that the CLI's `supervise` folder doesn't import any subcommand, and that backends only
+refer to a recipe's kind when implementing another client's layout.
 """
 
 import re
@@ -23,7 +23,7 @@ TEST_MODULE = re.compile(r"^#\[cfg\((?:(?:any|all)\()?test\b.*\n(?:#.*\n)*(?:pub
 
 
 def read_modules(sources, module=()):
-    """Yields the path and the code of a module, and of each module below it."""
+    """Yields the path and source code of a module and all its descendants."""
     base = sources.joinpath(*module)
     file = next(file for file in (base / "lib.rs", base / "main.rs", base / "mod.rs", base.with_suffix(".rs")) if file.exists())
     code = TEST_MODULE.sub("", re.sub(r"(?m)^ *//.*\n", "", file.read_text()))
@@ -53,7 +53,7 @@ def resolve(modules, module, path):
     target = {"crate": (), "self": module, "super": module[:-1]}.get(first, (*module, first))
     if target in modules:
         return resolve(modules, target, rest)
-    # The imports of the file itself are not indented, those of an inner module are.
+    # Skip indented imports, which belong to an inner module rather than the file itself.
     for imported in used_paths(re.sub(r"(?m)^ +use [^;]+;", "", modules[module])):
         if imported[-1] == first and imported[0] != first:
             return resolve(modules, module, imported + rest)
@@ -85,7 +85,7 @@ def cycles_in(imports):
 
 
 def named_kinds(crate):
-    """Yields each variant of `KeyKind` that a backend names outside the layouts of other clients."""
+    """Yields each `KeyKind` variant that a backend uses outside other clients' layouts."""
     for module, code in read_modules(crate / "src"):
         if not re.search(r"ClientLayout|ForeignQueueLayout|Curator", code):
             yield from ((module, kind) for kind in set(re.findall(r"KeyKind::[A-Z][a-z]\w*", code)))

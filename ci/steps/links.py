@@ -4,11 +4,11 @@
     ci/steps/links.py              in the Markdown files, as GitHub shows them
     ci/steps/links.py DIRECTORY    in the pages that rustdoc has written to this directory
 
-A page that rustdoc includes may link to a source file only for an API item of this file.
+A page included in rustdoc may only link to a source file to refer to an API item defined there.
 
-The first form also checks the source files and folders that Markdown and comments name in
-backticks. Such a name is relative to its page, or is the end of a path in the repository. And it
-checks that each page of the guide has a title, and links to the contents and to the next page.
+The first form also checks source files and folders mentioned in backticks in Markdown and comments.
+Each must be either relative to its page or a suffix of a path in the repository. Finally, it checks
+that every guide page has a title and links to both the contents and the next page.
 """
 import html
 import os
@@ -26,17 +26,18 @@ EXTERNAL = re.compile(r"https?://|mailto:")
 CODE_BLOCK = re.compile(r"^ *(```+).*?^ *\1$", re.M | re.S)
 CODE_SPAN = re.compile(r"(`+)(?:(?!\n\n).)+?\1", re.S)
 DEFINITION = re.compile(r"^\[([^]]+)\]: +(\S+).*$", re.M)
-# `[text](target)`, `[text][label]` or `[label]`, but no escaped bracket, checkbox or footnote.
+# Matches `[text](target)`, `[text][label]` or `[label]`, but not escaped brackets, checkboxes or
+# footnotes.
 LINK = re.compile(r"(?<!\\)\[(?![ x]\]|\^)([^][]+)\](?:\(([^)\s]*)[^)]*\)|\[([^]]*)\])?")
-# A source file, or a folder with its parent. A single folder may as well be a prefix of keys.
+# A source file, or a folder with its parent. A lone folder name could just as well be a key prefix.
 SOURCE_NAME = re.compile(r"(?:[\w.-]+/)*[\w-]+\.(?:rs|sh|py|lua|sql|go|java)|(?:[\w.-]+/){2,}")
 COMMENT = {".rs": re.compile(r"^ *//.*", re.M), ".sh": re.compile(r"^ *#.*", re.M)}
-# The files of other projects.
+# Files that belong to other projects.
 FOREIGN_SOURCES = {"zkServer.sh", "session/connection.rs"}
 
 
 def blank(match):
-    """Returns a filler with the length and the lines of the match."""
+    """Returns filler text with the same length and line breaks as the match."""
     return re.sub(r".", "_", match[0])
 
 
@@ -49,7 +50,7 @@ def repository_files():
 
 @cache
 def path_endings():
-    """Returns each ending of the path of a file or a folder in the repository."""
+    """Returns every suffix of every file and folder path in the repository."""
     files = [file.relative_to(ROOT) for file in repository_files()]
     paths = {path.parts for file in files for path in (file, *file.parents)}
     return {parts[start:] for parts in paths for start in range(len(parts))}
@@ -83,7 +84,7 @@ def is_dead(page, target):
 
 
 def is_prose_in_source(page, label, target):
-    """Returns whether an included page links to a source file for no item and no example."""
+    """Returns whether an included page's source link refers to neither an item nor an example."""
     file = page.parent / target.partition("#")[0]
     if file.suffix != ".rs" or not (page.parent / "links.txt").exists():
         return False
@@ -126,7 +127,7 @@ def source_name_problems(file):
 
 
 def guide_problems():
-    """The contents give the order of the pages."""
+    """Checks the guide's pages, taking their order from the table of contents."""
     contents = (GUIDE / "README.md").read_text("utf-8")
     links = [LINK.search(item) for item in re.findall(r"^- (.+)", contents, re.M)]
     names = [(link[3] or link[1]).lower() for link in links]
@@ -149,7 +150,7 @@ def guide_problems():
 
 
 def rustdoc_problems(page, items):
-    """rustdoc checks no anchor, no link to a file, and no link in text from a second crate."""
+    """Checks what rustdoc doesn't: anchors, file links and links in text from another crate."""
     # The rest of a page is generated, or comes from the traits of dependencies.
     text = re.split(r'<h2 id="(?:synthetic|blanket)-implementations"', page.read_text("utf-8"))[0]
     for block in re.findall(r'<div class="docblock">.*?</div></(?:details|section)>|<dd>.*?</dd>', text, re.S):

@@ -4,17 +4,17 @@
 #
 # usage: ci/steps/mutants.sh [MUTANT...]; the default is all mutants
 #
-# The copy gets all mutants, each behind a run-time switch, so a single build is enough. The real
-# sources have neither mutants nor switches.
+# All mutants are applied to the copy, each behind a run-time switch, so one build is enough. The
+# real sources contain neither mutants nor switches.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 readonly mutants=ci/mutants
 readonly work=$PWD/target/mutants
-# The time limit of a case, in seconds. A case fails within its own timeout, which the switch sets
-# to 20 seconds. A spinning mutant competes for the cores and takes longer.
+# The time limit per case, in seconds. A case normally fails within its own timeout, which the
+# switch sets to 20 seconds, but takes longer if a spinning mutant competes for the CPU.
 readonly limit=75
-# Cases mostly wait.
+# Cases spend most of their time waiting.
 readonly at_once=$((2 * $(nproc)))
 
 fail() {
@@ -36,8 +36,8 @@ names() {
     done
 }
 
-# placed PATCH: prints the patch, adjusted for moved files. A moved file is found by its longest
-# line in the patch.
+# placed PATCH: prints the patch, adjusted for moved files. To locate a moved file, we search for
+# the longest of its lines that appears in the patch.
 placed() {
     local old line now renamed=()
     while read -r old; do
@@ -59,7 +59,7 @@ copy_and_break() {
     sed -i 's/^version = "\(.*\)"$/version = "\1+mutants"/' "$work/tree/Cargo.toml"
     sed -i '/^name = "leasehold/{n;s/"$/+mutants"/}' "$work/tree/Cargo.lock"
     for patch in "$mutants"/*.patch; do
-        # Without fuzz, so a patch never applies at a wrong place.
+        # Disable fuzz so that a patch never applies in the wrong place.
         if ! placed "$patch" | patch --directory="$work/tree" --strip=1 --fuzz=0 --forward --no-backup-if-mismatch --reject-file=- \
             >"$work/log/patch" 2>&1; then
             cat "$work/log/patch" >&2
@@ -68,12 +68,12 @@ copy_and_break() {
     done
 }
 
-# Builds the executables with the mutants' cases, and records their paths.
+# Builds the executables that contain the mutants' cases and records their paths.
 build() {
     local executables executable
     local targets=(--workspace --lib) library
-    # These crates have no mutant's case. The rest are needed, or affect the features of shared
-    # dependencies.
+    # No mutant uses a case from these crates. The others are either needed or affect the features
+    # of shared dependencies.
     for library in chaos fixtures history testkit tls; do
         targets+=(--exclude "leasehold-$library")
     done
@@ -81,7 +81,7 @@ build() {
     for executable in $executables; do
         [[ $executable == leasehold_* ]] || targets+=(--test "$executable")
     done
-    # Use all features, to reuse the external dependencies of the other builds.
+    # Enable all features so that we can reuse the external dependencies from other builds.
     if ! (cd "$work/tree" && CARGO_TARGET_DIR=$work/.. cargo test --locked --all-features --no-run \
         "${targets[@]}") >"$work/log/build" 2>&1; then
         cat "$work/log/build" >&2
@@ -93,7 +93,7 @@ build() {
     done
 }
 
-# judge MUTANT EXECUTABLE CASE: prints the case's result. The name `none` enables no mutant.
+# judge MUTANT EXECUTABLE CASE: prints the case's result. Pass `none` to run without a mutant.
 judge() {
     local mutant=$1 executable=$2 case=$3 log status=0
     log=$work/log/$mutant.$executable.${case//:/_}
@@ -123,7 +123,7 @@ run() {
         xargs -P "$at_once" -L 1 "${BASH_SOURCE[0]}" --judge
 }
 
-# For `run`, which starts this script for each case.
+# Used by `run`, which invokes this script once per case.
 if [ "${1:-}" = --judge ]; then
     echo "$2 $3 $4 $(judge "$2" "$3" "$4")"
     exit

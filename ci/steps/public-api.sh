@@ -3,7 +3,7 @@
 #
 #     ci/steps/public-api.sh [--update]     --update writes the listings
 #
-# A re-export is a single line. The listing of the defining crate has the methods of the item.
+# A re-export appears as a single line. Its methods are listed under the crate that defines it.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 

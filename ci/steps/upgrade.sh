@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Runs the previous build beside the current build on the same locks, with random faults:
+# Runs the previous and current builds side by side on the same locks, with random faults:
 #
 #     ci/steps/upgrade.sh --service etcd --minutes 10     takes the options of ci/chaos.sh
 #
-# The previous build is the last tag before HEAD. Until the first tag, it is the last commit of
-# version 0.2. The clone needs its history.
+# The previous build is the last tag before HEAD or, if there are no tags yet, the last commit of
+# version 0.2. This requires a clone with its history.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the conformance suites and two minutes of chaos against other servers than Debian's, and
-# writes their versions into the guide's pages for the services:
+# Runs the conformance suites and two minutes of chaos testing against server versions other than
+# Debian's, then records those versions on the guide's service pages:
 #
 #     ci/steps/versions.sh                      all versions below, and the tables
 #     ci/steps/versions.sh SERVICE VERSION      one version, without the tables
@@ -10,7 +10,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 . ci/lib/packages.sh
 
 # etcd: the newest release of each series; Debian has the oldest supported version. ZooKeeper: the
-# oldest supported version and the two newest. Redis, Valkey and PostgreSQL: those of conda-forge.
+# oldest supported version and the two newest. Redis, Valkey and PostgreSQL: conda-forge's versions.
 readonly versions='etcd 3.5.36
 etcd 3.6.17
 etcd 3.7.5
@@ -35,7 +35,7 @@ try() {
         echo 'Skipping the cases of a full service: hard quotas need ZooKeeper 3.7.'
         skipped=(--skip full_storage --skip on_a_full_service)
     fi
-    # The gate's selection of cases: each version gets a few minutes.
+    # Run the same subset of cases as ci/verify.sh, so that each version takes only a few minutes.
     env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service" -- "${skipped[@]}"
     case $service in
         etcd | zookeeper)

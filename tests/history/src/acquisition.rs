@@ -10,7 +10,8 @@ use super::call::{CANCELLED, Call, Outcome};
 use super::event::OpId;
 use super::recorder::Recorder;
 
-/// A function that acquires a lock with a timeout. `None` waits forever, and zero is a try.
+/// A function that acquires a lock with a timeout. `None` waits forever, and zero makes a
+/// non-blocking attempt.
 pub type Acquire<'a, G> = Box<dyn Fn(Option<Duration>) -> Acquisition<'a, G> + Send + Sync + 'a>;
 
 type Acquisition<'a, G> = Pin<Box<dyn Future<Output = Result<Option<G>, Error>> + Send + 'a>>;
@@ -56,7 +57,8 @@ impl Recorder {
         self.invoke(Call::Acquire { lock: target.path.clone(), mode: target.mode, only_if_free })
     }
 
-    /// Records that a try found the lock held, or that a bounded wait timed out.
+    /// Records that a non-blocking attempt found the lock held, or that the caller timed out
+    /// waiting.
     pub fn busy(&self, op: OpId, only_if_free: bool) {
         if only_if_free { self.ok(op, Outcome::Busy) } else { self.info(op, CANCELLED) }
     }

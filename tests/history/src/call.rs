@@ -108,7 +108,7 @@ pub enum Outcome {
         #[serde(skip_serializing_if = "Option::is_none", default)]
         session: Option<String>,
     },
-    /// A try found the lock held.
+    /// A non-blocking attempt found the lock held.
     Busy,
     /// A release or a downgrade succeeded.
     Done,

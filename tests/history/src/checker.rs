@@ -82,11 +82,11 @@ impl Checker {
         self
     }
 
-    /// Allows a try to create its entry first and read the queue afterwards.
+    /// Allows a non-blocking attempt to create its entry first and read the queue afterwards.
     ///
-    /// ZooKeeper and Kubernetes cannot create an entry only if the queue is free. If a predecessor
-    /// leaves between the two steps, the try has not waited. Overtaking is still checked at the
-    /// grant.
+    /// ZooKeeper and Kubernetes cannot make creating an entry conditional on the queue being free.
+    /// If a predecessor leaves between the two steps, that does not count as waiting. Overtaking is
+    /// still checked when the lock is granted.
     #[must_use]
     pub fn without_atomic_tries(mut self) -> Self {
         self.tries_are_atomic = false;

@@ -79,7 +79,7 @@ pub enum EventKind {
         /// The local deadline. Until then, the process considers the session's locks held.
         until: u64,
     },
-    /// The process was notified of its session's end.
+    /// The process was notified that its session was lost.
     SessionLost {
         /// The service's name for the session.
         session: String,

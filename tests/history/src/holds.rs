@@ -46,7 +46,7 @@ impl Hold {
 /// The events of a session, as seen by its process.
 #[derive(Debug, Default)]
 pub(super) struct SessionEvents {
-    /// The event and deadline of the opening and of each renewal.
+    /// The event and deadline recorded when the session was opened and each time it was renewed.
     pub(super) live: Vec<(usize, u64)>,
     /// The event of the loss notification.
     pub(super) lost: Option<usize>,

@@ -4,8 +4,8 @@
 //!
 //! 1. The clock is read under the sink's lock, so a sink's events are in time order. Events with
 //!    equal times, common with paused clocks, keep their true order.
-//! 2. An operation's start is recorded before the request, and its end after the reply. So the
-//!    operation took effect between the two events.
+//! 2. An operation's start is recorded before the request and its end after the reply, so it must
+//!    have taken effect between the two events.
 //! 3. Each event reaches a file in a single write, which the kernel keeps if the process is then
 //!    killed. A kill can truncate only the last line, which the reader skips.
 

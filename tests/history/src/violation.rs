@@ -64,7 +64,7 @@ pub enum ViolationKind {
     TokenNotRising,
     /// The holder was not notified of a loss in time.
     LossNotSignalled,
-    /// An ended session was considered live again.
+    /// An expired or closed session was considered live again.
     Revived,
     /// A lock was granted after its session ended.
     BornStale,
@@ -74,7 +74,8 @@ pub enum ViolationKind {
     Stuck,
     /// A lock was granted while a conflicting predecessor was still queued.
     Overtaken,
-    /// A try was granted although its entry was created behind a conflicting predecessor.
+    /// A non-blocking attempt succeeded even though its entry was created behind a conflicting
+    /// predecessor.
     TryOvertook,
     /// An operation returned an undocumented error.
     UndocumentedError,

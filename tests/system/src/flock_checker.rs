@@ -4,8 +4,8 @@
 //!
 //! 1. An `flock` belongs to an open file, so two opens conflict both within and across processes.
 //! 2. The kernel releases a process's file locks as soon as the process dies.
-//! 3. So if the distributed lock is correct and no process is paused or late, a new holder finds
-//!    the file lock free. The checker therefore never waits.
+//! 3. It follows that a new holder finds the file lock free, provided that the distributed lock is
+//!    correct and no process is paused or late. That is why the checker never waits.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};

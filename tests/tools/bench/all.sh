@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Installs the current servers, measures them, and writes all pages and charts of `results`. Takes
-# over an hour on an idle machine.
+# Installs and benchmarks the current servers, then generates all the pages and charts in `results`.
+# Takes over an hour on an idle machine.
 #
 #     tests/tools/bench/all.sh [PART...] [-- OPTION...]
 #
 # The parts are etcd, zookeeper, postgres, redis, sqlite, kubernetes, clusters, loopback, idle,
-# compare, recipes and packets. A part replaces only its own results. The last two need no samples
-# of other parts, and `packets` needs root. The part `summary` only writes the overview again.
-# The options are for `leasehold-bench run`. With LEASEHOLD_BENCH_RESULTS, the script writes to this
-# directory.
+# compare, recipes and packets. Each replaces only its own results. The last two don't depend on
+# samples from other parts, and `packets` requires root. `summary` only regenerates the overview.
+# Options are passed to `leasehold-bench run`. Set LEASEHOLD_BENCH_RESULTS to write the results to a
+# different directory.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 
@@ -38,9 +38,9 @@ compare() {
     output=$(ci/compare.sh) || return
     jar=$(basename "${LEASEHOLD_ZOOKEEPER_CLASSPATH%\*}"zookeeper-[0-9]*.jar .jar)
     cat >"$results/compare.md" <<PAGE
-# The example \`compare\`
+# The \`compare\` example
 
-The output of \`ci/compare.sh\` on $(date --utc +%F), on $(nproc) cores, on loopback and with data on disk.
+This is the output of \`ci/compare.sh\` from $(date --utc +%F), on $(nproc) cores, over loopback, with data on disk.
 The servers were etcd $("$LEASEHOLD_ETCD_BIN" --version | sed -n 's/^etcd Version: //p') and ZooKeeper ${jar#*-}.
 
 $(grep '^|' <<<"$output")
@@ -57,7 +57,7 @@ measure() {
         etcd | zookeeper) run "$part" ;;
         postgres | redis) run "$part" --measure free,contention,permits,takeover,at-once ;;
         sqlite) run sqlite --measure free,contention,permits,handoff,takeover,at-once --contenders 2,8,32 ;;
-        # The API server cannot serve 1,000 locks at once within the timeout of a request.
+        # The API server cannot serve 1,000 locks at once within the request timeout.
         kubernetes) run kubernetes --measure free,contention,permits,handoff,takeover --contenders 2,8,32 --work 0 ;;
         clusters) for service in etcd zookeeper; do run "$service" --setting cluster --contenders 8; done ;;
         loopback)
@@ -65,7 +65,7 @@ measure() {
                 run "$service" --setting loopback --measure free,contention,group --contenders 8 --work 0 --turns 3
             done
             ;;
-        # Each measurement gets a new server, because the growth of its memory counts.
+        # Each measurement gets a new server, because we measure how much its memory grows.
         idle)
             for service in etcd zookeeper postgres redis; do
                 run "$service" --setting loopback --measure sessions --only leasehold --warm 0
@@ -89,7 +89,7 @@ measure() {
     esac
 }
 
-# Succeeds if the command line names only parts with their own sections.
+# Succeeds if all the requested parts have their own sections.
 has_only_sections() {
     local part
     for part in "${parts[@]:-all}"; do

@@ -173,8 +173,8 @@ async fn a_backlog_with_equal_timeouts_sees_no_outage() {
     assert_all_fail(waiters, ErrorKind::Busy).await;
 }
 
-/// Makes 100 calls per second, while another process keeps the queue 2 s long. So the places
-/// suffice for at most 64 grants per second. `call` returns `true` after a grant.
+/// Makes 100 calls per second while another process keeps the queue 2 s long, which leaves enough
+/// places for at most 64 grants per second. `call` returns `true` if it got the lock.
 async fn assert_progress_in_an_overload<F>(call: impl Fn(Mutex) -> F)
 where
     F: Future<Output = bool> + Send + 'static,

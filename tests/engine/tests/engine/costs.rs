@@ -1,5 +1,5 @@
-//! Counts of polls and of calls to the service, on paused time over the memory service. The gate
-//! enables all features, so spans and metrics are compiled in but have no subscriber.
+//! Counts polls and service calls, using the memory service with time paused. The CI checks enable
+//! all features, so spans and metrics are compiled in but have no subscriber.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,7 +49,7 @@ async fn idle_waiters_and_holders_are_not_polled() {
     waiters.iter().for_each(|waiter| waiter.abort());
 }
 
-/// Tokio's cooperative budget (128 steps per poll) may end at any step of the lock or the release.
+/// Tokio's cooperative budget (128 steps per poll) may run out at any step of locking or releasing.
 #[tokio::test(start_paused = true)]
 async fn free_lock_waits_for_no_timer_at_any_budget() {
     let (_service, [node]) = service_with_nodes().await;
@@ -243,7 +243,7 @@ async fn a_lone_watch_reads_each_change_once() {
     assert_eq!(reads.load(Ordering::SeqCst), 20);
 }
 
-/// The stream keeps the view, which a further wait has updated and left.
+/// The stream keeps the view alive after another waiter has updated it and left.
 #[tokio::test(start_paused = true)]
 async fn an_idle_watch_skips_a_value_that_is_long_overwritten() {
     let (_service, [writer, watcher]) = service_with_nodes().await;

@@ -1,7 +1,7 @@
 //! The double barrier on paused time, over the memory service with seeded faults.
 //!
-//! Parties are slow, give up or die. Requests and replies are lost, delayed or reordered, and waits
-//! end spuriously. A failure prints its seed.
+//! Parties are slow, give up or die. Requests and replies are lost, delayed or reordered, and
+//! waiters wake up spuriously. The seed is printed on failure.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -400,7 +400,8 @@ fn loss_is_visible_while_the_runtime_is_blocked() {
     }
 }
 
-/// Hooks that end the first three sessions while they open, as if the process were paused.
+/// Hooks that expire the first three sessions while they are being opened, as if the process were
+/// paused.
 #[derive(Debug, Clone, Default)]
 struct SlowToOpen(Arc<AtomicU64>);
 

@@ -113,7 +113,7 @@ pub(crate) fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Waits until all tasks are idle: on paused time, a sleep ends only then.
+/// Waits until all tasks are idle. With time paused, a sleep does not complete until they are.
 pub(crate) async fn wait_until_idle() {
     sleep(millis(1)).await;
 }
@@ -123,7 +123,8 @@ pub(crate) fn assert_about(took: Duration, expected: Duration) {
     assert!(took >= expected && took <= expected + TICK, "{took:?} instead of {expected:?}");
 }
 
-/// Selects the seeds or cases of a slow test: a few for the gate, and all for the nightly run.
+/// Selects the seeds or cases of a slow test: a few for `ci/verify.sh`, and all of them for the
+/// nightly run.
 pub(crate) fn few_or_all<T>(few: T, all: T) -> T {
     if is_nightly() { all } else { few }
 }

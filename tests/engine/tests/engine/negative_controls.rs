@@ -424,7 +424,7 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
             let until = |time: Duration| fixture.recorder.nanos(a.backend.clock().now() + time);
             let live = |until| EventKind::SessionLive { session: "a".into(), until };
 
-            // As in the library, the local deadline passes before the TTL ends.
+            // As in the library, the local deadline passes before the TTL runs out.
             a.recorder.record(live(until(TTL - GRACE)));
             let op = a.invoke_acquire();
             let hold = a.enqueue(op).await;

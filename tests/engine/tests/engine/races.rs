@@ -98,8 +98,8 @@ async fn read_retries_share_one_timeout() {
     assert!(start.elapsed() <= REQUEST_TIMEOUT + millis(2), "{:?}", start.elapsed());
 }
 
-/// The future is dropped during the request that grants the lock: the enqueue, or the read after a
-/// wait.
+/// The future is dropped during the request that grants the lock: either the enqueue request or the
+/// read after waiting.
 #[tokio::test(start_paused = true)]
 async fn caller_cancelled_at_the_grant_holds_nothing() {
     for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::View)] {
@@ -144,8 +144,8 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
     }
 }
 
-/// The try is cancelled while its request or reply is in flight. The entry is removed although the
-/// session stays alive.
+/// A non-blocking attempt is cancelled while its request or reply is in flight. The entry is
+/// removed even though the session stays alive.
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_try_keeps_nothing() {
     for fault in [Fault::Delay(millis(700)), Fault::DelayReply(millis(700)), Fault::DeliverLate(millis(700))]
@@ -184,7 +184,7 @@ async fn an_entry_of_a_dying_session_is_not_adopted() {
     }
 }
 
-/// A permanent error ends the wait and withdraws the entry.
+/// On a permanent error, the caller stops waiting and its entry is withdrawn.
 #[tokio::test(start_paused = true)]
 async fn a_wait_that_is_refused_leaves_nothing() {
     for refused in [Operation::View, Operation::Wait] {
@@ -269,7 +269,8 @@ async fn a_grant_after_a_suspend_is_not_born_stale() {
     assert_ne!(session_of(&node), first, "the grant belongs to a new session");
 }
 
-/// Work that ends after the deadline fails with `Lost`, even before the loss is reported.
+/// Work that finishes after the deadline fails with `Lost`, even if the loss has not been reported
+/// yet.
 #[test]
 fn work_that_ends_in_the_moment_of_the_loss_is_lost() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

@@ -197,7 +197,8 @@ async fn a_holder_is_told_if_the_service_refuses_the_listing() {
     assert!(guards[..49].iter().all(|guard| guard.is_held()));
 }
 
-/// The work of an abandoned hold may still run, so its entry must last until the session ends.
+/// Work may still be running under an abandoned hold, so its entry must last as long as the
+/// session.
 #[tokio::test(start_paused = true)]
 async fn the_entry_of_an_abandoned_hold_is_no_orphan() {
     let (service, [node]) = service_with_nodes().await;

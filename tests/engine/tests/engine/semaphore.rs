@@ -50,7 +50,8 @@ async fn assert_granted_in_order(mut held: SemaphorePermit, waiters: impl IntoIt
     }
 }
 
-/// A permit works for 10 round trips on average, and its handoff takes one. So the limit is 45.
+/// A permit is in use for 10 round trips on average and takes one to hand off, which puts the limit
+/// at 45.
 #[tokio::test(start_paused = true)]
 async fn waiting_tasks_use_nearly_all_permits() {
     let (service, nodes) = service_with_nodes::<3>().await;

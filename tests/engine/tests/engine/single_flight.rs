@@ -282,7 +282,8 @@ async fn staggered_misses_share_a_try_and_few_reads() {
         let misses = (5..305).map(|at| after(millis(10 * at), cache.get_within(&second, millis(limit))));
         let (loaded, outcomes) = tokio::join!(cache.get(&first), join_all(misses));
         assert!(loaded.unwrap() == 1 && outcomes.iter().all(Result::is_ok));
-        // The misses arrive for three seconds. After that, the wait also gets an entry.
+        // Cache misses keep arriving for three seconds, after which the waiter also joins the
+        // queue.
         assert!(calls.load(SeqCst) <= 30 + 10 + 4, "{calls:?} calls with a timeout of {limit} ms");
     }
 }
@@ -474,7 +475,7 @@ async fn a_load_that_hangs_after_a_long_wait_keeps_the_lock_for_a_ttl() {
     assert_eq!((released.elapsed() + TICK).as_secs(), TTL.as_secs());
 }
 
-/// Drops a call that belongs to a runtime without a running thread. A further call must load.
+/// Drops a call whose runtime has no running thread. Another call must then load the value.
 async fn drop_a_call_of_an_idle_runtime(is_loader: bool) {
     let (_service, [node, rival]) = service_with_nodes().await;
     let guard = if is_loader { None } else { Some(rival.mutex("one").lock().await.unwrap()) };

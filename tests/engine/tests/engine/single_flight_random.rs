@@ -21,7 +21,7 @@ fn count(counter: &Counter) {
     counter.set(counter.get() + 1);
 }
 
-/// A share of a counter, which ends with a drop.
+/// Increments a counter and decrements it again when dropped.
 struct Active<'a>(&'a Counter);
 
 impl<'a> Active<'a> {
@@ -185,7 +185,8 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
         sleep(SLACK).await;
         assert_eq!(entries(&service), 0, "seed {seed}");
 
-        // A hold costs each process a try, and at worst an entry in the queue.
+        // Each time the lock is held, it costs every process a non-blocking attempt and, at worst,
+        // a queue entry.
         let enqueues = enqueues.try_iter().count();
         let limit = run.flights.get() + 6 * run.causes.get() + 6;
         assert!(enqueues <= limit as usize, "seed {seed}: {enqueues} enqueues, at most {limit}");

@@ -171,7 +171,8 @@ async fn a_grant_is_never_born_stale() {
     let session = first.clone();
     let count = AtomicU64::new(0);
     service.on_call(move |call| match call.operation {
-        // The entry is created first in its queue, but the reply arrives after the session ends.
+        // The entry is created at the head of its queue, but the session is gone by the time the
+        // reply arrives.
         Operation::Enqueue if count.fetch_add(1, Ordering::SeqCst) == 0 => Fault::DelayReply(TTL + TTL / 2),
         Operation::Renew if call.session == session => Fault::LoseRequest,
         _ => Fault::None,

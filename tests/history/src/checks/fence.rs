@@ -4,7 +4,7 @@
 //!
 //! Accesses are ordered in two ways:
 //!
-//! 1. By time: an access ended before another began.
+//! 1. By time: one access finished before another began.
 //! 2. By version, which is the resource's own order.
 //!
 //! In neither order may an access follow a token that fences it off. The cost is O(n log n) in the

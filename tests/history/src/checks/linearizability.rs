@@ -8,7 +8,7 @@ use crate::operations::Completion;
 use crate::violation::{Violation, ViolationKind};
 use crate::wgl::{Linearizability, Model, Pending, linearizable};
 
-/// With more configurations at a time, the search ends as undecided.
+/// The search gives up as undecided if it has more than this many configurations at a time.
 const MAX_CONFIGURATIONS: usize = 200_000;
 
 /// A register with increasing versions chosen by the service.

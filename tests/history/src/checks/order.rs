@@ -5,14 +5,14 @@
 //! 1. An entry never gains a predecessor, so an entry that may be granted stays so.
 //! 2. A grant is therefore out of order if a conflicting predecessor still existed when the grant
 //!    returned.
-//! 3. A try must also have had no conflicting predecessor when its entry was created. This applies
-//!    only with `tries_are_atomic`. Otherwise the try may read the queue at any time up to the
+//! 3. With `tries_are_atomic`, a non-blocking attempt must also have had no conflicting predecessor
+//!    when its entry was created. Without it, the attempt may read the queue at any time up to the
 //!    grant.
 //! 4. Both rules concern a queue at a given moment, so a single sweep checks them. The sweep sorts
 //!    the entries by position and drops them as they are removed.
-//! 5. The event log may be late. A removal logged within `event_log_lag` after a grant may have
-//!    preceded the grant. The same applies to an entry that expired before a try, because the
-//!    service removes expired entries with a delay.
+//! 5. The event log may lag, so a removal logged within `event_log_lag` after a grant may have
+//!    preceded it. The same applies to an entry that expired before a non-blocking attempt, because
+//!    the service takes a while to remove expired entries.
 //!
 //! The cost is O(n log n), times the predecessors of a grant. In a valid history, these are its
 //! fellow holders.

@@ -4,8 +4,8 @@
 //!
 //! 1. A hold's effective section at a resource runs from the end of its first accepted access to
 //!    the start of its last.
-//! 2. Process and token identify a hold. So this check detects two holders with the same token,
-//!    which a fence cannot.
+//! 2. A hold is identified by both process and token. Unlike a fence, this check can therefore
+//!    detect two holders with the same token.
 //! 3. A sweep in start order compares each section with the open sections.
 //!
 //! The cost is O(n log n), times the number of concurrent sections.

@@ -64,7 +64,7 @@ pub(super) fn writes_by_version<'a>(
             }
 
             violations.push(unexplained(history, name, missing, by, value, &writes));
-            // Further versions in this gap are missing for the same reason.
+            // The other versions in this gap are missing for the same reason.
             break;
         }
         before = version;
@@ -181,7 +181,7 @@ fn lost_updates(input: &CheckInput<'_>, name: &str, writes: &BTreeMap<u64, &Acce
 
 /// Checks that no access sees an older version than an earlier access saw.
 fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHistory<'_>) -> Vec<Violation> {
-    // Compare each access with the highest version among the accesses that ended before it began.
+    // Compare each access with the highest version among those that finished before it began.
     let mut over: Vec<(usize, u64)> =
         resource.accesses.iter().filter_map(|access| Some((access.accepted?, access.version()?))).collect();
     over.sort_unstable();
@@ -215,7 +215,7 @@ fn version_regressions(input: &CheckInput<'_>, name: &str, resource: &ResourceHi
     violations
 }
 
-/// Checks that each value read was written, and that the write began before the read ended.
+/// Checks that each value read was written, and that the write began before the read finished.
 fn values(
     input: &CheckInput<'_>,
     name: &str,

@@ -173,7 +173,7 @@ const MUTATIONS: &[(&str, ViolationKind, Mutation)] = &[
             let made = (begin..index).find(
                 |at| matches!(events[*at].kind, EventKind::EntryCreated { order, .. } if order == token.order()),
             );
-            // A predecessor held the lock and left during the wait.
+            // A predecessor held the lock and left while this contender was waiting.
             made.is_some_and(|made| {
                 (made..index).any(|at| match &events[at].kind {
                     EventKind::EntryRemoved { entry, .. } => {

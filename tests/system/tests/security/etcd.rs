@@ -193,7 +193,7 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
     let theirs = connect(&url).await;
     let mutexes = ["b", "c"].map(|name| ours.mutex(name));
     let held = futures::future::try_join_all(mutexes.iter().map(leasehold::Mutex::lock)).await.unwrap();
-    // A wait starts on a watch stream that was opened with a now expired token.
+    // Start waiting on a watch stream whose token has expired since it was opened.
     let first = spawn_lock(theirs.mutex("b"));
     tokio::time::sleep(Duration::from_secs(4)).await;
     let second = spawn_lock(theirs.mutex("c"));

@@ -16,7 +16,8 @@ use crate::logs;
 /// The time after which an operation counts as hung.
 const HANG_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Connects with long timeouts: a server's first logins and handshakes are slow on a busy machine.
+/// Connects with long timeouts, because authentication and handshakes are slow at first when the
+/// server runs on a busy machine.
 pub(crate) async fn connect(url: &str) -> Coordinator {
     connect_result(url).await.unwrap_or_else(|error| panic!("{url}: {error:?}"))
 }
@@ -70,7 +71,7 @@ pub(crate) fn assert_no_secret_in(text: &str) {
 }
 
 /// Runs two coordinators through acquisition, renewal beyond the TTL, handoff, a register watch,
-/// loss and re-acquisition. `end` must end the given session at the service.
+/// loss and re-acquisition. `end` must terminate the given session on the server side.
 pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
     let ours = connect(url).await;
     let theirs = connect(url).await;
@@ -100,7 +101,7 @@ pub(crate) async fn run_lock_lifecycle(url: &str, end: impl AsyncFnOnce(&str)) {
         soon(async { tokio::join!(seen.changed(version), write_until_confirmed(&register, "w")) }).await;
     assert_eq!(changed.unwrap().unwrap().value, "w");
 
-    // The service ends the session, and the holder is notified.
+    // The service terminates the session, and the holder is notified.
     let session = theirs.status().borrow().session.clone().unwrap();
     end(&session).await;
     let reason = soon(guard.lost()).await.reason();

@@ -29,8 +29,9 @@ fn names(part: usize) -> impl Iterator<Item = String> {
     })
 }
 
-/// Asserts that a lock works when `plant` adds hostile data before first use and during a wait. A
-/// cost quadratic in the number of names would take hours, and [`soon`] would fail.
+/// Asserts that a lock works when `plant` adds hostile data, both before first use and while a
+/// contender is waiting. If the cost were quadratic in the number of names, this would take hours
+/// and [`soon`] would fail.
 async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize)) {
     plant(0).await;
     let ours = connect(url).await;

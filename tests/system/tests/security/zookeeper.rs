@@ -116,7 +116,7 @@ async fn a_digest_user_has_its_nodes_to_itself() {
     assert_eq!(eve.set_data("/team", b"x", None).await.unwrap_err(), Error::NoAuth);
     assert_eq!(eve.set_acl("/team", &Acls::anyone_all(), None).await.unwrap_err(), Error::NoAuth);
 
-    // A different password, or no login, counts as a different user.
+    // A client with a different password, or with no credentials, counts as a different user.
     for stranger in ["app:wrong-hunter2@", "eve:eve-hunter2@", ""] {
         assert_refused(&url(stranger, "team/prod"), ErrorKind::PermissionDenied, "denied permission").await;
     }
@@ -199,7 +199,7 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
     }
 }
 
-/// The session survives the restart, but its next login fails.
+/// The session survives the restart, but fails to authenticate again.
 #[tokio::test]
 async fn a_loss_names_a_changed_sasl_password() {
     let (server, jaas) = with_sasl(None).await;
@@ -242,8 +242,8 @@ async fn sasl_users() {
     assert!(assert_owned_by(&app, "/prod", "sasl", "app").await >= 5);
     assert_refused(&url("eve:eve-hunter2@"), ErrorKind::PermissionDenied, "denied permission").await;
 
-    // ZooKeeper 3.8 accepts an unknown name with the password of the last login, as a different
-    // user. 3.9 refuses the name.
+    // ZooKeeper 3.8 accepts an unknown name as a different user if it comes with the password last
+    // used to authenticate. 3.9 refuses the name.
     let more = format!("zookeeper://app:app-hunter2@{}/more?tick=500ms&auth=sasl", server.endpoint());
     drop(connect(&more).await);
     let unknown = refused(&url("nobody:app-hunter2@")).await.kind();

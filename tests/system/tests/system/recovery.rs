@@ -23,7 +23,7 @@ const LOCKS: usize = 3_000;
 const ROUND_TRIP: Duration = Duration::from_millis(8);
 const MAX_HANDOFF: Duration = Duration::from_secs(1);
 
-/// So long that the periodic reconciliation cannot replace a watch.
+/// Long enough that periodic reconciliation cannot stand in for a watch.
 const TTL: Duration = Duration::from_secs(600);
 
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::Failure;
 use crate::results::{Spread, Values};
 
-/// The permits of the semaphore among the further recipes.
+/// The number of permits in the semaphore benchmark.
 const USUAL_PERMITS: u32 = 3;
 
 /// One of this many contenders for a read/write lock is a writer.
@@ -104,8 +104,8 @@ impl Contest {
         }
     }
 
-    /// Returns the unmeasured time before a measurement of `time`, in which all tasks enqueue and
-    /// the first holds end.
+    /// Returns the warm-up time for a measurement lasting `time`. During the warm-up, all tasks
+    /// enqueue and the first holders release their locks.
     pub(crate) fn lead(self, time: Duration, round_trip: Duration) -> Duration {
         let first_holds = round_trip * ROUND_TRIPS_TO_ENQUEUE + Duration::from_millis(self.work_ms) * 2;
         first_holds.max(time / 3)
@@ -123,7 +123,8 @@ impl Contest {
         self.check_exclusion(&grants)?;
 
         let lead = self.lead(time, round_trip);
-        // A starved task is granted only after the period, and its wait must count.
+        // A starved task only gets the lock after the period is over, but its waiting time must
+        // still count.
         let late = &grants[grants.partition_point(|grant| grant.granted < lead)..];
         let measured = &late[..late.partition_point(|grant| grant.granted < lead + time)];
 

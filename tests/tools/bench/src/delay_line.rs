@@ -2,16 +2,16 @@
 //!
 //! # Implementation
 //!
-//! A TUN device has the *near* address of a subnet, so the kernel hands it each packet for the
-//! *far* address. The line swaps the packet's source and destination, and returns the packet after
-//! the delay. So a connection to the far address reaches a listener on the near address, and the
-//! replies take the same way back.
+//! A TUN device has the *near* address of a subnet, so the kernel hands it every packet for the
+//! *far* address. The line swaps the packet's source and destination and sends it back after the
+//! delay. As a result, a connection to the far address reaches a listener on the near address, and
+//! replies return by the same route.
 //!
 //! One thread reads and another thread writes, so delays do not add up. All packets have the same
 //! delay, and keep their order.
 //!
-//! The device is not persistent. The kernel removes it with its address and its route when the
-//! process ends, also after `kill -9`.
+//! The device is not persistent. The kernel removes it, along with its address and route, when the
+//! process exits, even after `kill -9`.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, mpsc};
@@ -34,13 +34,13 @@ const SUBNETS: u32 = 1 << 15;
 /// Jumbo frames, so that TCP's slow start seldom adds a round trip to a long reply.
 const MTU: u16 = 9_000;
 
-/// The packets that may wait for the reading thread. The kernel drops further packets.
+/// How many packets can queue up for the reading thread before the kernel starts dropping them.
 const QUEUE_LENGTH: u32 = 20_000;
 
 /// The length of an IPv4 header without options. Its last eight bytes are the two addresses.
 const HEADER_LENGTH: usize = 20;
 
-/// The addresses of a line, which runs until the process ends.
+/// The addresses of a line, which runs until the process exits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DelayLine {
     /// The address for listeners.

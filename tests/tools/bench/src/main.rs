@@ -28,7 +28,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use options::{Command, Options};
 use results::Results;
 
-/// An error that ends a run.
+/// An error that aborts a run.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 // The application gets a single thread, like leasehold's sessions. The floor's client shares this

@@ -141,7 +141,7 @@ pub(crate) struct Options {
     /// Measure only this peer; may be repeated
     #[arg(long, value_name = "PEER")]
     pub(crate) only: Vec<String>,
-    /// Turns per peer; four times as many for free locks, at most 2 for over 8 clients
+    /// Turns per peer; four times as many for uncontended locks, at most 2 for over 8 clients
     #[arg(long, default_value = "5", value_parser = positive)]
     pub(crate) turns: usize,
     /// Acquisitions per turn of `free`, `new-names` and `handoff`

@@ -14,13 +14,13 @@ pub(crate) struct ServerUsage(HashMap<u32, Duration>);
 
 impl ServerUsage {
     pub(crate) fn read(servers: &[u32]) -> Result<Self, Failure> {
-        // A child may end after it was listed.
+        // A child may exit after being listed.
         let times =
             with_children(servers)?.into_iter().filter_map(|pid| Some((pid, processor_time(pid).ok()?)));
         Ok(Self(times.collect()))
     }
 
-    /// Returns the total time since `before`, without processes that have ended.
+    /// Returns the total time since `before`, excluding processes that have exited.
     pub(crate) fn since(&self, before: &Self) -> Duration {
         self.0
             .iter()
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn usage_includes_running_children() {
-        // The shell starts a child, which ends when the shell's input is closed.
+        // The shell starts a child, which exits when the shell's input is closed.
         let mut shell = Command::new("sh");
         shell.args(["-c", "exec 3<&0; cat <&3 & echo $!; wait"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut shell = shell.spawn().unwrap();

@@ -39,7 +39,7 @@ enum Link {
     Packets(DelayLine),
 }
 
-/// A running relay. Dropping it ends the process.
+/// A running relay. Dropping it terminates the process.
 pub(crate) struct Relay {
     pub(crate) endpoint: String,
     /// The median round trip of an echo through the relay.

@@ -1,4 +1,4 @@
-//! The samples, stored beside the page so that a partial run can replace its part.
+//! The samples, stored next to the page so that a partial run can replace its own part.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -54,7 +54,7 @@ pub(crate) enum Work {
     Restart,
     /// This many members watch their group, and nothing changes.
     IdleGroup(usize),
-    /// A further member joins this many, and all of them watch the group.
+    /// One more member joins a group of this size, and all of them watch the group.
     Join(usize),
     /// This many idle sessions hold a lock each.
     Sessions(usize),
@@ -96,7 +96,7 @@ impl Run {
 }
 
 impl Results {
-    /// Reads the samples beside a page. A missing file gives empty results.
+    /// Reads the samples stored next to a page. Returns empty results if the file is missing.
     pub(crate) fn read(page: &Path) -> Result<Self, Failure> {
         let path = page.with_extension("json");
         let results = match fs::read(&path) {

@@ -20,7 +20,8 @@ use crate::{Failure, machine};
 /// The factor for the turns of measurements that take only a moment, and vary more.
 const SHORT_TURNS: usize = 4;
 
-/// The turns of contentions with more than the usual clients, which take long to start and to end.
+/// The number of turns for contention benchmarks with more clients than usual, which are slow to
+/// start and stop.
 const MAX_TURNS_OF_MANY: usize = 2;
 
 pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
@@ -124,7 +125,8 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Measures a free lock or many locks at once. Each peer keeps its client for all turns.
+    /// Measures an uncontended lock, or many locks at once. Each peer keeps its client for all
+    /// turns.
     async fn short_turns(&mut self, work: Work, peers: &mut Peers<'_>) -> Result<(), Failure> {
         try_join_all(peers.iter_mut().map(|peer| peer.connect(1))).await?;
 

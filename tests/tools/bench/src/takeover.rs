@@ -1,8 +1,8 @@
 //! The time from `kill -9` of a holder, or from its release, to the next grant.
 //!
-//! Holder and waiter are processes that obey the command `hold` of the [line
-//! protocol](crate::peers::Program). For the peers in Rust, these are copies of this program,
-//! which also obey `again`: release if held, and otherwise acquire.
+//! The holder and waiter are processes that implement the `hold` command of the [line
+//! protocol](crate::peers::Program). For Rust peers they are copies of this program, which also
+//! accept `again`: release the lock if it is held, and otherwise acquire it.
 
 use std::time::{Duration, Instant};
 
@@ -107,8 +107,8 @@ impl Takeover {
         Ok((Spread::of(times).ok_or("a handoff needs a round")?.median, load))
     }
 
-    /// Kills the holder of lock number `lock` after a hold of `age`. Returns the waiter's further
-    /// wait.
+    /// Kills the holder of lock number `lock` once it has held it for `age`. Returns how much
+    /// longer the waiter had to wait.
     pub(crate) async fn measure(
         mut self,
         lock: usize,

@@ -7,7 +7,7 @@ use leasehold_history::{History, timeline};
 
 use crate::verdict::Verdict;
 
-/// Writes `report.txt` and `page.html` beside the histories.
+/// Writes `report.txt` and `page.html` next to the histories.
 ///
 /// # Errors
 /// Fails if a file cannot be written.

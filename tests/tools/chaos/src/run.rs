@@ -341,7 +341,7 @@ async fn wait_for_cleanup(context: &FaultContext, recorder: &Recorder, recovery:
 struct ResourceProcess {
     socket: PathBuf,
     log: PathBuf,
-    /// Ends when this is dropped.
+    /// The process is killed when this is dropped.
     _process: Worker,
 }
 

@@ -131,8 +131,8 @@ impl CommonOptions {
     }
 }
 
-/// Returns the required number of expiries: 20, or proportionally fewer in a short run. Each expiry
-/// waits for the service, and leader changes add to the wait.
+/// Returns the required number of expiries: 20, or proportionally fewer in a short run. Each one
+/// means waiting for the service, which takes longer when the leader changes.
 fn min_expiries(disturbed_for: Duration) -> usize {
     const ENOUGH: u64 = 20;
     const TIME: u64 = 150;

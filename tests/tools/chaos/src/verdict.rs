@@ -1,4 +1,4 @@
-//! The verdict on a run: the history checker's report, plus further checks.
+//! The verdict on a run, combining the history checker's report with other checks.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -64,9 +64,9 @@ pub struct Verdict {
     pub report: Report,
     /// The number of expired sessions.
     pub expiries: usize,
-    /// Further problems, such as failed processes, too few expiries or mismatching logs.
+    /// Other problems, such as failed processes, too few expiries or mismatched logs.
     pub problems: Vec<String>,
-    /// Further measurements, as text.
+    /// Other measurements, as text.
     pub seen: String,
     /// The run's duration.
     pub took: Duration,

@@ -165,7 +165,7 @@ impl WorkerPool {
     async fn send_command(&self, member: usize, command: impl FnOnce(oneshot::Sender<()>) -> WorkerCommand) {
         let (done, obeyed) = oneshot::channel();
         let _ = self.workers[member].commands.send(command(done));
-        // If the supervisor has ended, it has already reported the reason.
+        // If the supervisor has exited, it has already reported why.
         let _ = obeyed.await;
     }
 
@@ -236,8 +236,8 @@ impl Supervisor {
             }
             WorkerCommand::Kill(done) => {
                 if let Some(mut worker) = self.worker.take() {
-                    // On SQLite, a lock can pass on before the exit is seen. So record the death
-                    // after the process's last step, but before the kernel frees its files.
+                    // On SQLite, a lock can change hands before we see the process exit, so record
+                    // its death after its last step but before the kernel releases its files.
                     worker.pause();
                     self.recorder.record(EventKind::Killed { whom: self.name() });
                     worker.kill().await;

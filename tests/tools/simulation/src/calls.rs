@@ -28,10 +28,10 @@ pub(crate) enum CallFault {
     EventLost,
     /// A notification without a change, like a duplicate event.
     EventDuplicated,
-    /// A watch ends without a change.
+    /// A watch returns even though nothing has changed.
     WatchCancelled,
-    /// A watch ends and the next read is refused once. The missed events are lost, so the queue
-    /// must be listed again.
+    /// A watch is interrupted and the next read is refused once. The missed events are lost, so the
+    /// queue must be listed again.
     Compacted,
     /// A read of a queue returns an old state.
     StaleRead,

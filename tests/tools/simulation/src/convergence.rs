@@ -2,7 +2,7 @@
 //!
 //! - **R1:** a holder is told if its entry is gone.
 //! - **R2:** an entry that no attempt owns is removed.
-//! - **R3:** a wait ends if the service's state allows this.
+//! - **R3:** a waiting call returns once the service's state allows it to.
 //!
 //! # Implementation
 //!
@@ -11,11 +11,11 @@
 //! 2. A lag counts only while its session [is served](Outages::is_served). An outage lasts longer
 //!    than the time between two lists, so the checker sees every outage.
 //! 3. A lag that is in all lists of more than one TTL breaks its promise.
-//! 4. A lag must not end and begin again between two lists. So the identity of a lag includes a
-//!    count of the changes that could end the lag.
+//! 4. A lag must not clear and reappear between two listings, so its identity includes a count of
+//!    the changes that could clear it.
 //! 5. An attempt no longer owns its entry once the attempt has sent a withdrawal.
-//! 6. A multi-lock and a cohort keep an entry without a guard. So the checker cannot see whether
-//!    such an entry is granted, and skips this part of R3 for the mutexes of their processes.
+//! 6. Multi-locks and cohorts keep entries without a guard. The checker cannot see whether such an
+//!    entry is granted, so it skips this part of R3 for the mutexes in those processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -56,9 +56,9 @@ struct QueueState {
 
 /// A pending call of a worker.
 pub(crate) enum Wait {
-    /// A wait for the lock with this path.
+    /// Waiting for the lock at this path.
     Lock(String),
-    /// A wait until the value of a register ends with `open`.
+    /// Waiting until a register's value ends with `open`.
     Register { path: KeyPath, open: &'static str, is_open_if_absent: bool },
     /// A watcher of an election, with the order of the last shown leader.
     Leader { path: KeyPath, shown: Option<u64> },
@@ -73,7 +73,7 @@ enum Lag {
     Wait(u64, u64),
 }
 
-/// The registration of a [`Wait`], which ends with the drop.
+/// Keeps a [`Wait`] registered until it is dropped.
 pub(crate) struct WaitGuard<'a>(&'a ConvergenceChecker, u64);
 
 impl Drop for WaitGuard<'_> {
@@ -114,7 +114,7 @@ impl ConvergenceChecker {
         }
     }
 
-    /// Records a restore, which may end any lag and begin it again.
+    /// Records a restore, which may cause any lag to clear and reappear.
     pub(crate) fn restored(&self) {
         self.0.lock().restores += 1;
     }
@@ -126,7 +126,7 @@ impl ConvergenceChecker {
         state.holds.push(held.clone());
     }
 
-    /// Registers a wait of a process.
+    /// Records that a process is waiting.
     pub(crate) fn waits(&self, process: &Arc<str>, wait: Wait) -> WaitGuard<'_> {
         let state = &mut *self.0.lock();
         state.last_wait += 1;
@@ -274,7 +274,7 @@ impl Lag {
     }
 }
 
-/// Describes the wait as a lag.
+/// Describes the waiting call as a lag.
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

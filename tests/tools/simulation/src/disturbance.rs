@@ -30,7 +30,7 @@ pub(crate) enum Disturbance {
     Restart,
     /// Connections break, and the service extends all sessions by `more` without notice.
     LeaderChange { more: Millis },
-    /// An administrator ends a process's session.
+    /// An administrator terminates a process's session.
     Expire { process: usize },
     /// An administrator removes the entry at index `place` of a queue.
     RemoveEntry { queue: u64, place: u64 },

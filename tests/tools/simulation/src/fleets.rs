@@ -1,8 +1,8 @@
 //! Simulation of a partition on a changing fleet.
 //!
-//! Replicas join, leave, die, lose their connections, change their lists and fall sick. No item may
-//! have two owners. After the last fault, the fleet must become complete and quiet, and then also
-//! even once the lists are equal.
+//! Replicas join, leave, die, lose their connections, change their lists and become unhealthy. No
+//! item may have two owners. After the last fault, the fleet must settle with every item assigned,
+//! and once the lists are equal it must also become balanced.
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -17,7 +17,8 @@ use crate::run::runtime_of_any_build;
 
 const MAX_REPLICAS: usize = 7;
 
-/// The minutes until a sick member is back: its longest rest, and its longest probe.
+/// How many minutes an unhealthy member needs to come back: its longest rest plus its longest
+/// probe.
 const RECOVERY_MINUTES: usize = 32 + 5;
 
 #[derive(Debug, Clone, Copy)]

@@ -5,9 +5,9 @@
 //! 1. A holder is notified of the end before its entry is withdrawn.
 //! 2. A task waiting for the end is woken then, but polled later in the same instant. The successor
 //!    may run first if already awake for another reason (seed 5709).
-//! 3. So all holds are checked before each queue change is recorded. A check does not affect the
-//!    hold.
-//! 4. A task per hold also detects ends without a queue change.
+//! 3. For that reason, all holds are checked before each queue change is recorded. Checking a hold
+//!    does not affect it.
+//! 4. Each hold also has a task that notices if it ends without a queue change.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl HoldEnds {
         });
     }
 
-    /// Records the losses since the last call, and forgets ended holds.
+    /// Records the locks lost since the last call and forgets those that are no longer held.
     pub(crate) fn record_ended(&self) {
         let mut context = Context::from_waker(Waker::noop());
         let mut awaited = self.open_holds.lock();

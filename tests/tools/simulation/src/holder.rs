@@ -71,7 +71,7 @@ impl Actor {
         self.check_error(error, &[ErrorKind::Unavailable]);
     }
 
-    /// Registers a pending call, which must end if the service's state allows this.
+    /// Registers a pending call, which must return once the service's state allows it to.
     pub(crate) fn waits(&self, wait: Wait) -> WaitGuard<'_> {
         self.simulation.convergence.waits(&self.incarnation.name, wait)
     }

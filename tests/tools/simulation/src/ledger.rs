@@ -4,9 +4,9 @@
 //!
 //! 1. A restore sets the service's orders back, so two entries can have the same order. The guide
 //!    tells operators to raise the epoch then, and the ledger does the equivalent.
-//! 2. Each entry gets a *serial*: its order, plus [`PER_RESTORE`] for each earlier restore. The
-//!    checkers and the resources see serials instead of orders. So tokens must still be unique, and
-//!    no update may be lost.
+//! 2. Each entry gets a *serial*: its order, plus [`PER_RESTORE`] for each earlier restore. Since
+//!    the checkers and resources see serials instead of orders, tokens must still be unique and no
+//!    update may be lost.
 //! 3. Attempt and order identify an entry. An entry that *returns* keeps its serial.
 //! 4. The history omits the return of an entry or of a mode, because the history checker expects
 //!    that queues only append. The omission makes a queue look shorter, which fails no grant.

@@ -1,7 +1,7 @@
 //! The times at which a process cannot rely on the service's replies.
 //!
-//! Only faults of processes, connections and requests count. A fault of a notification or of the
-//! service's data is no outage.
+//! Only process, connection and request faults count as outages. Faults that affect notifications
+//! or the service's data do not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

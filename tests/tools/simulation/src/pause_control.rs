@@ -4,8 +4,8 @@
 //!
 //! 1. Every poll of a process's tasks (workers, coordinator and sessions) passes the same hook.
 //! 2. During a pause, the hook stores the tasks' wakers. `resume` wakes them.
-//! 3. Otherwise, the hook randomly moves some tasks behind the remaining ready tasks. So the task
-//!    order depends on the seed, not only on the order of wake-ups.
+//! 3. Otherwise, the hook randomly moves some tasks behind the other ready ones, which makes the
+//!    task order depend on the seed as well as on the order of wake-ups.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -48,7 +48,7 @@ impl PauseControl {
         self.0.state.lock().pause_count += 1;
     }
 
-    /// Ends one [`PauseControl::pause`].
+    /// Undoes one call to [`PauseControl::pause`].
     pub(crate) fn resume(&self) {
         let waiting = {
             let mut state = self.0.state.lock();

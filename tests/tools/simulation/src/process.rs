@@ -163,7 +163,7 @@ impl Incarnation {
         self.connected.send_replace(Some(Connected { coordinator, cohorts }));
     }
 
-    /// Ends a cut. Lost notifications stay lost.
+    /// Heals a network partition. Lost notifications stay lost.
     pub(crate) fn heal(&self, simulation: &Simulation) {
         self.backend.heal();
         if simulation.without_notifications.lock().contains(&self.name) {

@@ -54,7 +54,7 @@ pub struct Outcome {
     pub faulty_calls: BTreeSet<u64>,
 }
 
-/// Runs a plan to its end.
+/// Runs a plan to completion.
 ///
 /// # Panics
 /// If built without `--cfg tokio_unstable`, because runs would not be deterministic.
@@ -191,10 +191,10 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], conver
         }
     }
 
-    // The last pauses and cuts end by themselves.
+    // The remaining pauses and network partitions clear on their own.
     sleep(bound(simulation)).await;
     simulation.recorder.record(EventKind::Healed { id: 0 });
-    // Saves time: no hold and no wait is left.
+    // This saves time, as there are no holders or waiters left.
     convergence.abort();
 
     // An entry left now would last as long as its session.
@@ -230,7 +230,7 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], conver
 }
 
 fn check_quiescence(simulation: &Simulation) {
-    // The watches of a dead process never end.
+    // A dead process's watches are never cancelled.
     let no_crash =
         !verdict::has_scheduled_fault(&simulation.plan, |what| matches!(what, Disturbance::Crash { .. }));
     if no_crash && !simulation.service.is_empty() {

@@ -57,7 +57,7 @@ pub(crate) enum AcquireStyle {
     Dropped { polls: usize, pace: Millis },
 }
 
-/// The work during a hold, and the hold's end.
+/// What to do while the lock is held, and how to give it up.
 #[derive(Debug, Clone)]
 pub(crate) struct HoldPlan {
     pub(crate) work: Vec<Work>,

@@ -171,7 +171,7 @@ impl Actor {
             None => return ops.iter().for_each(|op| self.recorder().info(*op, CANCELLED)),
             Some(Err(error)) => {
                 ops.iter().for_each(|op| self.recorder().fail(*op, format!("{:?}", error.kind())));
-                // A try does not reacquire a lost member.
+                // A non-blocking attempt does not reacquire a lost member.
                 return self.check_error(&error, &[ErrorKind::Unavailable, ErrorKind::Lost]);
             }
             Some(Ok(None)) => return ops.iter().for_each(|op| self.recorder().busy(*op, only_if_free)),

@@ -1,4 +1,4 @@
-//! The ends of a job: only `Ok` means done, and looking at a hold changes nothing.
+//! How a job finishes: only `Ok` means done, and inspecting a hold changes nothing.
 
 use std::cell::Cell;
 use std::future::{pending, ready};

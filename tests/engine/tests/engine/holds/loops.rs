@@ -135,7 +135,7 @@ async fn work_that_ignores_a_release_request_is_dropped_and_blocks_for_a_ttl() {
     for (recipe, name) in LOOPS {
         let (_service, [node, other]) = service_with_nodes().await;
         let ask = async {
-            // A further request must not restart the grace period.
+            // Another request must not restart the grace period.
             for _ in 0..2 {
                 sleep(secs(5)).await;
                 assert_eq!(other.admin().ask_to_release(recipe, name, "ops").await.unwrap(), 1);

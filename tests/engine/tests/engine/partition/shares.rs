@@ -192,7 +192,8 @@ async fn a_watcher_sees_no_event_for_changed_claims() {
     assert_eq!(fleet.shares(), [10, 0]);
 }
 
-/// Version 0.2 leaves a share to each member in the exclusive mode.
+/// The mode is part of the stored format: version 0.2 reserves a share for every member that joins
+/// in exclusive mode.
 #[tokio::test(start_paused = true)]
 async fn a_member_joins_in_the_mode_that_version_0_2_does_not_count() {
     let fleet = Fleet::settled(&[1]).await;

@@ -95,7 +95,7 @@ async fn holder_acquires_and_releases_all_members() {
     }
 }
 
-/// A hung minority adds no delay to a free lock, and one member timeout to a busy lock.
+/// A hung minority does not delay an uncontended lock, and delays a busy one by one member timeout.
 #[tokio::test(start_paused = true)]
 async fn a_hung_minority_is_given_up_on() {
     for (count, hung) in [(3, vec![0]), (3, vec![2]), (5, vec![0, 1]), (5, vec![1, 4])] {
@@ -138,7 +138,8 @@ async fn a_hung_minority_is_given_up_on() {
     }
 }
 
-/// Without a responsive majority, a try fails and releases the acquired members.
+/// Without a responsive majority, a non-blocking attempt fails and releases the members it
+/// acquired.
 #[tokio::test(start_paused = true)]
 async fn a_hung_majority_is_no_contention() {
     for (count, hung) in [(3, 2), (4, 2), (5, 3), (3, 3)] {

@@ -133,15 +133,16 @@ struct RecordedHold {
 }
 
 impl ExclusionChecker {
-    /// Counts a session that the test is about to end at a service.
+    /// Counts a session that the test is about to expire on one of the services.
     pub(crate) fn expiry(&self) {
         self.expiries.fetch_add(1, Ordering::SeqCst);
     }
 
     /// Acquires the lock, then waits for `time` or until the lock is lost.
     ///
-    /// A service that ends a session grants the lock to the next contender before the holder is
-    /// notified. So holds may overlap if a session has ended since the holder's acquisition began.
+    /// When a service expires a session, it grants the lock to the next contender before the holder
+    /// is notified. Holds may therefore overlap if a session has expired since the holder began
+    /// acquiring the lock.
     pub(crate) async fn lock_and_hold(&self, lock: &QuorumLock, time: Duration) -> CompositeGuard {
         let expiries = self.expiries.load(Ordering::SeqCst);
         let guard = lock.lock().await.unwrap();

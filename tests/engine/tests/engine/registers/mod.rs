@@ -45,7 +45,7 @@ struct Race {
     fault: Fault,
     /// The number of the disturbed call.
     nth: u64,
-    /// The rival starts after this further number of calls.
+    /// How many calls later the rival starts.
     lag: u64,
 }
 

@@ -84,7 +84,7 @@ async fn completing_runner_is_identified_despite_equal_results() {
             sleep(Duration::from_millis(1)).await;
             let runs = runs.unwrap();
             service.remove_entry(&runs, service.entries(&runs)[0].attempt);
-            // Both runs end at almost the same wall-clock time, which is not paused.
+            // The wall clock is not paused, so both runs finish at almost the same wall-clock time.
             run(&theirs).await
         };
 

@@ -56,8 +56,8 @@ async fn a_stopped_run_outlives_a_successor_with_a_slow_clock() {
     }
 }
 
-/// Pauses a job of the `first` period, deploys each further period ten minutes after its hour, and
-/// resumes the job.
+/// Pauses a job whose period is `first`, deploys each period in `changes` at ten past the given
+/// hour, and resumes the job.
 async fn change_during_a_pause(first: Duration, changes: &[(u32, Duration)], catch_up: u32) -> World {
     let mut world = World::new(first).await;
     let mut replica = world.start(QUICK).await;

@@ -1,7 +1,7 @@
 //! The schedule over long times and lost requests.
 //!
-//! The situations S1 to S15 come from public bug reports of schedulers. S11 and S16 need the
-//! feature `cron`, and are tests of the crate `leasehold` and of the core.
+//! Scenarios S1 to S15 come from public bug reports about schedulers. S11 and S16 need the `cron`
+//! feature and are tested in the `leasehold` and core crates.
 
 mod changes;
 mod listing;

@@ -59,7 +59,7 @@ struct Log {
 pub(super) struct World {
     pub(super) service: MemoryService,
     pub(super) admin: Admin,
-    /// The timetable of further replicas.
+    /// The timetable for replicas started from now on.
     pub(super) timetable: Timetable,
     log: Arc<Mutex<Log>>,
     started: usize,

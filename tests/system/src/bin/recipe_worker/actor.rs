@@ -58,7 +58,7 @@ impl Actor {
             ["partition", rest @ ..] => self.partition(rest).await,
             ["double_barrier", rest @ ..] => self.double_barrier(rest).await,
             ["admin", rest @ ..] => self.admin(rest).await,
-            // The work that this command refers to has already ended.
+            // The work that this command refers to has already finished.
             ["finish" | "fail"] => {
                 self.report("nothing runs");
                 Ok(())

@@ -17,18 +17,18 @@
 //! - `multi lock NAME…`: `granted TOKEN…`, then `lost NAME REASON`; `release` → `released`
 //! - `multi stress DIR TIMES NAME…`: `done`
 //! - `election campaign|try NAME VALUE`: a hold
-//! - `election leader|watch NAME`: `leader VALUE TOKEN` or `nobody`; `watch` never ends
+//! - `election leader|watch NAME`: `leader VALUE TOKEN` or `nobody`; `watch` runs forever
 //! - `barrier set|lift|is_set|wait NAME`: `set`, `lifted`, `true` or `false`, `passed`
 //! - `latch count_down|wait NAME COUNT`: `left N`, `open`
 //! - `once run NAME OCCURRENCE RESULT`: `done RESULT elsewhere` or `running TOKEN`; then `finish` →
-//!   `done RESULT here`, `fail` → `failed`, or `nothing runs` if the work has already ended
+//!   `done RESULT here`, `fail` → `failed`, or `nothing runs` if the work has already stopped
 //! - `once completion NAME OCCURRENCE`: `done RESULT elsewhere`, `open`
 //! - `register read|write|compare_and_set|changed|append …`: `value VALUE VERSION`, `nothing`,
 //!   `version N`, `other version`, `done`
 //! - `counter get NAME`, `counter add NAME AMOUNT TIMES`: `counted N…`
 //! - `group join NAME VALUE`: a hold
 //! - `group members NAME`: `members VALUE…`
-//! - `group events NAME`: `joined VALUE`, `changed VALUE`, `left VALUE`; never ends
+//! - `group events NAME`: `joined VALUE`, `changed VALUE`, `left VALUE`; runs forever
 //! - `partition run NAME DIR ITEM…`: `owns ITEM`, `gave ITEM`; `stop` → `over`
 //! - `double_barrier enter NAME PARTIES`: `entered ROUND`; `leave` → `left`
 //! - `admin contenders|ask|force_release RECIPE NAME [REQUESTER]`: `contenders STATE:PID…`,

@@ -10,11 +10,12 @@ use leasehold_testkit::proxy::{Proxy, ProxyCounts};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// The session TTL. No step waits for expiry, and cuts heal immediately. So the session is lost
-/// only if the machine stalls for most of this time.
+/// The session TTL. Since no step waits for expiry and the network heals immediately, the session
+/// is lost only if the machine stalls for most of this time.
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 
-/// The timeout of requests and of the shutdown. Limits the wait for a reply lost in a cut.
+/// The timeout for requests and shutdown. It limits how long we wait for a reply that was lost when
+/// the connection was cut.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Extra time for a machine busy with parallel conversations, including a reconnect.
@@ -35,7 +36,7 @@ pub(crate) struct Outcome {
     /// The byte offset of the planned cut.
     pub(crate) bytes: usize,
     pub(crate) counts: ProxyCounts,
-    /// `true` if the cut made the first `connect` fail.
+    /// `true` if cutting the connection made the first `connect` fail.
     pub(crate) connected_again: bool,
     /// `true` if the release was not confirmed.
     pub(crate) release_unknown: bool,
@@ -107,7 +108,7 @@ async fn converse(
     let locked = within(name, "lock", coordinator.mutex(name).lock()).await;
     let guard = locked.unwrap_or_else(|error| panic!("{name}: {error:?}"));
     let entries = direct.admin().contenders(Recipe::Mutex, name).await.unwrap();
-    // The session survives the cut, so the hold must survive too.
+    // The session survives the disconnection, so the lock must still be held.
     assert!(guard.held().is_held(), "{name}: lock lost after a brief cut");
 
     let first = entries.first().unwrap_or_else(|| panic!("{name}: granted without an entry"));

@@ -1,5 +1,6 @@
-//! An isolated ZooKeeper follower still replies to clients, including pings, for `syncLimit` ticks.
-//! But the leader expires their sessions one session timeout after the cut.
+//! An isolated ZooKeeper follower keeps answering clients, including their pings, for `syncLimit`
+//! ticks. The leader, however, expires their sessions one session timeout after the partition
+//! begins.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Holders that are stopped beyond their TTL at random points.
 //!
-//! Each transaction adds 1 to the number. So an update was lost if the number is below the count of
-//! writes.
+//! Each transaction adds 1 to the number, so a value below the write count means that an update was
+//! lost.
 
 use futures::future::select_all;
 use leasehold_fixtures::process::{self, Worker};

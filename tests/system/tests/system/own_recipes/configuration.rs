@@ -20,7 +20,7 @@ on_every_service!(two_processes_work_on_exactly_the_stored_tenants);
 #[derive(Clone, Default)]
 struct Owned(watch::Sender<BTreeMap<String, u32>>);
 
-/// Removes its tenant when the work ends or is dropped.
+/// Removes its tenant when the task finishes or is dropped.
 struct Working(Owned, String);
 
 impl Drop for Working {

@@ -17,7 +17,7 @@ async fn holder_receives_the_release_request(service: Service) {
     c.request_expecting("x admin ask mutex users deployment", "asked 1").await;
     assert_eq!(a.receive("m").await, "asked deployment");
 
-    // A release request does not end the hold.
+    // Requesting a release does not itself release the lock.
     c.wait_for_queue("mutex", "users", &[a.holder_label(), b.waiter_label()]).await;
     c.request_expecting("m mutex try users", "busy").await;
 

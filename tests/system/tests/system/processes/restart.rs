@@ -1,4 +1,4 @@
-//! The recovery after a crash, with the option `recovery_dir`.
+//! Crash recovery with the `recovery_dir` option.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;

@@ -79,8 +79,8 @@ async fn open(backend: &Arc<dyn LockBackend>) -> Arc<dyn Session> {
     backend.open_session(session_options(LONG, LONG / 6)).await.unwrap()
 }
 
-/// Takes the same steps on each empty service, so that the service repeats its numbers. Each kind
-/// of request gets its own session, because the first refusal can end a session.
+/// Takes the same steps on each empty service so that it hands out the same numbers again. Each
+/// kind of request gets its own session, because the first refusal can terminate a session.
 async fn populate(backend: &Arc<dyn LockBackend>) -> (Coordinator, MutexGuard, [Holder; 5]) {
     let node = Coordinator::builder(backend.clone()).ttl(LONG).connect_timeout(LONG).connect().await.unwrap();
     let guard = node.mutex("job").lock().await.unwrap();

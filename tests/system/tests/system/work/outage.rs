@@ -1,4 +1,5 @@
-//! Work that ends at the first error of a guarded write, in an outage that the session survives.
+//! A task that returns as soon as a guarded write fails, during an outage that the session
+//! survives.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

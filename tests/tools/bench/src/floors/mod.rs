@@ -1,5 +1,5 @@
-//! The floors: the minimum cost of a free lock on each service, with direct requests. A floor
-//! cannot wait for a holder.
+//! A floor is the minimum cost of an uncontended lock on a service, measured with direct requests.
+//! It cannot wait for a holder.
 
 pub(crate) mod etcd;
 pub(crate) mod postgres;

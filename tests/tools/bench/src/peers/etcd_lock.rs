@@ -21,7 +21,7 @@ pub(super) async fn connect(endpoint: &str, ttl: Duration) -> Result<EtcdLock, F
     let (mut requests, mut replies) = client.lease_keep_alive(lease).await?;
     let renewals = tokio::spawn(async move {
         while requests.keep_alive().await.is_ok() && replies.message().await.is_ok() {
-            // The same period as in Go's client.
+            // The same period that the Go client uses.
             tokio::time::sleep(ttl / 3).await;
         }
     });

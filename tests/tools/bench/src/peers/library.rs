@@ -31,7 +31,7 @@ pub(crate) trait Client: Send + Sync {
         Err("the library has no groups".into())
     }
 
-    /// Ends the session, unless a drop is enough.
+    /// Closes the session, unless dropping it is enough.
     async fn close(&self) -> Result<(), Failure> {
         Ok(())
     }

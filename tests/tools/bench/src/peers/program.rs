@@ -24,7 +24,8 @@ use crate::contest::{Contest, Grant, Recipe};
 use crate::results::Work;
 use crate::{Failure, options};
 
-/// Java and Python need a thread per lock, and etcd refuses many more requests of Go's client.
+/// Java and Python need a thread per lock, and etcd refuses requests if the Go client sends many
+/// more than this.
 const MAX_LOCKS_AT_ONCE: usize = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

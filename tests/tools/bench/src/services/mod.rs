@@ -102,8 +102,8 @@ impl Setup {
 
 /// A single server, or a cluster with the index of a follower.
 ///
-/// The clients choose among several endpoints in different ways, and a client on the leader saves a
-/// hop. So all clients get only the same follower.
+/// Every client gets the same follower as its only endpoint, because clients differ in how they
+/// choose among endpoints, and one that picks the leader saves a hop.
 enum Members<S> {
     One(Box<Server<S>>),
     Three(Cluster<S>, usize),

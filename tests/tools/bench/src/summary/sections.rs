@@ -1,7 +1,7 @@
 //! The sections of the overview that have their own samples.
 //!
-//! A section replaces only the text between its two comments. So a part of `all.sh` can publish its
-//! results without the samples of the other parts.
+//! A section replaces only the text between its two comments. This lets one part of `all.sh`
+//! publish its results without needing samples from the others.
 
 use std::path::Path;
 

@@ -6,7 +6,8 @@
 //! 2. Only the first delivery of a revision is recorded.
 //! 3. All changes of a revision arrive in the same response, because the watch does not request
 //!    fragments.
-//! 4. When a lease ends, a single revision deletes all its keys, including the session key.
+//! 4. When a lease expires or is revoked, a single revision deletes all its keys, including the
+//!    session key.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -85,7 +86,7 @@ impl Reader {
         }
     }
 
-    /// Records the changes of a transaction or of a lease's end.
+    /// Records the changes caused by a transaction, or by a lease expiring or being revoked.
     fn changed(&self, change: &[Event], entries: &mut HashMap<String, String>) {
         let sessions = format!("{}/!sessions/", self.event_log.namespace());
         for event in change {
@@ -102,7 +103,7 @@ impl Reader {
             let Some((lock, _slot)) = key.rsplit_once('/') else { continue };
             if event.event_type() == EventType::Delete {
                 if let Some(entry) = entries.remove(key) {
-                    // No effect if the session's end already removed the entry.
+                    // This does nothing if the entry was already removed along with its session.
                     self.event_log.removed(lock, &entry);
                 }
                 continue;

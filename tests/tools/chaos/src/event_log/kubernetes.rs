@@ -65,7 +65,8 @@ impl Reader {
 
         let session = text("session").replace(SESSION_PREFIX, "");
         let order = change.create_revision().unsigned_abs();
-        // An ended session can still create a Lease. The checker reports its grant.
+        // An expired or closed session can still create a Lease. The checker reports it if it is
+        // granted.
         if !self.log.has_session_ended(&session) {
             self.log.created(ObservedEntry {
                 lock,

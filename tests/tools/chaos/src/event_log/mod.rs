@@ -148,7 +148,7 @@ impl EventLog {
         self.shared.ended.send_modify(|ended| *ended += 1);
     }
 
-    /// Marks the coming end of this session as forced.
+    /// Records that this session is about to be forcibly terminated.
     pub fn force_session(&self, session: &str) {
         self.shared.seen.lock().forced_sessions.insert(session.to_owned());
     }
@@ -176,7 +176,7 @@ impl EventLog {
         firsts.into_values().map(|entry| entry.session.clone()).collect()
     }
 
-    /// Waits until these sessions have ended, or for `at_most`.
+    /// Waits up to `at_most` for these sessions to expire or close.
     pub async fn wait_for_sessions_to_end(&self, sessions: &[String], at_most: Duration) {
         let mut ended = self.shared.ended.subscribe();
         let all = ended.wait_for(|_| {

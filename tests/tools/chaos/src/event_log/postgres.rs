@@ -1,13 +1,13 @@
 //! PostgreSQL's changes, which triggers copy into a table.
 //!
 //! 1. A queue's advisory lock serialises its changes, so their IDs are in commit order.
-//! 2. Changes of different queues can commit out of order. So the reader deletes the rows that it
-//!    has read, instead of continuing from the highest ID.
-//! 3. A crash loses the latest asynchronous commits, together with their rows in this table. The
-//!    reader marks the rows in a durable commit, which also flushes all earlier commits. So a crash
-//!    never undoes a recorded change.
-//! 4. After a lost release, the entry is recorded as removed when its owner repeats the release, or
-//!    its session ends. The checker allows this delay only in runs with faults of the server.
+//! 2. Because changes to different queues can commit out of order, the reader deletes the rows it
+//!    has read instead of continuing from the highest ID.
+//! 3. A crash loses the latest asynchronous commits, along with their rows in this table. It never
+//!    undoes a recorded change, because the reader marks the rows in a durable commit, which also
+//!    flushes all earlier commits.
+//! 4. If a release is lost, the entry is recorded as removed when its owner retries the release or
+//!    its session ends. The checker allows this delay only in runs with server faults.
 //! 5. A session ends when `expires_at` becomes `NULL`. Its entries and its row are deleted later.
 
 use std::time::Duration;

@@ -2,8 +2,8 @@
 //!
 //! # Implementation
 //!
-//! 1. A server logs a transaction before acknowledging it. So a log may contain a transaction that
-//!    never reaches a quorum and is later truncated.
+//! 1. A server logs a transaction before acknowledging it, so a log may contain one that never
+//!    reaches a quorum and is later truncated.
 //! 2. A transaction counts once two of the three logs contain it. All earlier transactions in these
 //!    logs then count too.
 //! 3. A log's vote for a truncated transaction is withdrawn. A restarted server truncates its log

@@ -125,6 +125,6 @@ pub trait Fault: Send {
     /// Injects the fault.
     async fn inject(&mut self, context: &FaultContext, rng: &SeededRng);
 
-    /// Ends the fault and waits for the recovery.
+    /// Heals the fault and waits for recovery.
     async fn heal(&mut self, _context: &FaultContext) {}
 }

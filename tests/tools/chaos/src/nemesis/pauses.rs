@@ -1,7 +1,7 @@
 //! Pauses and kills of worker processes.
 //!
-//! These faults cause a run's expiries: most pauses last until the service has ended the worker's
-//! sessions.
+//! These faults are what makes sessions expire during a run: most pauses last until the service has
+//! expired the worker's sessions.
 
 use std::time::Duration;
 

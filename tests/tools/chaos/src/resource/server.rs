@@ -34,7 +34,7 @@ struct Resource {
     log: File,
 }
 
-/// Serves at `socket` until the process ends. Unless `fenced`, accepts every access.
+/// Listens on `socket` until the process exits. Every access is accepted unless `fenced` is set.
 ///
 /// # Errors
 /// If the socket or the log cannot be created.

@@ -129,7 +129,7 @@ pub trait Service: Send + Sync {
         None
     }
 
-    /// Ends a worker's session.
+    /// Terminates a worker's session.
     async fn end_session(&self, session: &str) -> Result<(), String>;
 
     /// Deletes a worker's entry.

@@ -1,8 +1,8 @@
 //! The last check of a run: every session can acquire every lock.
 //!
-//! An entry that a living session has left behind blocks its lock, but ends with the session. So
-//! the check runs after all workers have stopped contending, and before any worker shuts down. The
-//! history does not record these acquisitions.
+//! An entry left behind by a live session blocks its lock, but disappears with the session. That is
+//! why the check runs after all workers have stopped contending but before any of them shuts down.
+//! These acquisitions are not recorded in the history.
 
 use std::time::Duration;
 

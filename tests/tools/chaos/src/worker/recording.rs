@@ -4,8 +4,8 @@
 //!
 //! 1. A hold has the deadlines of its session, but a grant shows only a token.
 //! 2. The reply to `enqueue` contains the token's order, which links the token to a session.
-//! 3. If this reply was lost and the entry was found in the queue, the grant belongs to the newest
-//!    session. An ended session gets no grant.
+//! 3. If that reply was lost and the entry was found in the queue, the grant belongs to the newest
+//!    session, since no lock is granted to an expired or closed one.
 
 use std::collections::HashMap;
 use std::sync::Arc;

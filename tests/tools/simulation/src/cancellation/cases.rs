@@ -178,7 +178,7 @@ fn multi_locks() -> Vec<Case> {
             multi(node).with(work),
             multi(node).lock().await?.release(),
         ],
-        // Block the second mutex, so the first is held during the wait.
+        // Block the second mutex so that the caller holds the first while it waits.
         Some(action!(|other| obstacle(other.mutex("m1").lock().await?))),
         action!(|other| multi(other).try_lock().await.optional()?.is_some()),
     )

@@ -2,10 +2,10 @@
 //!
 //! # Implementation
 //!
-//! Each case runs with each relevant call fault, both on a free lock and on a temporarily held
-//! lock. A fresh simulation drops the operation at its k-th poll, for every k until the operation
-//! completes. Spurious polls occur between the wake-ups. Some time after each drop, with the
-//! session still alive:
+//! Each case runs with each relevant call fault, on both an uncontended lock and a temporarily held
+//! one. A fresh simulation drops the operation at its k-th poll, for every k until the operation
+//! completes, with spurious polls between wake-ups. Some time after the operation is dropped, with
+//! the session still alive:
 //!
 //! 1. The queues must be empty.
 //! 2. The next contender must succeed at once.
@@ -201,7 +201,7 @@ impl Fixture {
             }
         }
 
-        // Any effect of a withdrawn request still in flight ends with the session.
+        // If a withdrawn request is still in flight, any effect it has disappears with the session.
         sleep(SETTLE_TIME).await;
         (!self.service.is_empty()).then(|| format!("left in the end: {:?}", self.service.keys("")))
     }
