@@ -61,9 +61,9 @@ const FORMAT: u32 = 4;
 ///
 /// # Slow renewals
 ///
-/// If etcd doesn't answer a renewal request, the session resends it every 500 ms with the default
-/// TTL. With a longer TTL, the interval is 1/30 of the TTL. When a reply is slow to arrive, the
-/// session also sends the renewal to a second endpoint.
+/// If etcd doesn't answer a renewal request, the session keeps resending it. The retry interval is
+/// 500 ms for the default TTL, and 1/30 of the TTL for longer ones. When a reply is slow to arrive,
+/// the session also sends the renewal to a second endpoint.
 #[derive(Clone)]
 pub struct EtcdBackend {
     source: ClientSource,

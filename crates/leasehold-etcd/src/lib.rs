@@ -69,17 +69,17 @@
 //!   session's first waiter opens a watch and lists the keys once. From then on, watch events keep
 //!   the copy up to date for all of the session's waiters. Every change to the queue is sent to
 //!   every waiting session.
-//! - Long mutex and election queues work differently. If a queue's length is more than four times
-//!   the number of entries that a session has in it, the session watches only its notification key
-//!   instead of keeping a copy. The transaction that releases the lock writes to the notification
-//!   key of whichever session is next. Since a crashed holder cannot send a notification, a waiter
-//!   also starts watching the entry ahead of it after one second.
+//! - Long mutex and election queues work differently. A session that owns less than a quarter of a
+//!   queue's entries doesn't keep a copy, and watches only its own notification key. The
+//!   transaction that releases the lock writes to the notification key of whichever session is
+//!   next. Since a crashed holder cannot send a notification, a waiter also starts watching the
+//!   entry ahead of it after one second.
 //! - All of a session's watches share one stream, including the watch on the session key.
 //! - Deleting a register takes one transaction, which etcd accepts even when its database is full.
 //!   When listing registers, the backend reads only their keys. Each page of results takes one
 //!   request, or up to three if you are listing `Once` records.
-//! - A session is renewed three times per TTL by sending a keep-alive message and reading the
-//!   session key.
+//! - The backend renews each session three times per TTL. To do so, it sends a keep-alive message
+//!   and reads the session key.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]
 

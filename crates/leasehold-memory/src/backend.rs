@@ -60,7 +60,8 @@ impl MemoryBackend {
         Coordinator::builder(self.clone()).runtime(Handle::current()).connect().await
     }
 
-    /// Sets a hook that controls the polling of each new session's renewals and deadline timers.
+    /// Sets a hook that controls when renewals and deadline timers are polled. It applies to each
+    /// new session.
     ///
     /// To simulate a paused process, suspend polling in both this hook and [the coordinator's
     /// hook](leasehold_core::CoordinatorBuilder::poll_hook). Requests that have already been sent

@@ -1,5 +1,5 @@
-//! The in-memory backend for leasehold, which is enabled by default and can simulate a real service
-//! in tests.
+//! The in-memory backend for leasehold. This backend is enabled by default and can simulate a real
+//! service in tests.
 //!
 //! A [`MemoryService`] coordinates tasks and threads within a single process, using the same
 //! sessions, queues and registers as a real service. There is no server to run and nothing to

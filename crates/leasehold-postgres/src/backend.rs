@@ -54,8 +54,8 @@ const FORMAT: u32 = 2;
 /// - `keepalives`, `keepalives_idle`, `keepalives_interval`, `keepalives_count`,
 ///   `tcp_user_timeout`, `client_encoding` and `fallback_application_name`.
 ///
-/// Any other option is rejected unless it describes what the backend does anyway, such as
-/// `gssencmode=disable`. It is also an error to set an unsupported environment variable that would
+/// Any other option is rejected unless it matches what the backend already does (for example,
+/// `gssencmode=disable`). It is also an error to set an unsupported environment variable that would
 /// affect the choice of server or the connection's security, such as `PGSERVICE`, `PGHOSTADDR` or
 /// `PGSSLCRL`. Variables that configure the database session (`PGOPTIONS`, `PGTZ`) are ignored.
 #[derive(Clone)]

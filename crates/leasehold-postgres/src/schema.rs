@@ -55,7 +55,8 @@ const MAX_ROLE_BYTES: usize = 63;
 ///
 /// The statement leaves existing parts untouched and can run inside a transaction. The role that
 /// runs it needs `CREATE` on the `leasehold` schema, or on the database if the schema doesn't exist
-/// yet. When run by a superuser, it fails if a less privileged role can modify the schema.
+/// yet. When run by a superuser, the statement fails if a less privileged role can modify the
+/// schema.
 pub fn creation_sql() -> String {
     create(&[LAYOUT, FENCE])
 }

@@ -121,8 +121,9 @@ impl RedisConfig {
     /// * the keys `~{<namespace>}:*`, or `~{<namespace>}@3:*` in database 3;
     /// * the channels `&{<namespace>}:*`, or `&{<namespace>}@3:*` in database 3.
     ///
-    /// `-@dangerous` must come after the allowed categories. Without it, users can flush the server
-    /// and close each other's connections. Note that every user can see the names of all keys.
+    /// `-@dangerous` must come after the allowed categories. If you leave it out, users can flush
+    /// the server and close each other's connections. Note that every user can see the names of all
+    /// keys.
     pub fn user(mut self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.user = Some(User { name: Some(name.into()), password: password.into() });
         self
@@ -175,13 +176,13 @@ impl RedisConfig {
         self
     }
 
-    /// Allows sessions on a server that may evict keys. Defaults to `false`.
+    /// Sets whether to allow sessions on a server that may evict keys. Defaults to `false`.
     ///
     /// A server may evict keys if `maxmemory` is set and `maxmemory-policy` is anything other than
     /// `noeviction`. Before you enable this option, consider what can go wrong:
     ///
-    /// * If a session key is evicted, the lock is granted to someone else without the current
-    ///   holder realising.
+    /// * If a session key is evicted, the lock is granted to someone else while the current holder
+    ///   still believes it has the lock.
     /// * If the counter that generates fencing tokens is evicted, the backend relies on the
     ///   server's clock alone to keep tokens increasing.
     /// * If the record of a completed job is evicted, the job runs again.
@@ -198,7 +199,7 @@ impl RedisConfig {
     ///
     /// The replicas must confirm within half the request timeout. Each acquisition or write takes
     /// two extra round trips to the primary, plus one between the primary and its replicas.
-    /// Concurrent operations share a single `WAIT` command. It runs on a separate connection so
+    /// Concurrent operations share a single `WAIT` command, which runs on a separate connection so
     /// that it never delays session renewals.
     pub fn replicas(mut self, count: u32) -> Self {
         self.replicas = count;

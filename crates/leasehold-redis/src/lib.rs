@@ -22,19 +22,20 @@
 //! - `…:session:<id>` (string): a key with an empty value. The session lives until this key
 //!   expires.
 //! - `…:sessions` (sorted set): the expiry time of each session.
-//! - `…:entries` (hash): the queue entries of all holders and waiters, by acquisition attempt. The
-//!   `<attempt>` field stores an entry's order, version, session, mode and queue, and `=<attempt>`
-//!   stores its value. `!<attempt>` is a tombstone, which marks the attempt as withdrawn.
+//! - `…:entries` (hash): the queue entries of all holders and waiters, keyed by acquisition
+//!   attempt. The `<attempt>` field stores an entry's order, version, session, mode and queue, and
+//!   `=<attempt>` stores its value. `!<attempt>` is a tombstone, which marks the attempt as
+//!   withdrawn.
 //! - `…:index` (sorted set): lists the entries in each queue as `<kind>/<name>/<order>/<attempt>`,
 //!   and the items that belong to each session as `!<session>/…`.
 //! - `…:seq` (string): the newest sequence number. Never expires.
 //! - `…:register:<kind>/<name>` (hash): a register's version and value. Never expires. The
 //!   `unconfirmed` field marks a write or deletion that the Redis replicas have not confirmed yet.
 //! - `…:registers` (sorted set): an index of registers by `<kind>/<name>`. Never expires. If a
-//!   register is evicted or deleted by hand, it is removed from the index when you list the
-//!   registers. If the index itself is lost, each register is missing from listings until you next
-//!   write to it.
-//! - `…:register:!format`: the register for the [format
+//!   register is manually deleted or gets evicted, it is removed from the index the next time you
+//!   list the registers. If the index itself is lost, a register won't show up in listings until
+//!   you write to it again.
+//! - `…:register:!format`: the register that stores the [format
 //!   version](leasehold_core::backend::check_format).
 //!
 //! The `sessions`, `entries` and `index` keys expire soon after the last session expires, so an
@@ -54,14 +55,14 @@
 //! - It takes one script call to acquire an uncontended lock and one to release it. Handing a lock
 //!   to the next waiter takes only the release call and the message it publishes.
 //! - When a session starts waiting in a queue, it subscribes to changes and reads the queue once.
-//!   From then on, published messages update a local copy of the queue, which all of the session's
-//!   waiters share.
-//! - Waiters for a mutex or an election watch only their predecessor. Other recipes watch the whole
-//!   queue.
+//!   From then on, the session uses the published messages to keep a local copy of the queue up to
+//!   date. All of its waiters share that copy.
+//! - In a mutex or an election, each waiter watches only its predecessor. Other recipes watch the
+//!   whole queue.
 //! - A session's subscriptions share one connection, which stays open only while it is needed.
 //! - A session is renewed three times per TTL, with one script call each time.
 //! - Because Redis does not report expired sessions, each waiting session sets a timer for the
-//!   earliest time at which a session could expire. The first session to notice an expiry removes
+//!   earliest time that any session could expire. The first session to notice an expiry removes
 //!   the expired entries and notifies the waiters.
 
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -70,7 +70,8 @@ impl BackendHooks for Clock {
     }
 }
 
-/// A wrapper that calls [`BackendHooks`] and forwards everything else to a backend.
+/// A backend with [`BackendHooks`] attached. Calls that have no hook are forwarded to the wrapped
+/// backend.
 pub struct HookedBackend<A> {
     backend: Arc<dyn LockBackend>,
     hooks: A,
@@ -215,8 +216,8 @@ impl<A: BackendHooks> Session for HookedSession<A> {
 
 /// Wraps `queue` so that `hook` runs after each enqueue, for use in [`BackendHooks::queue`].
 ///
-/// The hook is passed the reply, and the enqueue doesn't return until the hook's future completes.
-/// All other calls are forwarded unchanged.
+/// The hook receives the reply, and the `enqueue` call doesn't return until the hook's future
+/// completes. All other calls are forwarded unchanged.
 pub fn after_enqueue<F>(
     queue: Arc<dyn Queue>,
     hook: impl Fn(&Result<EnqueueOutcome, BackendError>) -> F + Send + Sync + 'static,

@@ -35,10 +35,10 @@ use tokio::sync::Notify;
 /// whenever it is woken, or when `poll_interval` passes without a wake-up. Simultaneous wake-ups
 /// result in a single poll.
 ///
-/// `poll_interval` causes the future to be polled without having been woken, which every future
-/// must tolerate. These extra polls let you drop a future between two wake-ups, and they keep this
-/// function from hanging on a future that is never woken. If Tokio's clock is paused, they happen
-/// whenever the runtime is idle.
+/// Because of `poll_interval`, the future may be polled even though it hasn't been woken. Every
+/// future must tolerate this. These extra polls let you drop a future between two wake-ups, and
+/// they keep this function from hanging on a future that is never woken. If Tokio's clock is
+/// paused, they happen whenever the runtime is idle.
 ///
 /// # Cancel safety
 /// Cancelling this call drops `future`.
@@ -58,16 +58,17 @@ pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Durat
     None
 }
 
-/// Returns the poll counts at which to drop a future. The sequence includes every number up to 64
-/// and then grows in increasingly large steps.
+/// Returns a sequence of poll counts, each specifying how many times to poll a future before
+/// dropping it. The sequence includes every number up to 64 and then grows in increasingly large
+/// steps.
 ///
 /// Most high counts are skipped because they would test nothing new. While a future is waiting for
-/// a slow reply, [`poll_times`] polls it once per `poll_interval`, which raises the count without
-/// moving the future to a new await point.
+/// a slow reply, [`poll_times`] polls it once per `poll_interval`. Those polls increase the count
+/// without moving the future to a new await point.
 ///
 /// # Panics
-/// The iterator panics at 100,000 polls (a minute or more), on the assumption that the future will
-/// never complete.
+/// The iterator panics once the count reaches 100,000 (a minute or more of polling), on the
+/// assumption that the future will never complete.
 pub fn poll_counts() -> impl Iterator<Item = usize> {
     std::iter::successors(Some(0), |polls| {
         assert!(*polls < 100_000, "a future has not ended after {polls} polls");
@@ -75,8 +76,8 @@ pub fn poll_counts() -> impl Iterator<Item = usize> {
     })
 }
 
-/// Creates, polls and drops a future for each of the [`poll_counts`], returning the output of the
-/// first one that completes.
+/// For each number in [`poll_counts`], creates a future, polls it up to that many times and drops
+/// it. Returns the output of the first future that completes.
 ///
 /// Each time a future is dropped, `after_each` is called with the number of polls so that you can
 /// check that the future cleaned up after itself. The future must complete within a finite number

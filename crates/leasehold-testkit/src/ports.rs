@@ -29,8 +29,8 @@ const USUAL_EPHEMERAL: RangeInclusive<u16> = 32_768..=60_999;
 
 /// An unused port that is reserved for a test server.
 ///
-/// No other fixture can reserve the port until this value is dropped. The kernel doesn't assign it
-/// to outgoing connections either, which lets you restart a server on the same port.
+/// No other fixture can reserve the port until this value is dropped. The kernel won't assign the
+/// port to outgoing connections either, so you can restart a server on the same port.
 ///
 /// ```
 /// let port = leasehold_testkit::Port::reserve()?;

@@ -70,7 +70,7 @@ impl SeededRng {
         Duration::from_millis(self.between(*range.start(), *range.end()))
     }
 
-    /// Returns `true` with a probability of `permille` in 1,000.
+    /// Returns `true` with probability `permille / 1000`.
     pub fn chance(&self, permille: u64) -> bool {
         self.below(1000) < permille
     }

@@ -45,7 +45,7 @@ struct Faults {
 pub struct StoreFaults(watch::Sender<Faults>);
 
 impl StoreFaults {
-    /// Wraps `store` so that it is subject to these faults.
+    /// Wraps `store` so that this handle can inject faults into it.
     pub fn wrap<S: Store>(&self, store: S, options: &SessionOptions, session: &NewSession) -> FaultyStore<S> {
         let request_timeout = options.request_timeout;
         let renew_now = session.renew_now.clone();
@@ -85,7 +85,7 @@ impl StoreFaults {
     }
 }
 
-/// A store that is subject to [`StoreFaults`].
+/// A store wrapper that injects the faults enabled through [`StoreFaults`].
 #[derive(Debug)]
 pub struct FaultyStore<S> {
     store: S,

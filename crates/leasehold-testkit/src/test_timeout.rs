@@ -11,7 +11,7 @@ use tokio::time::timeout;
 /// The limit is generous so that tests still pass on a busy machine.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Waits for an expected event and returns its output.
+/// Waits for the `event` future to complete and returns its output.
 ///
 /// # Panics
 /// Panics if the event does not happen within two minutes. The message includes the caller's line

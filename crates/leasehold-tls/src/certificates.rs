@@ -96,7 +96,7 @@ impl Certificates {
     }
 
     /// Checks the [client certificate](Self::identity) for a flaw that would make it unusable with
-    /// crates that do their own TLS.
+    /// crates that handle TLS themselves.
     ///
     /// Such a flaw doesn't affect [`client_config`](Self::client_config).
     pub fn identity_flaw(&self) -> Option<CertificateFlaw> {

@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use tokio_rustls::rustls::{self, CertificateError};
 
-/// A flaw found in certificates generated with the default options of `openssl` or `keytool`.
+/// A certificate flaw caused by running `openssl` or `keytool` with the default options.
 ///
 /// The `Display` output completes a sentence that starts with "the certificate".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -31,8 +31,9 @@ pub(crate) fn provider() -> Result<Arc<CryptoProvider>, BackendError> {
 
 /// Installs a process-wide crypto provider, unless one is already installed.
 ///
-/// The provider comes from the `ring` or `aws-lc-rs` feature. Call this before using a client crate
-/// that doesn't let you pass in a provider and panics if none is installed.
+/// The provider comes from the `ring` or `aws-lc-rs` feature. Some client crates don't let you pass
+/// in a provider, and they panic if none is installed. Call this function before using such a
+/// crate.
 ///
 /// # Errors
 /// Returns `InvalidConfig` if there is no provider.

@@ -101,8 +101,9 @@ impl Tls {
     /// Verifies all server certificates against this name or IP address instead of the endpoint's
     /// host.
     ///
-    /// This is useful when you connect through a tunnel or a whole cluster shares one certificate.
-    /// The ZooKeeper backend rejects this setting because its client doesn't support it.
+    /// This is useful when you connect through a tunnel, or when a whole cluster shares one
+    /// certificate. The ZooKeeper backend rejects this setting because its client doesn't support
+    /// it.
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
@@ -116,7 +117,7 @@ impl Tls {
         Ok(Self { authorities: Some(Pem::open(path.as_ref())?), is_pinned: false, ..self })
     }
 
-    /// Pins the server certificates in a PEM file instead of trusting any CA.
+    /// Reads server certificates from a PEM file and pins them, instead of relying on a CA.
     ///
     /// A server is trusted only if it presents one of these certificates and has the matching
     /// private key. The certificate's issuer, names and validity dates are not checked. The

@@ -62,12 +62,12 @@ const FORMAT: u32 = 2;
 /// When a session opens, it reads the namespace's access control list (ACL). The nodes it creates
 /// inherit that ACL, as described in `leasehold::guide::zookeeper`. There are a few special cases:
 ///
-/// - If an ACL contains digest users, a session needs the `a` (admin) permission to see it in full.
-///   Without that permission, nodes created in a Curator or kazoo directory still inherit the ACL's
-///   non-digest entries.
+/// - If an ACL contains digest users, a session needs the `a` (admin) permission to read the whole
+///   ACL. Even if the session lacks that permission, the nodes it creates in a Curator or kazoo
+///   directory inherit the ACL's non-digest entries.
 /// - If the inherited ACL would lock the session out of a new directory, the backend adds
-///   permissions for that session. For this check, an unauthenticated session assumes that it is
-///   covered by any `ip` entry in the ACL.
+///   permissions for that session. When checking for such a lockout, the backend assumes that any
+///   `ip` entry in the ACL applies to an unauthenticated session.
 /// - The backend may have to create missing *parents* of a restricted node. If the existing tree is
 ///   open to `world`, everyone who could list or create children there keeps those permissions on
 ///   the new parents. For example, using the `team/prod` namespace doesn't lock other users out of
@@ -76,26 +76,26 @@ const FORMAT: u32 = 2;
 ///
 /// # Costs
 ///
-/// - A lock has no node if it has never been used, or if the server has cleaned up its empty node.
-///   After encountering such locks repeatedly, a session assumes that it has to create the next
-///   lock's node too. If that node already exists, the transaction fails and a second round trip is
-///   needed.
-/// - Reading a register involves several requests and often takes two round trips. An update that
-///   finds nothing to change adds a second read and an empty transaction, which the servers log
-///   like a write. Use a plain read if you only need the value.
+/// - A lock's node doesn't exist until the lock is first used, and the server may clean it up once
+///   it is empty. If a session repeatedly finds these nodes missing, it assumes that it has to
+///   create the next lock's node too. If that node already exists, the transaction fails and a
+///   second round trip is needed.
+/// - Reading a register involves several requests and often takes two round trips. If an update
+///   turns out to change nothing, it also costs a second read and an empty transaction. The servers
+///   log that transaction as they would a write. Use a plain read if you only need the value.
 /// - Each register counts as two nodes towards a quota.
 /// - Semaphores and watchers normally use persistent watches. If a server is configured with
 ///   `WatchManagerOptimized`, which doesn't support those watches, the backend has to list the
-///   queue after every change. A watcher then doesn't see a changed value until the session's next
-///   periodic check.
+///   queue after every change. In that case, watchers don't see value changes until the session's
+///   next periodic check.
 ///
 /// # Connection delays
 ///
 /// If one server is unresponsive, opening a session is delayed by one second. On a slow network,
 /// the delay can be up to a quarter of the connect timeout.
 ///
-/// If you list one host name per server, the ZooKeeper client is given both the names and the
-/// addresses they resolved to when the session opened. When the client reconnects, each
+/// If you list one host name per server, the ZooKeeper client is given those names along with their
+/// addresses, as resolved when the session was opened. When the client reconnects, each
 /// unresponsive address or slow DNS lookup delays it by a fifth of the TTL (at most 6 s). In the
 /// meantime, the backend renews the session over short-lived connections to the most recently
 /// resolved addresses. Even so, the client gives up on the session unless it reconnects within 1.4
@@ -129,20 +129,19 @@ impl ZooKeeperBackend {
         })
     }
 
-    /// Creates a backend from a client that your application has already connected.
+    /// Creates a backend from your application's existing, connected client.
     ///
     /// All leasehold sessions then share the client's ZooKeeper session, including its timeout and
     /// credentials. Closing a leasehold session deletes its queue entries but leaves the ZooKeeper
     /// session open. If restoring a backup brings back a deleted entry, that entry remains until
     /// the ZooKeeper session ends.
     ///
-    /// The client is unable to reconnect if the total length of the paths it watches exceeds
-    /// 128 KiB. Together, the leasehold sessions use up to 96 KiB of that limit, or 112 KiB if they
-    /// also use semaphores or watchers. Keep the paths that your own code watches within the
-    /// remaining 16 KiB.
+    /// The client can't reconnect if the total length of the paths it watches exceeds 128 KiB.
+    /// Together, the leasehold sessions use up to 96 KiB of that limit, or 112 KiB if they also use
+    /// semaphores or watchers. Make sure that your own watched paths fit in the remaining 16 KiB.
     ///
-    /// **All servers must have the same `maxSessionTimeout`.** The backend uses the TTL that the
-    /// client was originally granted to work out how long the session is certain to stay alive.
+    /// **All servers must have the same `maxSessionTimeout`.** To work out how long the session is
+    /// certain to stay alive, the backend relies on the TTL that the client was originally granted.
     /// Reconnecting to a server with a lower limit can shorten the TTL without the backend
     /// noticing.
     ///

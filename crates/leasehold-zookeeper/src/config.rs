@@ -62,7 +62,7 @@ pub(crate) enum Sharing {
 impl ZooKeeperConfig {
     /// Creates a configuration from a list of the ensemble's servers.
     ///
-    /// Specify each server as `host:port`, where the port defaults to 2181. Every new session
+    /// Specify each server as `host:port`. The port defaults to 2181. Every new session
     /// resolves the names and treats each address as a separate server. With TLS, however, the
     /// client treats each name as a single server, so you should list every server under its own
     /// name.
@@ -99,11 +99,11 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Authenticates with the digest scheme and restricts new nodes to this user.
+    /// Authenticates with the digest scheme and makes new nodes private to this user.
     ///
-    /// ZooKeeper doesn't keep a list of digest users. It treats the same name with a different
-    /// password as a different user, who can't access nodes created with the old password. For this
-    /// reason, a session keeps the password it started with. If the [password
+    /// ZooKeeper doesn't keep a list of digest users. If you change the password, ZooKeeper treats
+    /// you as a different user, and you lose access to nodes created with the old password. For
+    /// this reason, a session keeps the password it started with. If the [password
     /// file](Secret::from_file) changes, new sessions use the new password only if it gives them
     /// access to the namespace.
     ///
@@ -116,7 +116,7 @@ impl ZooKeeperConfig {
         Self { login: Some(Login { method, user, password }), ..self }
     }
 
-    /// Authenticates with SASL DIGEST-MD5 and restricts new nodes to this user.
+    /// Authenticates with SASL DIGEST-MD5 and makes new nodes private to this user.
     ///
     /// Users are defined in the servers' JAAS file, and the password is never sent over the
     /// network. A session keeps the password it started with, but each new session rereads the
@@ -133,10 +133,11 @@ impl ZooKeeperConfig {
     /// Enables TLS for all connections.
     ///
     /// If the server requires a client certificate, ZooKeeper treats the certificate's subject as
-    /// an `x509` user, and new nodes are restricted to that user. To use the same locks, programs
-    /// with different certificates must [give each other access](Self::share_with) to their nodes.
+    /// an `x509` user, and new nodes are restricted to that user. If programs with different
+    /// certificates share locks, they must [give each other access](Self::share_with) to their
+    /// nodes.
     ///
-    /// Server certificates are verified against the host names, and setting [`Tls::server_name`] is
+    /// Server certificates are verified against the host names. Setting [`Tls::server_name`] is
     /// an error.
     #[cfg(feature = "tls")]
     #[must_use]
@@ -169,10 +170,10 @@ impl ZooKeeperConfig {
 
     /// Tells the backend which `tickTime` the servers use.
     ///
-    /// To work out how long a session is certain to stay alive, the backend counts the TTL from
-    /// about one tick before the last confirmed renewal. A shorter tick therefore leaves more of
-    /// the TTL for riding out an outage. However, it is **unsafe** to set a value below the real
-    /// `tickTime`.
+    /// To work out how long a session is certain to stay alive, the backend assumes that the TTL
+    /// started counting down about one tick before the last confirmed renewal. A shorter tick
+    /// therefore leaves more of the TTL for riding out an outage. However, it is **unsafe** to set
+    /// a value below the real `tickTime`.
     ///
     /// The default is 3 s or half the TTL that the server grants, whichever is shorter. This
     /// default is safe if the servers use the default `minSessionTimeout` and `tickTime`, because

@@ -27,14 +27,14 @@
 //!
 //! Entries and registers store their value as the node's data. `Once` records are spread across
 //! *shards*, which are container nodes named after the first two digits of a record's `<hash>`. The
-//! server eventually deletes empty containers. Apart from queues and shards, all parent nodes are
-//! persistent. If a queue has child nodes that the backend doesn't recognise, they are ignored.
-//! Sessions that use [an existing client](ZooKeeperBackend::from_client) don't create a node under
+//! server eventually deletes empty containers. Apart from queues, shards and `!sessions`, all
+//! parent nodes are persistent. The backend ignores unrecognised child nodes in a queue. Sessions
+//! that use [an existing client](ZooKeeperBackend::from_client) don't create a node under
 //! `!sessions`.
 //!
 //! A register's version is the zxid (ZooKeeper transaction ID) of its last write. Each register has
-//! a randomly named child node, called its *marker*, which distinguishes it from any deleted
-//! register that had the same name.
+//! a randomly named child node, called its *marker*, which distinguishes the register from any
+//! deleted register that had the same name.
 //!
 //! # Curator and kazoo nodes
 //!
@@ -64,8 +64,8 @@
 //!   happening while a leasehold entry exists.
 //! - You can't downgrade a lock, because that would require a node name that the other client never
 //!   creates.
-//! - An election candidate can't change its value, because a `LeaderLatch` waiting behind it would
-//!   stop watching the candidate's node when the data changed.
+//! - An election candidate can't change its value, because the change would cause a `LeaderLatch`
+//!   further back in the queue to stop watching the candidate's node.
 //! - You can only request one permit at a time, because Curator's semaphore acquires permits one by
 //!   one and could get stuck holding only some of them.
 //!
@@ -77,25 +77,25 @@
 //!
 //! # Requests
 //!
-//! - Joining a queue takes one transaction. It creates the entry and also writes an empty value to
-//!   the queue's directory, because the reply to that write includes the number of entries. If
+//! - Joining a queue takes one transaction. Besides creating the entry, the transaction writes an
+//!   empty value to the queue's directory so that the reply includes the number of entries. If
 //!   there are other entries, the backend then lists them. When the lock is shared with Curator or
 //!   kazoo, or the session lacks write permission on the directory, the backend instead sends a
 //!   list request right after the create request, without waiting for a reply.
-//! - If the queue's directory is missing, a second transaction creates it along with the entry.
-//!   Once that has happened twice in a row, the session skips the first transaction until it comes
-//!   across a directory that already exists.
+//! - If the queue's directory is missing, a second transaction creates both the directory and the
+//!   entry. Once that has happened twice in a row, the session skips the first transaction until it
+//!   comes across a directory that already exists.
 //! - Releasing a lock takes one delete request.
 //! - A waiter sets a one-shot watch on its predecessor. Waiters in the same session share a watch
 //!   if they are waiting for the same entry.
-//! - Handing a mutex or leadership to the next waiter takes a single round trip: the holder's
-//!   delete request and the watch event it triggers. To make this possible, the waiter lists the
-//!   queue in advance, while its predecessor still holds the lock. It also watches its own entry
-//!   and the entry two places ahead of it. In total, a contended acquisition costs about 7 requests
-//!   and 3 events.
+//! - In a mutex or an election, a handoff to the next waiter takes a single round trip: the
+//!   holder's delete request and the watch event it triggers. To make this possible, the waiter
+//!   lists the queue in advance, while its predecessor still holds the lock. The waiter also
+//!   watches its own entry and the one two places ahead. In total, a contended acquisition costs
+//!   about 7 requests and 3 events.
 //! - A session's semaphore waiters share a persistent watch instead of watching their predecessors.
 //!   Each change to the queue sends one event to every waiting session.
-//! - With read-write locks, semaphores and locks shared with Curator or kazoo, a handoff needs an
+//! - Handing off a read-write lock, a semaphore, or any lock shared with Curator or kazoo takes an
 //!   extra request to list the queue. Mutexes and elections also need that request after a
 //!   reconnect, or when the session watches more than about 300 nodes.
 //! - A holder starts watching its own entry 50 ms after acquiring the lock. Once the total length
@@ -103,35 +103,35 @@
 //!   The session polls them once per second, in batches of 128. An entry whose value is larger than
 //!   2 KiB is polled with a separate request that doesn't fetch the value.
 //! - Watching a group or election uses one persistent watch. After each change, every watching
-//!   session receives an event and, unless the change was a removal, sends a read request. When
-//!   listing the members, the backend reads 64 values per request.
+//!   session receives an event. Unless the change was a removal, each session then sends a read
+//!   request. When listing the members, the backend reads 64 values per request.
 //! - Reading a register takes a `sync` and two pipelined reads, one for the value and one for the
 //!   marker.
 //! - Writing or deleting a register takes one transaction. If the operation requires the register
 //!   to have a particular version, the backend first sends a `sync` and a read. It skips both if
 //!   the session recently read that version or created it with a conditional write.
-//! - A read can be stale even after a `sync`. If a register update appears to change nothing, the
-//!   backend therefore double-checks before skipping it: it sends a no-op transaction to bring the
-//!   server up to date, then reads the register again. It also sends a no-op transaction before
-//!   searching for an entry whose node name it doesn't know, for example because the reply to the
-//!   create request was lost.
+//! - A read can be stale even after a `sync`. For this reason, the backend double-checks before
+//!   skipping a register update that appears to change nothing. It sends a no-op transaction to
+//!   bring the server up to date, then reads the register again. Similarly, if the backend doesn't
+//!   know an entry's node name (for example, because the reply to the create request was lost), it
+//!   sends a no-op transaction before searching for the entry.
 //! - To fetch a page of `Once` records, the backend lists the shards and reads only the ones it
 //!   needs. Each shard holds 1/256 of the records. Other kinds of register are listed in a single
 //!   reply, which may exceed 1 MB.
-//! - A session uses one connection and renews itself by sending a `sync` once per
-//!   [tick](ZooKeeperConfig::tick), or several times per tick if that is needed to reach six
-//!   renewals per TTL. While that connection is down, the session is renewed at the same interval
-//!   over extra, short-lived connections.
+//! - A session uses one connection and is renewed with a `sync` once per
+//!   [tick](ZooKeeperConfig::tick). If that would mean fewer than six renewals per TTL, the session
+//!   is renewed more often so that it gets at least six. While its connection is down, the session
+//!   is renewed at the same interval over extra, short-lived connections.
 //! - After reconnecting, the backend opens a temporary session on each server to find out what TTL
-//!   that server grants. If there is more than one server, it also opens these temporary sessions
-//!   whenever a new leasehold session starts, and checks that the servers belong to one ensemble.
+//!   that server grants. If there is more than one server, the backend also does this whenever a
+//!   new leasehold session starts, and checks that all the servers belong to the same ensemble.
 //!
 //! # Nagle's algorithm
 //!
 //! zookeeper-client 0.11.2 provides no way to set `TCP_NODELAY`. As a result, a request can be
 //! delayed by up to one round trip if the previous request hasn't been acknowledged yet. The
-//! round-trip counts above assume that the connection is otherwise idle. The backend avoids the
-//! delay where it controls the order of requests. It waits one second before removing a watch, so
+//! round-trip counts above assume that the connection is otherwise idle. Where the backend controls
+//! the order of requests, it avoids this delay. It waits one second before removing a watch, so
 //! that the removal doesn't hold up a request to release a lock, leave a queue or check whether a
 //! lock has been granted. Delays are still possible in these cases:
 //!

@@ -48,9 +48,9 @@ const DISABLED_SCHEMES: &[(&str, &str)] = &[
 
 /// A registry of URL schemes, for connecting to built-in and third-party backends.
 ///
-/// To use a third-party backend, add its [`Scheme`] to a connector and connect through that
-/// connector, since there is no global registry. If you want to write a backend of your own, see
-/// the guide in `leasehold-testkit`.
+/// There is no global registry. To use a third-party backend, add its [`Scheme`] to a connector and
+/// connect through that connector. If you want to write a backend of your own, see the guide in
+/// `leasehold-testkit`.
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -77,7 +77,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Creates a connector with the enabled built-in backends.
+    /// Creates a connector with all the built-in backends whose Cargo features are enabled.
     pub fn new() -> Self {
         let built_in: &[Arc<dyn Scheme>] = &[
             #[cfg(feature = "memory")]
@@ -136,7 +136,7 @@ impl Connector {
         Ok(self)
     }
 
-    /// Sets the password to connect with, for example one supplied by a
+    /// Sets the password to use when connecting. For example, you can supply it through a
     /// [callback](Secret::from_callback).
     ///
     /// Once you set a password here, the connector rejects any URL that also specifies a password.

@@ -12,7 +12,8 @@
 //!
 //! ```
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! // Or etcd://host:2379, zookeeper://host:2181, redis://host:6379, postgres://host/database.
+//! // In production, use a URL such as etcd://host:2379, zookeeper://host:2181,
+//! // redis://host:6379 or postgres://host/database.
 //! // To coordinate processes on one machine without a server, use sqlite:///path/to/locks.db.
 //! let coordinator = leasehold::connect("memory://").await?;
 //! coordinator.mutex("cache/users").with(async |held| {
@@ -42,9 +43,10 @@
 //!
 //! - If you are new to leasehold, [Getting started](guide::starting) walks you through a failover
 //!   on etcd in ten minutes.
-//! - For a specific task, read about [locking](guide::locking), [leader election](guide::leading),
-//!   [scheduling jobs](guide::scheduling), [preventing cache stampedes](guide::caching),
-//!   [partitioning work](guide::groups) or [synchronising data](guide::syncing).
+//! - If you have a specific task in mind, read about [locking](guide::locking), [leader
+//!   election](guide::leading), [scheduling jobs](guide::scheduling), [preventing cache
+//!   stampedes](guide::caching), [partitioning work](guide::groups) or [synchronising
+//!   data](guide::syncing).
 //! - Before you deploy, read the [known limits](guide::limits) and the [`guide`] page for your
 //!   service, such as [etcd](guide::etcd) or [ZooKeeper](guide::zookeeper).
 //! - If your program isn't async, use the [`blocking`] module.
@@ -54,7 +56,7 @@
 //!
 //! # Recipes
 //!
-//! A *recipe* is a coordination primitive, such as a mutex or a barrier. Recipes work the same way
+//! A *recipe* is a coordination primitive, such as a mutex or a barrier. Recipes have the same API
 //! on every service, and you create most of them by passing a name to a method on [`Coordinator`].
 //!
 //! | Purpose | Recipes |

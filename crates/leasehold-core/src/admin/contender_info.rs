@@ -18,8 +18,8 @@ use crate::util::job::job_ids;
 
 /// Identifies a queue entry, which represents one attempt to acquire a lock.
 ///
-/// Ids are never reused. You can convert an id to a string to show it to someone or pass it on a
-/// command line, but should treat that string as opaque.
+/// Ids are never reused. You can convert an id to a string for display or for use on a command
+/// line. Treat the string as opaque.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct EntryId(pub(super) AttemptId);
 
@@ -67,8 +67,8 @@ pub struct ContenderInfo {
     pub state: ContenderState,
     /// The kind of access that the contender requested.
     pub mode: Mode,
-    /// The fencing token that the contender has or will receive, assuming that it uses the same
-    /// epoch as the coordinator that read the queue.
+    /// The fencing token that the contender has or will receive. This assumes that the contender
+    /// uses the same epoch as the coordinator that read the queue.
     pub fencing_token: FencingToken,
     /// The decoded value, or `None` if the value is not in leasehold's format.
     pub details: Option<EntryDetails>,
@@ -95,8 +95,8 @@ pub struct EntryDetails {
     pub asked_to_release: Option<String>,
     /// Who is forcing the contender to release the lock, if a forced release is in progress.
     pub released_by_force: Option<String>,
-    /// A summary of the items that the entry's owner has claimed, if it is a group member running a
-    /// [`Partition`](crate::group::Partition).
+    /// A summary of the items that the entry's owner has claimed, if the owner is a group member
+    /// running a [`Partition`](crate::group::Partition).
     ///
     /// This is `None` for any other entry, and for a member whose claims are missing or unreadable.
     pub claims: Option<ClaimsInfo>,

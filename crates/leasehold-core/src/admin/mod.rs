@@ -59,7 +59,7 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 ///
 /// # Trust
 ///
-/// The information that a queue entry gives about its owner is not verified, and leasehold never
+/// The owner information in a queue entry is not verified, and leasehold never
 /// bases a locking decision on it. Timestamps come from the owner's wall clock. Any client with
 /// write access to the service's keys can break every lock, so only grant that access to clients
 /// you trust.
@@ -142,8 +142,8 @@ impl Admin {
         QueueStream::open(&self.key(recipe, name)?, recipe)
     }
 
-    /// Returns the sorted names of all `recipe` queues that have contenders and whose names start
-    /// with `prefix`.
+    /// Returns the sorted names of the `recipe` queues that have contenders. Only names that start
+    /// with `prefix` are included.
     ///
     /// The prefix is matched as plain text. For example, the name `cachet` matches the prefix
     /// `cache` but not `cache/`. Names are read in pages, which means that the list is not a
@@ -188,7 +188,7 @@ impl Admin {
     ///   request timeout.
     /// - [`ErrorKind::Indeterminate`] if the request was sent but got no reply.
     ///
-    /// Even if the call fails, some holders may already have been asked.
+    /// Even if the call fails, some holders may already have been asked to release the lock.
     ///
     /// # Cancel safety
     /// Once polled, the operation continues even if the future is dropped.
@@ -224,13 +224,13 @@ impl Admin {
     /// Asks the current holders to release the lock, and forces the release if they do not.
     ///
     /// 1. Each holder receives a request, as with [`Admin::ask_to_release`], and is given a [grace
-    ///    period](Admin::grace) to finish its work and release the lock. If every holder releases
-    ///    it in time, the result is [`Released::ByHolder`].
+    ///    period](Admin::grace) to finish its work and release the lock. If every holder does so in
+    ///    time, the result is [`Released::ByHolder`].
     /// 2. Any remaining holder loses the lock, and its [`Held::lost`](crate::Held::lost) resolves
     ///    with [`ForceReleased`](crate::LossReason::ForceReleased). The holder then has three more
     ///    seconds to stop.
-    /// 3. If a holder's queue entry still exists after that, because the holder is dead, paused or
-    ///    disconnected, the entry is removed.
+    /// 3. Finally, the holder's queue entry is removed if it still exists. This happens when the
+    ///    holder is dead, paused or disconnected.
     ///
     /// A holder in another client's layout cannot be notified, so its entry is removed immediately.
     ///
@@ -263,7 +263,7 @@ impl Admin {
     /// Removes a single entry, or returns [`Released::WasFree`] if it does not exist.
     ///
     /// If the entry belongs to a holder, this method follows the same steps as
-    /// [`Admin::force_release`]. If it belongs to a waiter, it is forcibly removed right away. A
+    /// [`Admin::force_release`]. A waiter's entry is forcibly removed right away. A
     /// waiter that is still alive rejoins at the back of the queue within a second or two.
     ///
     /// # Errors

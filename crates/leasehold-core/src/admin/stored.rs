@@ -68,11 +68,12 @@ impl fmt::Display for Stored {
 }
 
 impl Admin {
-    /// Lists one kind of stored data, returning the names that start with `prefix` in sorted order.
+    /// Lists one kind of stored data, returning a sorted list of the names that start with
+    /// `prefix`.
     ///
     /// The prefix is matched as plain text. The list is not a consistent snapshot, so a name that
-    /// is created or deleted during the call may or may not appear. The call takes one request per
-    /// 1,000 matching names. For [`Stored::Record`], it takes one request per 1,000 records across
+    /// is created or deleted during the call may or may not appear. The call sends one request per
+    /// 1,000 matching names. For [`Stored::Record`], it sends one request per 1,000 records across
     /// all jobs, whether or not they match.
     ///
     /// If the first write to a name was interrupted, the name may be listed even though it has no

@@ -66,8 +66,8 @@ pub struct WaitLink {
     /// The lock's name.
     pub name: String,
     /// The waiter that connects this lock to the preceding holder in the chain. At depth 0 of
-    /// [`WaitChain::links`] there is no preceding holder, and this is the lock's first waiter, if
-    /// it has one.
+    /// [`WaitChain::links`] there is no preceding holder, so this field contains the lock's first
+    /// waiter, if any.
     pub waiter: Option<ContenderInfo>,
     /// The number of contenders waiting for the lock.
     pub waiters: usize,
@@ -92,8 +92,8 @@ impl Admin {
     /// process may be independent tasks. A process that is merely waiting for a lock it already
     /// holds is not reported as deadlocked.
     ///
-    /// This method doesn't modify anything. However, if the lock called `name` is held, the method
-    /// reads every lock in the namespace that has a holder or waiter.
+    /// This method doesn't modify anything. However, if the specified lock is held, the method
+    /// scans the namespace and reads every lock that has a holder or waiter.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;

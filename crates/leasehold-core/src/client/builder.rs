@@ -143,10 +143,10 @@ impl CoordinatorBuilder {
     /// The default [depends on the backend](crate::backend::Capabilities::default_ttl): 30 s on
     /// ZooKeeper and 15 s elsewhere.
     ///
-    /// The service may grant a different TTL, which you can read from [`Status::ttl`]. If it is
-    /// shorter than the one you asked for, a `ttl shortened` warning is logged. Connecting fails
-    /// with [`ErrorKind::InvalidConfig`] if the TTL is zero, longer than a year, or not supported
-    /// by the service.
+    /// The service may grant a different TTL, which you can read from [`Status::ttl`]. If the
+    /// granted TTL is shorter than you requested, a `ttl shortened` warning is logged. Connecting
+    /// fails with [`ErrorKind::InvalidConfig`] if the TTL is zero, longer than a year, or not
+    /// supported by the service.
     #[doc(alias("sessionTimeoutMs", "WithTTL"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = ttl;
@@ -170,8 +170,8 @@ impl CoordinatorBuilder {
     /// with [`ErrorKind::InvalidConfig`].
     ///
     /// A call can take longer than this timeout if it needs several requests or is part of a burst.
-    /// During a burst, requests may have to queue because a session limits how many are in flight,
-    /// and a request's timeout doesn't start until it is sent.
+    /// A session limits the number of requests in flight, so some may have to queue during a burst.
+    /// The timeout doesn't start until the request is sent.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -197,10 +197,10 @@ impl CoordinatorBuilder {
 
     /// Sets whether the coordinator is read-only. The default is `false`.
     ///
-    /// A read-only coordinator can list, read and watch. Because it doesn't store anything, it only
-    /// needs read permissions, and works even when the service is out of space. Each name that you
-    /// watch is polled twice per second. Any attempt to acquire a lock or write a value fails with
-    /// [`ErrorKind::ReadOnly`].
+    /// A read-only coordinator can list, read and watch. Because it doesn't store anything, it
+    /// needs only read permissions and works even when the service is out of space. Each name that
+    /// you watch is polled twice per second. Any attempt to acquire a lock or write a value fails
+    /// with [`ErrorKind::ReadOnly`].
     pub fn read_only(mut self, is_read_only: bool) -> Self {
         self.is_read_only = is_read_only;
         self
@@ -208,14 +208,14 @@ impl CoordinatorBuilder {
 
     /// Enables fast crash recovery on Unix, using the given directory.
     ///
-    /// By default, the locks of a crashed process are unavailable until its TTL expires. A recovery
-    /// directory lets the restarted process free them sooner.
+    /// By default, a crashed process's locks are unavailable until its session TTL expires. A
+    /// recovery directory lets the restarted process free them sooner.
     ///
     /// The coordinator holds a kernel file lock in the directory for as long as its process is
-    /// alive. If a second process that uses the same directory can take that file lock, it knows
-    /// that the first has died. It then removes the dead process's entries, but only for the locks
-    /// and other recipes that it uses itself. It never inherits the dead process's locks, and has
-    /// to acquire them in the usual way.
+    /// alive. If another process that uses the same directory manages to take that file lock, the
+    /// first process must have died. The other process then removes the dead process's entries, but
+    /// only for the locks and other recipes that it uses itself. It never inherits the dead
+    /// process's locks, and has to acquire them in the usual way.
     ///
     /// There are a few things to keep in mind:
     ///
@@ -284,8 +284,8 @@ impl CoordinatorBuilder {
     /// The runtime must have timers enabled. To talk to a real service, it also needs I/O.
     ///
     /// If the runtime is blocked for a whole TTL, the session is lost. A separate timer thread
-    /// still notifies holders on time that they have lost their locks, but any work on the blocked
-    /// runtime can't be dropped until that runtime resumes.
+    /// still reports the loss to holders on time, but futures on the blocked runtime can't be
+    /// dropped until that runtime resumes.
     ///
     /// On a current-thread runtime, the coordinator calls the `tracing` subscriber and the metrics
     /// recorder on the runtime's own thread, which means that a blocked logger blocks the runtime.
@@ -342,14 +342,14 @@ impl CoordinatorBuilder {
     /// Like [`connect`](Self::connect), but keeps retrying for up to `limit`.
     ///
     /// `limit` covers the whole call, including the time spent resolving host names, whereas the
-    /// connect timeout applies to each individual attempt. Whenever an attempt times out, the next
-    /// one gets twice as long, up to a minute.
+    /// connect timeout applies to each individual attempt. Whenever an attempt times out, the
+    /// timeout is doubled for the next one, up to a minute.
     ///
     /// # Errors
     /// Returns the same errors as [`connect`](Self::connect).
     ///
     /// # Cancel safety
-    /// Dropping the future has the same effect as for [`connect`](Self::connect).
+    /// This method has the same cancel safety as [`connect`](Self::connect).
     pub async fn connect_within(self, limit: Duration) -> Result<Coordinator, Error> {
         self.open_first_session(ConnectLimit::Total(limit)).await
     }
@@ -369,8 +369,8 @@ impl CoordinatorBuilder {
 
     /// Returns a coordinator immediately and keeps trying to open a session in the background.
     ///
-    /// Calls that acquire a lock wait for the session to open, or fail if the service returns a
-    /// permanent error. Use [`Coordinator::status`] to check on the connection.
+    /// Any attempt to acquire a lock will wait for the session to open, or fail if the service
+    /// returns a permanent error. Use [`Coordinator::status`] to check on the connection.
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidConfig`] if the TTL or a timeout is zero, the TTL exceeds a year, or

@@ -93,7 +93,7 @@ impl Coordinator {
     /// During a graceful shutdown, the coordinator:
     ///
     /// 1. Rejects new acquisitions and cancels all calls that are still waiting.
-    /// 2. Asks the holders to stop, through their [cancellation
+    /// 2. Asks the holders to stop by triggering their [cancellation
     ///    tokens](crate::Held::cancellation_token).
     /// 3. Waits up to `grace` for the holders to release their locks. Registers remain usable
     ///    during this time, so your tasks can save their final state.
@@ -108,12 +108,12 @@ impl Coordinator {
     ///
     /// This method takes at most `grace` plus the request timeout plus one second, even if the
     /// thread or runtime that renews the session is blocked. Concurrent calls use the first call's
-    /// `grace` and get the same result. Once the shutdown is complete, calling it again returns
-    /// `Ok` immediately.
+    /// `grace` and get the same result. Once the shutdown is complete, calling this method again
+    /// returns `Ok` immediately.
     ///
     /// # Errors
-    /// Returns [`ErrorKind::Unavailable`] if there are still held locks, unconfirmed releases or
-    /// pending requests after `grace`. The error message says how many remain.
+    /// Returns [`ErrorKind::Unavailable`] if `grace` elapses while locks are still held, releases
+    /// are unconfirmed or requests are pending. The error message says how many remain.
     ///
     /// # Cancel safety
     /// After the first poll, the shutdown continues even if the future is dropped.

@@ -70,8 +70,8 @@ impl ForeignPath {
 }
 
 impl Coordinator {
-    /// Returns a path at which locks are stored in another client library's format (its *layout*),
-    /// so that you can share a lock with programs that use that library.
+    /// Returns a path for sharing a lock with programs that use another client library. Locks at
+    /// this path are stored in that library's format (its *layout*).
     ///
     /// The path is appended verbatim to the `root` option in the connection URL, and the namespace
     /// is not used. This method doesn't contact the service. An invalid path or unsupported layout

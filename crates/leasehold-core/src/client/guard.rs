@@ -14,9 +14,9 @@ use crate::error::{Error, ErrorKind};
 
 /// A trait for writing code that works with any kind of lock guard.
 ///
-/// You only need this trait in generic code, since each guard also has these methods as inherent
-/// methods. A guard dereferences to its [`Hold`]. If your function needs a fencing token, use the
-/// bound `G: Guard<Target = Held>`:
+/// You only need this trait in generic code, since each guard also provides these methods directly.
+/// A guard dereferences to its [`Hold`]. If your function needs a fencing token, use the bound
+/// `G: Guard<Target = Held>`:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;
@@ -42,8 +42,8 @@ pub trait Guard: Deref<Target: Hold> + fmt::Debug + Sized + Send + Sync + 'stati
     /// # Errors
     /// - [`Lost`](ErrorKind::Lost), along with the [reason](Error::loss_reason), if the lock had
     ///   already been lost. The last part of your critical section may have run without the lock.
-    /// - [`Indeterminate`](ErrorKind::Indeterminate) if the service does not confirm within the
-    ///   request timeout. The release continues in the background.
+    /// - [`Indeterminate`](ErrorKind::Indeterminate) if the service does not confirm the release
+    ///   within the request timeout. The release continues in the background.
     ///
     /// # Cancel safety
     /// After the first poll, the release continues even if the future is dropped.
@@ -133,7 +133,7 @@ where
 /// name again, the call waits even if you own a clone. There is no mutual exclusion between the
 /// clones, and they all have the same fencing token.
 ///
-/// A clone that you forget to drop keeps the lock held. If the lock is lost, all clones lose it at
+/// If you forget to drop a clone, the lock stays held. If the lock is lost, all clones lose it at
 /// the same time.
 #[must_use = "dropping the last clone of the guard releases the lock"]
 pub struct SharedGuard<G> {

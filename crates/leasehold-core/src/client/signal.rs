@@ -63,7 +63,7 @@ static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::
 /// polled. You can call the function as often as you like. A single signal resolves all of the
 /// returned futures, including any that you create after it arrives.
 ///
-/// An error never causes the future to resolve. If leasehold can't install a signal handler or
+/// The future never resolves because of an error. If leasehold can't install a signal handler or
 /// start the thread that listens for signals, a `signal handler failed` warning is logged and the
 /// signal behaves as it did before.
 ///

@@ -23,10 +23,10 @@ use crate::util::environment::{Clock, RandomSource};
 /// 2. `open_session` returns within the connect timeout. If it fails or its future is dropped,
 ///    anything that it leaves in the service expires after one TTL, apart from the stored format
 ///    version.
-/// 3. An operation gives up if the service doesn't reply within the request timeout, although one
-///    that makes several requests may take longer overall. Only `wait`, `register_changed` and the
-///    reload methods are exempt from this timeout. Every operation reports that it succeeded, that
-///    it was definitely not applied, or that the outcome is
+/// 3. An operation gives up if the service doesn't reply within the request timeout. If the
+///    operation makes several requests, it may take longer than that in total. Only `wait`,
+///    `register_changed` and the reload methods are exempt from this timeout. Every operation
+///    reports that it succeeded, that it was definitely not applied, or that the outcome is
 ///    [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). The engine limits the
 ///    number of operations in flight.
 /// 4. `Debug` output and errors never contain a secret.
@@ -52,7 +52,8 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// Returns the clock for local deadlines.
     ///
     /// A backend for a real service returns [`Clock::system`]. A wrapper must return the clock of
-    /// the backend it wraps, or a holder could miss its deadline in a test with paused time.
+    /// the backend it wraps. Otherwise, a holder could miss its deadline in a test with paused
+    /// time.
     fn clock(&self) -> Clock;
 
     /// Queries the servers for diagnostic reports, taking no longer than `limit`. See
@@ -97,7 +98,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     }
 }
 
-/// Returns 32 random hexadecimal digits for an id that must never repeat.
+/// Returns 32 random hexadecimal digits, for use as an id that must be unique.
 ///
 /// # Errors
 /// Returns [`Unavailable`](BackendErrorKind::Unavailable) if the operating system cannot provide
@@ -139,8 +140,8 @@ pub struct SessionOptions {
     /// The clock for local deadlines.
     pub clock: Clock,
     /// Whether child processes rely on the session's locks. Some backends end a session as soon as
-    /// its process dies. If this field is `true`, they must also wait for the child processes to
-    /// exit.
+    /// its process dies. If this field is `true`, those backends must also wait for the child
+    /// processes to exit.
     pub include_children: bool,
 }
 
@@ -190,17 +191,18 @@ pub struct Capabilities {
     /// has died, it may free that process's locks immediately.
     pub safe_deadline: bool,
     /// `true` if only clients with write permission can trigger a notification. If this is `false`,
-    /// notifications could be forged. In that case, if the engine grants a lock based on
-    /// notifications, it double-checks with the service once the lock has been held for a while.
+    /// notifications could be forged. The engine then double-checks any grant that was based on
+    /// notifications, by querying the service once the lock has been held for a while.
     pub trusted_notifications: bool,
-    /// `true` if reading a register returns a state at least as recent as any reply that the
-    /// service has already sent to any session. If this is `false`, the engine [confirms the value
-    /// it read](Session::read_confirmed) before concluding that no change is needed.
+    /// `true` if a register read always returns a state that is at least as recent as every earlier
+    /// reply from the service, including replies to other sessions. If this is `false`, the engine
+    /// [confirms the value it read](Session::read_confirmed) before concluding that no change is
+    /// needed.
     ///
     /// A backend built on a [`Store`](crate::backend::store::Store) must leave this field set to
     /// `true`.
     pub fresh_reads: bool,
-    /// The smallest TTL that the service grants, or zero if unknown in advance.
+    /// The smallest TTL that the service grants, or zero if it isn't known in advance.
     pub min_ttl: Duration,
     /// The TTL that a session requests by default. With the service's usual settings, it should be
     /// long enough for the session to survive the failure of any one server.
@@ -208,9 +210,9 @@ pub struct Capabilities {
     /// The maximum size of an entry or register value, in bytes.
     pub max_value_bytes: usize,
     /// The maximum number of requests that a coordinator has in flight at once. The limit applies
-    /// separately to requests that start new operations, requests that keep existing ones going,
-    /// reads of the session's own entries, and releases. The coordinator sends fewer requests while
-    /// the service is slow.
+    /// separately to each of four categories: starting new operations, continuing existing ones,
+    /// reading the session's own entries, and withdrawing entries. The coordinator sends fewer
+    /// requests while the service is slow.
     pub max_concurrent_requests: usize,
     /// The third-party client layouts that the backend supports. See
     /// [`Coordinator::at`](crate::Coordinator::at).
@@ -226,7 +228,8 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Returns capabilities with all guarantees, the [`DEFAULT_TTL`], and no client layouts.
+    /// Returns capabilities with every guarantee enabled, the [`DEFAULT_TTL`], and no client
+    /// layouts.
     ///
     /// Start from this value and clear any guarantees that your backend cannot provide.
     ///

@@ -34,7 +34,7 @@ pub enum BackendErrorKind {
     /// The configuration is invalid, for example because a host name is malformed or the service
     /// rejects the TTL.
     InvalidConfig,
-    /// The service violated its protocol, or stores data that leasehold did not write.
+    /// The service violated its protocol, or it contains data that leasehold did not write.
     Corrupt,
     /// The service does not support the operation. See the backend's capabilities.
     Unsupported,
@@ -83,7 +83,8 @@ const MAX_LINE_CHARS: usize = 300;
 /// The number of characters reserved for the message, no matter how long the suggested fix is.
 const MIN_MESSAGE_CHARS: usize = 100;
 
-/// Fragments of connection errors from operating systems and client crates, with suggested fixes.
+/// Substrings to look for in connection errors from the operating system or a client crate, each
+/// paired with a suggested fix.
 const CONNECT_REMEDIES: [(&str, &str); 7] = [
     ("failed to lookup address", "check the spelling of the host name and its DNS record"),
     ("tls handshake eof", NO_TLS_REMEDY),
@@ -121,7 +122,7 @@ impl BackendError {
     /// Checks that `value` is at most `max_bytes` bytes long.
     ///
     /// # Errors
-    /// Returns [`TooLarge`](BackendErrorKind::TooLarge) if it is longer.
+    /// Returns [`TooLarge`](BackendErrorKind::TooLarge) if `value` exceeds that limit.
     pub fn check_size(operation: &str, value: &[u8], max_bytes: usize) -> Result<(), Self> {
         if value.len() <= max_bytes {
             return Ok(());
@@ -141,7 +142,8 @@ impl BackendError {
         self
     }
 
-    /// Sets the suggested fix shown after the message, if the error is of the given kind.
+    /// Sets the suggested fix if the error is of the given kind. The fix is shown after the
+    /// message.
     #[must_use]
     pub fn with_remedy(mut self, kind: BackendErrorKind, remedy: &str) -> Self {
         if self.kind == kind && !remedy.is_empty() {
@@ -150,7 +152,7 @@ impl BackendError {
         self
     }
 
-    /// Suggests a fix for a known connection error, unless the error already has one.
+    /// Attaches a suggested fix to a known connection error, unless the error already has one.
     #[must_use]
     pub(crate) fn with_connect_remedy(mut self) -> Self {
         let known = CONNECT_REMEDIES.iter().find(|(words, _)| self.message.contains(words));
@@ -160,7 +162,7 @@ impl BackendError {
         self
     }
 
-    /// Changes the kind to `Unavailable`, for a request that was definitely not applied.
+    /// Changes the kind to `Unavailable`. Use this when the request was definitely not applied.
     #[must_use]
     pub(crate) fn into_unavailable(self) -> Self {
         Self { kind: BackendErrorKind::Unavailable, ..self }
@@ -171,7 +173,8 @@ impl BackendError {
         &self.message
     }
 
-    /// Returns a copy without the source, to report the same failure to several waiters.
+    /// Returns a copy of the error without its source. Use this to report the same failure to
+    /// several waiters.
     #[must_use]
     pub fn duplicate(&self) -> Self {
         self.reworded(self.kind, &self.message)

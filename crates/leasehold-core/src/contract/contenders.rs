@@ -1,4 +1,4 @@
-//! The ordered contenders of a queue, with their attempt ids and modes.
+//! A queue's contenders in order, with their attempt ids and modes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -14,8 +14,8 @@ use crate::util::environment::RandomSource;
 pub struct Contender {
     /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// The entry's position in the queue, lowest first. Positions from different queues cannot be
-    /// compared.
+    /// The entry's position in the queue. Lower positions come first. Positions from different
+    /// queues cannot be compared.
     pub position: u64,
     /// The requested access.
     pub mode: Mode,
@@ -93,9 +93,10 @@ impl Contenders {
     /// Returns `true` if a new contender with `mode` would be granted access immediately. This is
     /// the condition that `only_if_free` checks.
     ///
-    /// A request for semaphore permits is admitted if every existing entry also requests permits,
-    /// and the total requested does not exceed the smallest `limit` that any contender specifies.
-    /// The new request is included when calculating both the total and the smallest limit.
+    /// A request for semaphore permits is admitted if all existing entries are also semaphore
+    /// requests and the total number of permits does not exceed the smallest `limit` that any
+    /// contender specifies. The new request is included when calculating both the total and the
+    /// smallest limit.
     pub fn admits(&self, mode: Mode) -> bool {
         match mode {
             Mode::Exclusive => self.is_empty(),
@@ -104,8 +105,8 @@ impl Contenders {
         }
     }
 
-    /// Returns the revision of this state. The revision increases whenever an entry is added, is
-    /// removed or changes mode.
+    /// Returns the revision of this state. The revision increases whenever an entry is added or
+    /// removed, or its mode changes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -138,7 +139,7 @@ impl FromIterator<Contender> for Contenders {
     }
 }
 
-/// The access that a contender requests.
+/// The kind of access that a contender requests.
 ///
 /// The text form (`x`, `s`, `p3of8`, `p3of8g`) contains only ASCII letters and digits, so a backend
 /// can use it in a node name.
@@ -156,7 +157,7 @@ pub enum Mode {
         /// The semaphore's total number of permits, as configured by this contender.
         limit: u32,
         /// A flag that has no effect on which entries are granted. A party sets the flag when
-        /// leaving a double barrier, and semaphores never set it. In the mode's text form, it
+        /// leaving a double barrier. Semaphores never set it. In the mode's text form, it
         /// appears as a trailing `g`.
         marked: bool,
     },
@@ -178,7 +179,7 @@ impl Mode {
 }
 
 /// Returns `true` if the permits requested by `modes` add up to no more than the smallest of their
-/// limits. Stops at the first mode that does not fit.
+/// limits. Iteration stops as soon as that limit is exceeded.
 pub(crate) fn permits_fit(modes: impl Iterator<Item = Mode>) -> bool {
     let mut taken = 0;
     let mut smallest_limit = u32::MAX;

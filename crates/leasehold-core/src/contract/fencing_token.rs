@@ -19,8 +19,9 @@ use std::str::FromStr;
 ///
 /// A token is 128 bits long and has three parts:
 ///
-/// - The *epoch* (32 bits) is set by an operator. Raising it keeps tokens increasing when the
-///   service's numbering restarts after you restore a backup or migrate to another service.
+/// - The *epoch* (32 bits) is set by an operator. If the service's numbering restarts because you
+///   restored a backup or migrated to another service, raise the epoch so that tokens keep
+///   increasing.
 /// - The *order* (64 bits) is a sequence number that comes from the backend.
 /// - The *sub-order* (32 bits) increases when the lock passes between tasks without the service
 ///   being involved.
@@ -66,7 +67,7 @@ impl FencingToken {
     /// Returns just the token's [order](FencingToken::order), for resources that can only store
     /// 64-bit integers.
     ///
-    /// The results compare the same way as the tokens they came from. Returns `None` if the epoch
+    /// The conversion preserves the ordering of tokens. Returns `None` if the epoch
     /// or sub-order is non-zero, or if the order doesn't fit in an `i64`.
     pub fn as_i64(self) -> Option<i64> {
         if self.epoch() == 0 && self.sub_order() == 0 { i64::try_from(self.order()).ok() } else { None }

@@ -1,10 +1,10 @@
-//! The format version of a namespace, which keeps incompatible builds apart.
+//! The format version that prevents incompatible builds from sharing a namespace.
 //!
 //! # Implementation
 //!
 //! 1. The `<namespace>/!format` register contains the format version, a space and the name of the
 //!    build that wrote it. All future formats must keep this register readable.
-//! 2. A session only writes the register if it doesn't exist. When several sessions race to create
+//! 2. The register is only written if it doesn't exist yet. When several sessions race to create
 //!    it, exactly one write succeeds, even if a write arrives late.
 //! 3. After a failed write or a lost reply, the session reads the register again.
 //! 4. The session is not handed to the engine until the check has passed, so a rejected session
@@ -36,9 +36,9 @@ const MAX_WRITER_CHARS: usize = 60;
 /// the stored data in a way that is incompatible with older builds.
 ///
 /// # Errors
-/// Returns `Unsupported` if the format differs, `Corrupt` if the version is unreadable and
-/// `Unavailable` if `limit` elapses. Permanent [`Session`] errors are passed on. In each case the
-/// session is closed or left to expire.
+/// Returns `Unsupported` if the format version doesn't match, `Corrupt` if the version is
+/// unreadable and `Unavailable` if `limit` elapses. Permanent [`Session`] errors are passed on. In
+/// each case the session is closed or left to expire.
 ///
 /// # Cancel safety
 /// Dropping the future drops the session. The version may still be written.
@@ -89,8 +89,9 @@ pub async fn check_format(
 /// deleting a register.
 ///
 /// # Errors
-/// Returns `Unsupported` for the register that stores the format version, since deleting it would
-/// let an incompatible build use the namespace alongside the sessions that are already running.
+/// Returns `Unsupported` for the register that stores the format version. Deleting that register
+/// would let an incompatible build use the namespace alongside the sessions that are already
+/// running.
 pub fn check_deletable(register: &KeyPath) -> Result<(), BackendError> {
     if register.last_segment() != FORMAT_SEGMENT {
         return Ok(());

@@ -1,11 +1,11 @@
-//! Conditions for the application's own transactions.
+//! Conditions that an application can add to its own transactions.
 
 /// The comparisons that make an etcd transaction fail once the holder's entry is gone.
 ///
 /// This is returned by [`Held::etcd_condition`](crate::Held::etcd_condition). Add all of the
 /// comparisons to your transaction. Checking only some of them is unsafe, because keys are reused
 /// and revision numbers repeat after etcd is restored from a backup. A semver-compatible release
-/// may add fields, but will never add a comparison that safety depends on.
+/// may add fields, but will never add a comparison that is required for safety.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EtcdCondition {
@@ -37,7 +37,7 @@ impl EtcdCondition {
 pub struct ZooKeeperCondition {
     /// The coordinator's chroot, such as `/team`, or an empty string if it has none.
     pub root: String,
-    /// The path of the entry's node, for a client with the same chroot.
+    /// The path of the entry's node, as seen by a client with the same chroot.
     pub path: String,
 }
 
@@ -49,7 +49,7 @@ impl ZooKeeperCondition {
         Self { root, path }
     }
 
-    /// Returns the path of the entry's node, for a client without a chroot.
+    /// Returns the path of the entry's node, as seen by a client without a chroot.
     pub fn full_path(&self) -> String {
         format!("{}{}", self.root, self.path)
     }

@@ -10,7 +10,7 @@ pub struct HolderInfo {
     pub host: String,
     /// The process id.
     pub pid: u32,
-    /// The application's description of what the lock is for, which may be empty.
+    /// The lock's purpose, as described by the application. The string may be empty.
     pub purpose: String,
 }
 

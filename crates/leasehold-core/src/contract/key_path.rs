@@ -11,7 +11,7 @@ use crate::contract::client_layout::{ClientLayout, ForeignQueueLayout};
 /// The maximum length of a name or a namespace, in bytes of UTF-8.
 pub const MAX_NAME_BYTES: usize = 255;
 
-/// The last segment of the format version's path.
+/// The last segment of the path where the format version is stored.
 pub(crate) const FORMAT_SEGMENT: &str = "!format";
 
 /// The characters to percent-encode in a path segment.
@@ -32,7 +32,7 @@ pub enum NameError {
     ControlCharacter {
         /// The character.
         character: char,
-        /// Its byte offset in the name.
+        /// The character's byte offset in the name.
         at: usize,
     },
     /// The path is invalid in the requested client layout.
@@ -49,7 +49,7 @@ pub enum NameError {
     OwnNamespace(String),
 }
 
-/// A prefix of one or more path segments for every key that a coordinator writes.
+/// One or more path segments that are prepended to every key that a coordinator writes.
 ///
 /// Coordinators in different namespaces never contend with each other, even if they use the same
 /// lock name.
@@ -89,7 +89,7 @@ impl Default for Namespace {
     }
 }
 
-/// The kind of object stored at a key. Each kind has its own keys, which lets different recipes use
+/// The kind of object stored at a key. Each kind has its own keys, so different recipes can use
 /// the same name.
 ///
 /// Backends should query a kind's properties, such as [`KeyKind::is_hashed`], and only match on
@@ -113,7 +113,7 @@ pub enum KeyKind {
     Barrier,
     /// The parties at a double barrier.
     DoubleBarrier,
-    /// The registers that track double barrier rounds.
+    /// The registers that track the rounds of a double barrier.
     DoubleBarrierRound,
     /// Countdown latch registers.
     Latch,
@@ -194,13 +194,13 @@ impl KeyKind {
         matches!(self, KeyKind::Group)
     }
 
-    /// Returns `true` if observers can rely on entries of this kind never changing mode.
+    /// Returns `true` if observers can assume that entries of this kind never change mode.
     pub fn has_fixed_modes(self) -> bool {
         matches!(self, KeyKind::Group | KeyKind::Election)
     }
 
-    /// Returns `true` if readers and writers share queues of this kind. Every waiter in such a
-    /// queue, even a writer, uses a view of the whole queue.
+    /// Returns `true` if a queue of this kind can contain both readers and writers. Every waiter in
+    /// such a queue, even a writer, uses a view of the whole queue.
     #[doc(hidden)]
     pub fn has_readers(self) -> bool {
         matches!(self, KeyKind::RwLock)
@@ -216,10 +216,10 @@ impl KeyKind {
     }
 }
 
-/// Joins two parts into a single name, such that different pairs always produce different names.
+/// Joins two parts into a single name. Different pairs always produce different names.
 ///
-/// For example, `Once` joins the names of a job and an occurrence to form the name of that
-/// occurrence's lock and record.
+/// For example, `Once` joins a job name and an occurrence name, and uses the result to identify
+/// that occurrence's lock and record.
 pub fn join_names(first: &str, second: &str) -> String {
     format!("{}/{second}", first.replace('%', "%25").replace('/', "%2F"))
 }
@@ -235,9 +235,9 @@ pub fn split_names(name: &str) -> Option<(String, &str)> {
 /// The location of a queue or register in the service.
 ///
 /// A normal path is `<namespace>/<kind>/<escaped name>`. Escaping turns each name into a single,
-/// unique segment, so no name's path is a parent of another (`a` and `a/b` are siblings). A path
-/// contains only ASCII letters, digits, `-_.~%!` and slashes between segments. It has no leading or
-/// trailing slash, and no segment is `.` or `..`.
+/// unique segment, so one name's path is never the parent of another's (`a` and `a/b` are
+/// siblings). A path contains only ASCII letters, digits, `-_.~%!` and slashes between segments. It
+/// has no leading or trailing slash, and no segment is `.` or `..`.
 ///
 /// Escaping can triple the length of the namespace and the name, so a backend must be able to store
 /// paths of up to 1,600 bytes. Path comparisons must be byte-for-byte and case-sensitive.
@@ -329,8 +329,8 @@ impl KeyPath {
         }
     }
 
-    /// Returns a prefix to match against the last segment of a path. It matches every name that
-    /// starts with `name_prefix`, and possibly others.
+    /// Returns a prefix to match against the last segment of a path. The prefix matches every name
+    /// that starts with `name_prefix`, but may match other names too.
     pub(crate) fn segment_prefix(kind: KeyKind, name_prefix: &str) -> String {
         // A name that consists only of dots is escaped differently.
         if kind.is_hashed() || name_prefix.bytes().all(|byte| byte == b'.') {

@@ -13,12 +13,12 @@ pub enum LossReason {
     /// The local deadline passed before a renewal was acknowledged. See [`Loss::cause`] to find out
     /// why.
     DeadlinePassed,
-    /// The service no longer has the session, either because it expired or was revoked by an
-    /// administrator, or because the service lost its data.
+    /// The service no longer has the session. This happens when the session expires, an
+    /// administrator revokes it, or the service loses its data.
     SessionEnded,
     /// The holder's entry is gone from the lock's queue, although its session still appears to be
-    /// alive. This happens when an administrator deletes the entry or changes its mode, or has only
-    /// just revoked the session.
+    /// alive. This happens when an administrator deletes the entry or changes its mode. It can also
+    /// happen just after an administrator revokes the session.
     EntryRemoved,
     /// An administrator or another process forcibly released the lock. See [`Loss::released_by`].
     ForceReleased,
@@ -113,8 +113,7 @@ impl LossCause {
     }
 }
 
-/// Describes why a lock is no longer held, or why a session ended, based on what this process
-/// observed.
+/// Describes why a lock is no longer held or why a session ended, as far as this process can tell.
 ///
 /// You can compare a `Loss` directly with a [`LossReason`]. Its `Display` output is a single line
 /// that ends with the [suggested fix](Loss::remedy).
@@ -175,7 +174,7 @@ impl Loss {
         self.reason
     }
 
-    /// Returns what prevented the session from being renewed, if that is why it was lost.
+    /// Returns what prevented the session from being renewed, if a renewal failure caused the loss.
     pub fn cause(&self) -> Option<LossCause> {
         let (cause, _) = self.facts.as_ref()?.cause?;
         Some(cause)
@@ -191,8 +190,8 @@ impl Loss {
         Some(duration)
     }
 
-    /// Returns the name of whoever forced the release. They supply this name themselves, and it is
-    /// not verified.
+    /// Returns the name of whoever forced the release. The name is self-reported and is not
+    /// verified.
     pub fn released_by(&self) -> Option<&str> {
         self.facts.as_ref()?.released_by.as_deref()
     }

@@ -1,4 +1,4 @@
-//! State that the users of a path share.
+//! State shared by all users of a path.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -7,7 +7,8 @@ use std::sync::{Arc, Weak};
 use crate::contract::key_path::KeyPath;
 use crate::util::sync::Mutex;
 
-/// A weak map that lets all [queue handles](crate::backend::Session::queue) for a path share state.
+/// A weak map that stores the state shared by all of a path's [queue
+/// handles](crate::backend::Session::queue).
 ///
 /// A value stays available for as long as something references it.
 pub struct PathCache<T>(Mutex<PathTable<T>>);
@@ -61,7 +62,7 @@ impl<T> PathCache<T> {
         made
     }
 
-    /// Returns the value for `path`, if something still references it.
+    /// Returns the value for `path`, if that value is still referenced.
     pub fn find(&self, path: &KeyPath) -> Option<Arc<T>> {
         self.0.lock().entries.get(path)?.upgrade()
     }

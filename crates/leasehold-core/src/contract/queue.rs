@@ -17,17 +17,17 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 ///
 /// # Contract
 ///
-/// 1. `enqueue` appends an entry owned by the session. If the service allows, it does so atomically
-///    and in a single round trip. It is idempotent: calling it again with the same attempt id
-///    returns the same place in the queue. The entry's `order` is greater than 0 and greater than
-///    that of every earlier entry in the queue. Earlier entries include those that have been
-///    removed, even if they belonged to the same attempt. Entries become visible in order: once
-///    `enqueue` has returned, no entry may appear ahead of the new one.
+/// 1. `enqueue` appends an entry owned by the session. The entry is added atomically and in a
+///    single round trip if the service supports that. `enqueue` is idempotent: calling it again
+///    with the same attempt id returns the same place in the queue. The entry's `order` is greater
+///    than 0 and greater than that of every earlier entry in the queue. Earlier entries include
+///    those that have been removed, even if they belonged to the same attempt. Entries become
+///    visible in order: once `enqueue` has returned, no entry may appear ahead of the new one.
 /// 2. If `only_if_free` is set and the new entry would not be [granted
 ///    immediately](Contenders::admits), `enqueue` returns [`EnqueueOutcome::Busy`] and leaves no
 ///    entry behind. If the service can make that check in a transaction, nothing is written to a
 ///    busy queue.
-/// 3. The state that `view` shows reflects every `enqueue`, `withdraw` and `update_entry` that this
+/// 3. The result of `view` reflects every `enqueue`, `withdraw` and `update_entry` that this
 ///    session has completed. It is also at least as recent as the state seen by any completed
 ///    `wait` in the same scope. If the backend keeps a [replica](crate::backend::replica) of the
 ///    queue, `view` doesn't send a request. If a view shows that an entry was removed, it also
@@ -46,33 +46,34 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 /// 6. `update_entry` changes an entry's mode or value in place, keeping its position and order. An
 ///    entry's version is initially equal to its order and increases with every change. Any session
 ///    can update an entry's value as long as it keeps the mode the same, but a backend may refuse
-///    to change the mode of another session's entry (`Unsupported`). An operation is allowed to
-///    overlook an entry whose mode changes and then changes back during the operation, because the
-///    engine never reverts an entry to an earlier mode.
+///    to change the mode of another session's entry (`Unsupported`). If an entry's mode changes and
+///    then changes back during an operation, that operation may overlook the entry. This is allowed
+///    because the engine never reverts an entry to an earlier mode.
 /// 7. Keys or nodes that are not in leasehold's format are ignored. The exception is a path in
 ///    another client's [layout](crate::backend::ForeignQueueLayout):
-///    - Anything that the other client treats as a contender also counts as a contender here. It
-///      gets a [derived attempt id](AttemptId::for_foreign_entry) and a mode that follows that
-///      client's rules.
+///    - Anything that the other client treats as a contender also counts as a contender here. Such
+///      a contender is given a [derived attempt id](AttemptId::for_foreign_entry), and its mode is
+///      determined by that client's rules.
 ///    - Data that the other client would consider invalid is rejected.
-///    - An entry stores exactly the value from [`NewEntry`].
-/// 8. Dropping an operation's future leaves behind, at worst, a request whose outcome is unknown.
+///    - An entry stores the value from [`NewEntry`] verbatim.
+/// 8. If an operation's future is dropped, the worst that can happen is that a request's outcome is
+///    unknown.
 /// 9. `entry` and `entries` query the service. Once `reload` has returned, no other read or `wait`
 ///    uses state that the session cached before the call. None of these three methods depends on a
 ///    working watch.
-/// 10. If a failover can lose acknowledged writes, `confirm_grant` may delay each grant until it is
-///     safe from such a failover.
+/// 10. If a failover can lose acknowledged writes, `confirm_grant` may delay each grant until a
+///     failover can no longer undo it.
 /// 11. When a session withdraws its own entry, the service may acknowledge the withdrawal before
-///     making it durable, which means that a crash or failover can bring the entry back. Nobody
-///     gets the lock through such an entry, because its attempt is over. However, it blocks the
-///     entries behind it until [reconciliation](crate::backend#reconciliation) removes it or the
-///     session ends. Enqueues, updates, tombstones (records that block a late enqueue) and
+///     making it durable, which means that a crash or failover can bring the entry back. The
+///     restored entry is never granted the lock, because its attempt is over. However, it blocks
+///     the entries behind it until [reconciliation](crate::backend#reconciliation) removes it or
+///     the session ends. Enqueues, updates, tombstones (records that block a late enqueue) and
 ///     withdrawals of another session's entries are all as durable as
 ///     [`durable_tokens`](crate::backend::Capabilities::durable_tokens) indicates.
-/// 12. A session may have to observe a dead session for one TTL before it can remove the dead
-///     session's entries. In that case, `pending_expiry` reports the time remaining so that the
-///     engine can wait for it. Without this, short-lived sessions would each give up too early, and
-///     the queue could stay busy forever.
+/// 12. Before a live session can remove a dead session's entries, it may have to observe the dead
+///     session for one TTL. In that case, `pending_expiry` reports the time remaining so that the
+///     engine knows how long to wait. Without this, short-lived sessions would each give up too
+///     early, and the queue could stay busy forever.
 ///
 /// # Errors
 /// Unless stated otherwise, methods fail with the general errors listed under
@@ -138,18 +139,21 @@ pub trait Queue: Send + Sync + 'static {
     /// Returns a request that must succeed before the engine reports `attempt` as granted, or
     /// `None` if grants don't need to be confirmed.
     ///
-    /// The request fetches the attempt's entry and all entries ahead of it, with each entry's
-    /// position set to its order. It completes once enough servers have stored that state. The
-    /// engine then uses the result to check again that the attempt is entitled to the lock. After a
-    /// transient error, the entry stays in the queue and the engine retries the request.
+    /// The request fetches the attempt's entry and all entries ahead of it, using each entry's
+    /// `order` as its position. The request completes once enough servers have stored that state.
+    /// The engine then uses the result to check again that the attempt is entitled to the lock.
+    /// After a transient error, the entry stays in the queue and the engine retries the request.
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>>;
 
-    /// Returns how long it will be until this session can remove sessions that appear to be dead.
+    /// Returns the time remaining until this session can remove other sessions that appear to be
+    /// dead.
     ///
-    /// Returns `None` unless those sessions have entries and a new entry with `mode` would have to
-    /// wait. This method doesn't send a request. If a lock attempt would give up within the
-    /// returned duration, the engine postpones the attempt until this method returns `None`. It
-    /// waits no longer than that duration plus one request timeout.
+    /// Returns `None` if none of those sessions has an entry in this queue, or if a new entry with
+    /// `mode` wouldn't have to wait. However, a backend may still return a duration if dead
+    /// sessions are piling up in the namespace. This method doesn't send a request.
+    ///
+    /// If a lock attempt would give up within the returned duration plus one request timeout, the
+    /// engine first waits up to that long for this method to return `None`.
     fn pending_expiry(&self, mode: Mode) -> Option<Duration>;
 }
 
@@ -180,8 +184,8 @@ pub enum EnqueueOutcome {
     Placed {
         /// The entry's order, as used in its fencing token.
         order: u64,
-        /// The queue's contenders at the time of the enqueue or later, if the service's reply
-        /// included them.
+        /// The queue's contenders, if the service's reply included them. The list is at least as
+        /// recent as the enqueue.
         contenders: Option<Contenders>,
     },
     /// The queue was busy, and the attempt left no entry behind.
@@ -190,8 +194,8 @@ pub enum EnqueueOutcome {
 
 /// The part of a queue that a caller depends on.
 ///
-/// The narrower scopes allow for fewer events and requests, but a backend is free to treat any
-/// scope as [`Whole`](QueueScope::Whole).
+/// A narrower scope can reduce the number of events and requests, but a backend is free to treat
+/// any scope as [`Whole`](QueueScope::Whole).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum QueueScope {
     /// All entries.
@@ -202,8 +206,8 @@ pub enum QueueScope {
     /// use it to wait for changes to the entry itself, whatever the entry's mode. If the entry
     /// isn't exclusive, the engine never calls `view` or watches other targets in this scope.
     ///
-    /// A view in this scope must list the attempt's entry first if nothing is ahead of it in the
-    /// queue. Otherwise, the entry must directly follow a *predecessor*: any entry that is, or once
+    /// If the attempt's entry is at the front of the queue, a view in this scope must list it
+    /// first. Otherwise, the entry must directly follow a *predecessor*: any entry that is, or once
     /// was, ahead of it. A `wait` on that predecessor must return by the time there are no entries
     /// left ahead. All other entries may be missing from the view, or may still appear after they
     /// have been removed.
@@ -211,13 +215,13 @@ pub enum QueueScope {
     /// All entries. This scope is used by observers that track the entries' values. It is also used
     /// to wake semaphore waiters.
     ///
-    /// No grant depends on this scope, so a view may lag behind the session's own changes until the
-    /// next [`Queue::reload`].
+    /// This scope is never used to grant a lock, so a view may lag behind the session's own changes
+    /// until the next [`Queue::reload`].
     ///
-    /// An observer calls `view`, reads each entry's version, and then keeps one `wait` pending per
-    /// entry for that version to change. To follow a change, the observer should need only one
-    /// event and one read of a single entry. A semaphore waiter calls `view` after every change, so
-    /// `view` should not have to send a request.
+    /// An observer calls `view` and reads each entry's version. It then watches for version changes
+    /// with one pending `wait` per entry. Each change should cost the observer only one event and
+    /// one read of a single entry. A semaphore waiter calls `view` after every change, so `view`
+    /// should not have to send a request.
     Observed,
 }
 
@@ -234,8 +238,8 @@ pub enum WatchTarget {
         /// The last seen version, or `None` to ignore changes to the value.
         version: Option<u64>,
     },
-    /// The whole queue. The watch fires when the set of entries or their modes differ from what
-    /// they were at the given [`Contenders::revision`].
+    /// The whole queue. The watch fires when the set of entries, or any entry's mode, differs from
+    /// what it was at the given [`Contenders::revision`].
     Queue {
         /// The last seen revision.
         revision: u64,
@@ -245,20 +249,21 @@ pub enum WatchTarget {
 /// The outcome of [`Queue::wait`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum WaitOutcome {
-    /// The exclusive entry identified by [`QueueScope::Own`] reached the front of the queue: it
-    /// still existed, with its mode unchanged, at a point when there were no entries ahead of it.
-    /// The engine can then grant the lock without calling `view` again, which helps if `view` has
-    /// to send a request.
+    /// The exclusive entry identified by [`QueueScope::Own`] reached the front of the queue. That
+    /// is, at some point it had no entries ahead of it while it still existed and its mode was
+    /// unchanged. The engine can then grant the lock without calling `view` again, which helps if
+    /// `view` has to send a request.
     ///
-    /// Don't return this outcome just because the entry ahead has disappeared from a cached state.
-    /// Another client may have removed the waiter's own entry before that happened.
+    /// Don't return this outcome just because the preceding entry has disappeared from a cached
+    /// copy of the queue. Another client may have removed the waiter's own entry before that
+    /// happened.
     First,
     /// The queue may have changed.
     #[default]
     ReadAgain,
 }
 
-/// The state of an attempt's enqueue requests, for [`Queue::withdraw`].
+/// The state of an attempt's enqueue requests, as passed to [`Queue::withdraw`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EnqueueStatus {
     /// Every enqueue request for the attempt was answered.

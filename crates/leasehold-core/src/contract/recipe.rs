@@ -16,17 +16,17 @@ pub enum Recipe {
     RwLock,
     /// Semaphores.
     Semaphore,
-    /// Elections, whose contenders are the candidates.
+    /// Elections. Each candidate is a contender.
     Election,
-    /// Groups, in which every member is a holder.
+    /// Groups. Every member is a holder.
     Group,
-    /// Partitions, in which an item's owner is the holder.
+    /// Partitions. An item's owner is the holder.
     Partition,
-    /// Double barriers, in which every party is a holder.
+    /// Double barriers. Every party is a holder.
     DoubleBarrier,
-    /// `Once` jobs, whose holder is the process running the job.
+    /// `Once` jobs. The holder is the process that is running the job.
     Once,
-    /// Schedules, whose contenders are the replicas. The holder is the replica that runs the job
+    /// Schedules. Each replica is a contender, and the holder runs the job
     /// when it is due.
     Schedule,
 }

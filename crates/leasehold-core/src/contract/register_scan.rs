@@ -3,7 +3,7 @@
 use crate::contract::backend_error::BackendError;
 use crate::contract::key_path::{KeyKind, KeyPath, Namespace};
 
-/// The minimum page size, which keeps a few unrelated keys from forcing a second request.
+/// The minimum page size. Without it, a few unrelated keys could force a second request.
 const MIN_PAGE_SIZE: usize = 16;
 
 /// The maximum number of keys per request.
@@ -16,7 +16,8 @@ const MAX_PAGE_SIZE: usize = 1000;
 pub struct KeyPage {
     /// The page starts after this key.
     pub after: Vec<u8>,
-    /// The listing stops before this key. A backend that cannot stop there may return later keys.
+    /// The listing stops before this key. A backend that cannot stop there may also return keys
+    /// beyond that point.
     pub before: String,
     /// The number of keys to return. Only the last page may have fewer.
     pub limit: usize,

@@ -1,24 +1,25 @@
-//! The renewal loop for a session, or for a lock that is held without one.
+//! The renewal loop for a session, or for a lock that is held without a session.
 //!
 //! # Implementation
 //!
 //! [`keep_renewed`] is the only code that records renewals in its [`LivenessCell`].
 //!
-//! 1. A renewal is due a third of the TTL after the most recent acknowledged one was sent. It is
-//!    also due immediately when `renew_now` is notified, and shortly after a failure.
+//! 1. A renewal is due once a third of the TTL has elapsed since the most recent acknowledged
+//!    renewal was sent. It is also due immediately when `renew_now` is notified, and shortly after
+//!    a failure.
 //! 2. Until a reply arrives, another renewal is sent every `resend_interval`, and the earlier
 //!    requests stay in flight. This lets a session survive a broken connection, a slow service, or
 //!    a service that only accepts renewals intermittently.
-//! 3. The session becomes suspect after an error, or at the first resend after the
-//!    [timeout](renewal_timeout).
-//! 4. When a renewal is acknowledged, the granted time is measured from just before that particular
+//! 3. The session becomes suspect when an error occurs, or the first time a renewal is resent after
+//!    the [timeout](renewal_timeout).
+//! 4. When a renewal is acknowledged, the granted TTL is measured from just before that particular
 //!    request was sent.
 //! 5. A reply is *stale* if a later renewal has already been acknowledged. A stale reply never
 //!    moves the deadline or ends the session. A stale acknowledgement clears the suspect state, a
-//!    stale error is ignored, and a stale "session ended" triggers an immediate renewal.
+//!    stale error is ignored, and a stale "session ended" reply triggers an immediate renewal.
 //!
-//! The loop exits when the session ends. Dropping it leaves nothing behind except requests that
-//! were already sent.
+//! The loop exits when the session ends. Dropping the future leaves nothing behind except requests
+//! that were already sent.
 
 use std::time::Duration;
 
@@ -128,7 +129,8 @@ pub async fn keep_renewed<R>(
     }
 }
 
-/// Returns when the next renewal is due: two thirds of a TTL before the local deadline.
+/// Returns the time at which the next renewal is due: two thirds of a TTL before the local
+/// deadline.
 fn next_renewal_at(liveness: &LivenessCell, ttl: Duration) -> Instant {
     let left = match liveness.current() {
         Liveness::Live { until } | Liveness::Suspect { until } => {

@@ -5,8 +5,8 @@
 //! 2. A renewal is due two thirds of a TTL before the deadline. A driver pause is reported as the
 //!    cause if it used up most of the time available for the failed renewal. A shorter pause is
 //!    mentioned, but not as the cause.
-//! 3. The driver is only blamed if the timer thread kept running for most of that pause. Otherwise,
-//!    the whole process was paused.
+//! 3. The pause is attributed to the driver only if the timer thread kept running for most of it.
+//!    Otherwise, the whole process was paused.
 //! 4. A refusal is often followed by a less informative timeout, so the refusal takes precedence
 //!    for half a TTL.
 
@@ -18,8 +18,8 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::loss::{Loss, LossCause, LossReason};
 use crate::util::environment::Timestamp;
 
-/// The longest that a timer may sleep. We need a limit because timers stop while the machine is
-/// suspended, whereas the deadline's clock keeps running.
+/// The maximum time that a timer may sleep. We need a limit because timers stop while the machine
+/// is suspended, whereas the deadline's clock keeps running.
 pub(super) const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// The start and the end of a period.
@@ -61,8 +61,8 @@ impl Runs {
         (self.ttl / 8).min(MAX_SLEEP)
     }
 
-    /// Returns the pause that overlaps most with the last TTL before `until`. It may still be
-    /// ongoing.
+    /// Returns the pause that overlaps most with the TTL leading up to `until`. The pause may still
+    /// be ongoing.
     fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
         let due = self.last + self.interval();
         let is_paused = now > due + self.interval();

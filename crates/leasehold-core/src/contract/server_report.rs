@@ -17,9 +17,10 @@ pub struct ServerReport {
     pub version: Option<String>,
     /// The server's role, such as `leader`, if reported.
     pub role: Option<String>,
-    /// How far the server's wall clock is from this machine's, if the server reported its time.
+    /// The offset between the server's wall clock and the local one, if the server reported its
+    /// time.
     pub clock_skew: Option<ClockSkew>,
-    /// The findings, usually the most severe first.
+    /// The findings, usually ordered from most to least severe.
     pub findings: Vec<Finding>,
 }
 
@@ -30,7 +31,7 @@ impl ServerReport {
     }
 }
 
-/// How far a server's wall clock is from this machine's, measured over one request.
+/// The offset between a server's wall clock and the local one, measured with a single request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClockSkew {
     /// The clocks agree to within the request's round-trip time.
@@ -87,7 +88,8 @@ impl Finding {
         Self { severity, description: description.into(), remedy: remedy.into() }
     }
 
-    /// Creates a finding, with a suggested fix, for a server that could not be queried.
+    /// Creates a finding for a server that could not be queried. The finding includes a suggested
+    /// fix.
     ///
     /// This method is part of the unstable [backend API](crate::backend#stability).
     pub fn from_error(error: BackendError) -> Self {
@@ -119,7 +121,7 @@ impl Finding {
 pub enum Severity {
     /// Information only.
     Note,
-    /// One of leasehold's guarantees does not hold, or will stop holding in the future.
+    /// One of leasehold's guarantees is already broken or will be in the future.
     Warning,
     /// The server is not working, or its configuration is unusable.
     Problem,

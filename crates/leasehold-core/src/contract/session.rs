@@ -50,8 +50,8 @@ use crate::contract::session_deadline::LivenessCell;
 ///    the reply is lost, the backend returns `Indeterminate` and never retries the write. No matter
 ///    which session sends the write, `if_held` is satisfied only by a
 ///    [matching](HeldEntry::matches) entry.
-/// 7. `own_entries` lists the entries that the service has for this session, in any layout. This
-///    includes entries that the session has withdrawn, if the service has forgotten the withdrawal.
+/// 7. `own_entries` lists the entries that the service has for this session, in any layout. If the
+///    service has forgotten that an entry was withdrawn, that entry is listed too.
 /// 8. Once `reload_register` has returned, `register_changed` does not use any state that the
 ///    session cached before the call.
 /// 9. `delete` checks the version and deletes the register in a single transaction, leaving no data
@@ -61,8 +61,8 @@ use crate::contract::session_deadline::LivenessCell;
 ///     whose deletion was observed by any session before the call. However, if the backend doesn't
 ///     declare `fresh_reads`, the listing can be as stale as a `read`. Keys that leasehold could
 ///     not have written are skipped. Listing a [hashed kind](KeyKind::is_hashed) must be cheap,
-///     because it happens every time a `Once` job completes: apart from the `count` registers
-///     requested, a call reads at most a small fraction of the rest.
+///     because it happens every time a `Once` job completes. A call reads the `count` registers
+///     requested and at most a small fraction of the rest.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* errors: `Unavailable`,
@@ -75,8 +75,7 @@ use crate::contract::session_deadline::LivenessCell;
 /// still be applied. If `close` is cancelled, the session expires within its TTL.
 #[async_trait]
 pub trait Session: Send + Sync + 'static {
-    /// Returns the id by which the service knows this session, for use by operators and admin
-    /// tools.
+    /// Returns the service's id for this session, for use by operators and admin tools.
     fn id(&self) -> String;
 
     /// Returns the granted TTL.
@@ -112,13 +111,13 @@ pub trait Session: Send + Sync + 'static {
     ///
     /// The listing need not be atomic and may be stale, since the engine double-checks a missing
     /// entry with [`Queue::entry`]. If several sessions share one server-side session, the listing
-    /// may include entries from all of them. The engine calls this three times per TTL, so it must
-    /// be cheap even when there are many entries.
+    /// may include entries from all of them. This method must be cheap even when there are many
+    /// entries, because the engine calls it three times per TTL.
     ///
     /// # Errors
     /// Fails with the general errors listed under [`Session`]. After a permanent error, the engine
     /// falls back to a separate read for each entry that it is waiting on. That fallback cannot
-    /// find orphaned entries, which no live attempt owns.
+    /// find orphaned entries (those that don't belong to any live attempt).
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError>;
 
     /// Reads a register. See clause 5 for how recent the result must be.
@@ -127,9 +126,9 @@ pub trait Session: Send + Sync + 'static {
     /// Reads a register's up-to-date value. This may be as expensive as a write.
     ///
     /// The result is at least as new as every register or queue state that any session observed
-    /// earlier. Recipes rely on this guarantee when they conclude from the value that no change is
-    /// needed. A backend with [`fresh_reads`](crate::backend::Capabilities::fresh_reads) can simply
-    /// call `read`.
+    /// earlier. Recipes rely on this guarantee when they read a value and decide that it doesn't
+    /// need to change. A backend with [`fresh_reads`](crate::backend::Capabilities::fresh_reads)
+    /// can simply call `read`.
     async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Writes a register, if the conditions are met.
@@ -182,16 +181,16 @@ pub trait Session: Send + Sync + 'static {
 
     /// Closes the session.
     ///
-    /// If the service is unreachable, this gives up after the request timeout and may be called
-    /// again.
+    /// If the service is unreachable, this method gives up after the request timeout. It may then
+    /// be called again.
     async fn close(&self);
 }
 
 /// An entry in the result of [`Session::own_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnEntry {
-    /// A queue path for this entry. Open that queue and call [`Queue::withdraw`] to remove the
-    /// entry.
+    /// The path of a queue in which [`Queue::withdraw`] can find the entry. If several client
+    /// layouts store entries the same way, the path may use any of them.
     pub queue: KeyPath,
     /// The attempt that created the entry.
     pub attempt: AttemptId,
@@ -213,7 +212,7 @@ pub struct RegisterWrite {
     pub value: Bytes,
     /// Write only if the register has this version, where 0 means that it doesn't exist.
     pub if_version: Option<u64>,
-    /// Write only if this entry still exists and requests the same access.
+    /// Write only if this entry still exists and still requests the same kind of access.
     pub if_held: Option<HeldEntry>,
 }
 
@@ -222,15 +221,15 @@ pub struct RegisterWrite {
 /// The attempt id alone doesn't prove that the lock is still held. A delayed enqueue request can
 /// recreate a removed entry with the same id but a higher order, and downgrading a write lock keeps
 /// the entry but lets readers in. The condition therefore checks the order and the mode too. Once
-/// it has failed, it can never succeed again, because orders are never reused and the engine never
-/// undoes a downgrade.
+/// it is false, it can never become true again, because orders are never reused and the engine
+/// never undoes a downgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldEntry {
     /// The queue that contains the entry.
     pub queue: KeyPath,
     /// The attempt that owns the entry.
     pub attempt: AttemptId,
-    /// The order of the granted entry.
+    /// The granted entry's order number.
     pub order: u64,
     /// The entry's mode when the write began. The `marked` flag is not compared.
     pub mode: Mode,

@@ -9,21 +9,23 @@
 //!    renewal's *arrival*, which is later, the local deadline passes before the session expires.
 //! 3. Every transition runs under a `watch` channel's lock and checks the clock first, so a reply
 //!    that arrives after the deadline cannot revive the session. Readers, timers and renewals all
-//!    agree, whatever order they run in.
+//!    agree on the state, whatever order they run in.
 //! 4. [`LivenessCell::lost`] and [`LivenessCell::enforce_deadline`] each enforce the deadline with
 //!    their own timer. The former is used by a few tasks on the driver, namely the session manager
 //!    and the backend's tasks. The latter runs on the timer thread so that the deadline does not
-//!    depend on the driver. Comparing how late they fire distinguishes a paused process from a
-//!    blocked driver.
-//! 5. Waiters and holders, which can be numerous, use [`LivenessCell::wait_loss_noticed`] instead.
-//!    It has no timer, so they only wake when one of those tasks or a reader notices the loss.
+//!    depend on the driver. By comparing how late the two timers fire, we can tell a paused process
+//!    from a blocked driver.
+//! 5. There can be many waiters and holders, so they use [`LivenessCell::wait_loss_noticed`]
+//!    instead. That method has no timer and only wakes them when one of the tasks above or a reader
+//!    notices the loss.
 //! 6. [`LivenessCell::expiring`] sleeps until the deadline is expected to be near and then rechecks
 //!    the state, at least once per second. A renewal can only extend the deadline, so it doesn't
 //!    need to wake the task.
-//! 7. The engine only ever abandons a live session by ignoring its renewals. That way,
-//!    holders still get their early warning and keep their locks until the deadline.
+//! 7. When the engine abandons a live session, it always does so by ignoring the session's
+//!    renewals. That way, holders still get their early warning and keep their locks until the
+//!    deadline.
 //! 8. The transition to `Lost` stores the explanation first, so all observers get the same
-//!    [`Loss`]. The record's lock is never held while the state's lock is taken.
+//!    [`Loss`]. We never lock `state` while holding the lock on `record`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -66,10 +68,10 @@ pub struct LivenessCell {
     reconnections: AtomicU64,
     /// The upper limit on the margin for [`LivenessCell::expiring`].
     max_margin: Duration,
-    /// Renewals are ignored while a clone exists.
+    /// Renewals are ignored as long as a clone of this `Arc` exists.
     ignoring: Arc<()>,
     record: Mutex<RenewalRecord>,
-    /// The loss, if it was caused by failed renewals.
+    /// Details of the loss, if the session was lost because its renewals failed.
     explained: OnceLock<Loss>,
 }
 
@@ -165,7 +167,8 @@ impl LivenessCell {
 
     /// Records that the service stopped responding or that a renewal failed with `error`.
     ///
-    /// Pass in every error. If the session is later lost, these errors are used to explain why.
+    /// Call this for every error. If the session is later lost, the recorded errors are used to
+    /// explain why.
     pub fn mark_suspect(&self, error: Option<&BackendError>) {
         let mut is_new_cause = false;
         self.transition(|state| {
@@ -225,8 +228,8 @@ impl LivenessCell {
         }
     }
 
-    /// Returns the loss that will occur unless a renewal succeeds, or `None` if the session is
-    /// healthy. If the session is already lost, returns the actual loss.
+    /// Describes how the session will be lost if no renewal succeeds, or returns `None` if the
+    /// session is healthy. If it is already lost, the result describes what actually happened.
     pub fn impending_loss(&self) -> Option<Loss> {
         let until = match self.current() {
             Liveness::Lost(reason) => return Some(self.explain(reason)),
@@ -400,7 +403,8 @@ impl LivenessCell {
     }
 }
 
-/// Returns the local deadline after a renewal sent at `sent_at` and granted for `ttl`.
+/// Computes the local deadline from the time a renewal was sent and the TTL that the service
+/// granted.
 ///
 /// A margin of 1 % of the TTL plus 10 ms covers clock drift and timer resolution.
 #[doc(hidden)]

@@ -33,7 +33,7 @@ impl Host {
 
     /// Parses a host of the form `name:port` or `[address]:port`.
     ///
-    /// `service` is the name to use for the service in error messages.
+    /// `service` identifies the service in error messages.
     ///
     /// # Errors
     /// Returns `InvalidConfig` if `text` is not a valid host. The message never quotes text that

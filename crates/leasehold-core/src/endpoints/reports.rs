@@ -16,8 +16,8 @@ impl Endpoints {
     /// describing the problem.
     ///
     /// A host name often has both IPv4 and IPv6 addresses even though the server listens on only
-    /// one of them. If a host returns its server version over IPv4 only, its IPv6 addresses are
-    /// omitted from the results, and vice versa.
+    /// one of them. If the server reports its version over only one of the two protocols, the
+    /// results omit that host's addresses for the other protocol.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.

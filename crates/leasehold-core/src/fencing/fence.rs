@@ -55,7 +55,7 @@ pub struct Fence {
 const LOWEST: FencingToken = FencingToken::new(0, 0, 0);
 
 impl Fence {
-    /// The length of a fence's text form, which is two tokens joined by a hyphen.
+    /// The length of a fence when encoded as text (two tokens joined by a hyphen).
     pub const TEXT_LEN: usize = 65;
 
     /// Creates an empty fence, which accepts whichever token it sees first.

@@ -64,7 +64,7 @@ impl<T> FencedRegister<T> {
         Self { inner: Mutex::new(FencedValue { fence: Fence::new(), value }) }
     }
 
-    /// Returns a copy of the value. Use this method for an exclusive holder.
+    /// Returns a copy of the value. Use this method if `token` comes from an exclusive holder.
     ///
     /// # Errors
     /// Returns [`StaleToken`] if a later holder has accessed the register.
@@ -75,7 +75,7 @@ impl<T> FencedRegister<T> {
         self.update(token, |value| value.clone())
     }
 
-    /// Returns a copy of the value. Use this method for a shared holder.
+    /// Returns a copy of the value. Use this method if `token` comes from a shared holder.
     ///
     /// # Errors
     /// Returns [`StaleToken`] if a later exclusive holder has accessed the register.

@@ -73,8 +73,8 @@ impl Status {
     /// [`stalled_loops`](Self::stalled_loops) is zero.
     ///
     /// Failures in your own code don't make the coordinator unhealthy. Such failures often hit
-    /// every replica at once, for example during a database outage. If they counted, a liveness
-    /// probe based on this method would restart all of your replicas.
+    /// every replica at once, for example during a database outage. If they affected the result, a
+    /// liveness probe based on this method would restart all of your replicas.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live && self.stalled_loops == 0
     }
@@ -113,8 +113,8 @@ pub(crate) fn set_state(status: &watch::Sender<Arc<Status>>, state: SessionState
     });
 }
 
-/// A failure in the code that you run for a leader, a partition item, a schedule or a
-/// [`Once`](crate::Once).
+/// A failure in your own code while it was running as a leader, processing a partition item, or
+/// executing a scheduled or [`Once`](crate::Once) job.
 ///
 /// A run fails if it panics, or if it returns an error without having been asked to stop. A
 /// scheduled run also fails if it times out or loses its lock. The `Display` implementation writes
@@ -125,8 +125,8 @@ pub struct WorkFailure {
     /// The name of the lock. This is the election's or schedule's name, `GROUP/ITEM` for a
     /// partition item, or `JOB/OCCURRENCE` for a `Once` job.
     pub name: String,
-    /// The error and its causes, or the panic message. The text of a `Once` job's error isn't
-    /// included, because that error can be of any type. Only the job's caller receives it.
+    /// The error and its causes, or the panic message. Because a `Once` job can return any error
+    /// type, its error message isn't included. That error goes only to the job's caller.
     pub error: String,
     /// Whether the work panicked.
     pub is_panic: bool,

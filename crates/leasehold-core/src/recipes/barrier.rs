@@ -57,15 +57,15 @@ const LIFTED: &[u8] = b"lifted";
 /// # Guarantees and limits
 ///
 /// [`Barrier::wait`] returns if the barrier is in the lifted state at some point after you call it.
-/// Once a waiter has seen that the barrier is set, lifting the barrier releases that waiter, even
-/// if the barrier is set again before the waiter next reads it. Reads are only as fresh as
-/// [`Register`](crate::Register) reads, which means that on ZooKeeper, `wait` can get past a
-/// barrier that another session has just set.
+/// Once a waiter has seen that the barrier is set, that waiter is released the next time the
+/// barrier is lifted. This is true even if someone sets the barrier again before the waiter
+/// notices. Reads are only as fresh as [`Register`](crate::Register) reads, which means that on
+/// ZooKeeper, `wait` can get past a barrier that another session has just set.
 ///
 /// If a barrier disappears while you are waiting for it, the call fails with
-/// [`ErrorKind::Indeterminate`]. It can't tell whether the barrier was lifted and then deleted, or
-/// whether the service lost its data. **Later calls to `wait` return immediately**, because a
-/// barrier that does not exist is considered lifted.
+/// [`ErrorKind::Indeterminate`]. A waiter can't tell whether the barrier was lifted and then
+/// deleted, or whether the service lost its data. **Later calls to `wait` return immediately**,
+/// because a barrier that does not exist is considered lifted.
 #[doc(alias = "DistributedBarrier")]
 #[derive(Clone)]
 pub struct Barrier {

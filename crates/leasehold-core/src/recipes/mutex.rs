@@ -80,15 +80,16 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Large backlogs
 ///
 /// Timeouts, cancellation and shutdown also apply to tasks that are waiting inside the process for
-/// a place in the queue. If such a task times out, it gets `Busy` if one of the coordinator's
-/// queued entries was waiting for another holder or waiter. Otherwise, it gets `Unavailable`.
+/// a place in the queue. When such a task times out, the error is `Busy` if one of the
+/// coordinator's queue entries was blocked by another holder or waiter, and `Unavailable`
+/// otherwise.
 ///
 /// A free place in the queue normally goes to the task that has waited longest. However, when calls
 /// with timeouts arrive faster than the lock can be granted, that task has too little time left to
-/// reach the front. Once 128 tasks from a backlog have joined the queue and then given up, any more
-/// that give up hand their place to the *newest* waiting task instead. That task passes the place
-/// back to the oldest one when it is done, so some calls succeed and older tasks still move
-/// forward.
+/// reach the front. Once 128 tasks from a backlog have joined the queue and then given up, the rule
+/// changes: if the oldest task gets a place and then gives up, the place goes to the *newest*
+/// waiting task. When that task finishes or gives up, the place goes back to the oldest task. This
+/// way, some calls succeed and older tasks still move forward.
 #[doc(alias("InterProcessMutex", "InterProcessSemaphoreMutex"))]
 #[derive(Clone)]
 pub struct Mutex {
@@ -103,7 +104,7 @@ impl Coordinator {
     /// use the handle.
     ///
     /// A semaphore, read/write lock or redis-py lock with the same name is a separate lock and does
-    /// not exclude this mutex.
+    /// not conflict with this mutex.
     #[doc(alias = "NewMutex")]
     pub fn mutex(&self, name: impl AsRef<str>) -> Mutex {
         Mutex::from_key(KeyHandle::new(self.clone(), KeyKind::Mutex, name.as_ref()))
@@ -128,7 +129,7 @@ impl Mutex {
         Self { key, limits: HoldLimits::default() }
     }
 
-    /// Acquires the lock, runs `work` while holding it, and then releases it.
+    /// Acquires the lock, runs `work` and then releases the lock.
     ///
     /// `work` receives a [`Held`], which it can clone and pass to other tasks. If the lock is lost
     /// before `work` finishes, `work` is dropped at its current await point. If the coordinator
@@ -262,12 +263,12 @@ impl Mutex {
         self.acquire("try_lock_for", AcquireTimeout::from(timeout)).await
     }
 
-    /// Sets the minimum time for which this handle keeps the lock.
+    /// Sets the minimum hold time for locks acquired through this handle.
     ///
-    /// Use a minimum to stop a short job from being repeated by a peer that starts late because its
-    /// clock is behind. If you release or drop the guard early, you stop being the holder
-    /// immediately, but your entry stays in the queue and blocks others until the minimum has
-    /// elapsed. [`MutexGuard::release`] waits until then.
+    /// A peer with a slow clock may start late and repeat a short job that has already finished.
+    /// Use a minimum hold time to prevent this. If you release or drop the guard early, you stop
+    /// being the holder immediately, but your entry stays in the queue and blocks others until the
+    /// minimum has elapsed. [`MutexGuard::release`] waits until then.
     ///
     /// The minimum applies only while the session is alive: the lock becomes free if the session is
     /// lost, or one TTL after a crash. A [shutdown](Coordinator::shutdown) waits for the minimum to
@@ -286,7 +287,7 @@ impl Mutex {
         self
     }
 
-    /// Sets the maximum time for which this handle keeps the lock.
+    /// Sets the maximum hold time for locks acquired through this handle.
     ///
     /// When the time is up, the lock is [lost](crate::LossReason::MaxHoldPassed) and passes to the
     /// next waiter.

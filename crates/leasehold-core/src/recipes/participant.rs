@@ -47,9 +47,9 @@ macro_rules! participant_methods {
 
         /// Returns the entry's fencing token.
         ///
-        /// Tokens increase in the order in which the participants joined. The token carries the
-        /// epoch configured on the coordinator that read the entry, regardless of the participant's
-        /// own setting.
+        /// Tokens increase in the order in which the participants joined. The token's epoch comes
+        /// from the coordinator that read the entry, even if the participant is configured with a
+        /// different epoch.
         pub fn fencing_token(&self) -> $crate::contract::fencing_token::FencingToken {
             self.participant.token
         }

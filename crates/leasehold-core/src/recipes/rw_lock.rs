@@ -51,9 +51,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// Readers that queue behind the same writer get the lock together. As with a
 /// [`Mutex`](crate::Mutex), up to 128 tasks per coordinator can wait in the queue. Each coordinator
-/// also has about 1,000 extra places for readers, or fewer if lock names are long or it holds many
-/// other locks. Tasks that don't get a place wait inside the process, where newer readers can
-/// overtake them.
+/// also has about 1,000 extra places for readers, or fewer if lock names are long or the
+/// coordinator holds many other locks. Tasks that don't get a place wait inside the process, where
+/// newer readers can overtake them.
 ///
 /// # Guarantees and limits
 ///
@@ -97,7 +97,8 @@ impl Coordinator {
     /// This does not contact the service. If the name is invalid, you get an error when you first
     /// use the handle.
     ///
-    /// A mutex or semaphore with the same name is a separate lock and does not exclude this one.
+    /// A mutex or semaphore with the same name is a separate lock and does not conflict with this
+    /// one.
     pub fn rw_lock(&self, name: impl AsRef<str>) -> RwLock {
         RwLock::from_key(KeyHandle::new(self.clone(), KeyKind::RwLock, name.as_ref()))
     }
@@ -123,7 +124,7 @@ impl RwLock {
         self.key.name()
     }
 
-    /// Acquires a read lock, runs `work` while holding it, and then releases it.
+    /// Acquires a read lock, runs `work` and then releases the lock.
     ///
     /// `work` receives a [`Held`], which it can clone and pass to other tasks. If the lock is lost
     /// before `work` finishes, `work` is dropped at its current await point.
@@ -144,7 +145,7 @@ impl RwLock {
         self.read().await?.with(work).await
     }
 
-    /// Acquires the write lock, runs `work` while holding it, and then releases it.
+    /// Acquires the write lock, runs `work` and then releases the lock.
     ///
     /// See [`RwLock::with_read`] for details.
     ///

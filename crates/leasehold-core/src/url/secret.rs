@@ -65,10 +65,9 @@ impl Secret {
     /// Creates a secret that gets short-lived passwords, such as cloud access tokens, from
     /// `callback`.
     ///
-    /// The callback returns a password and how long to wait before refreshing it. About half the
-    /// password's lifetime is a good choice. The callback isn't called until the backend first
-    /// authenticates. After that, it is called for each refresh and whenever the service rejects
-    /// the password.
+    /// The callback returns a password and a refresh interval. A good interval is about half the
+    /// password's lifetime. The callback isn't called until the backend first authenticates. After
+    /// that, it is called for each refresh and whenever the service rejects the password.
     ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
@@ -89,8 +88,8 @@ impl Secret {
     /// If the callback fails or hangs, the backend doesn't wait for it and keeps using the last
     /// password. If the service then rejects that password, authentication fails. The error's kind
     /// is `Unavailable` unless the callback returned a [`BackendError`], in which case that error's
-    /// kind is used. Don't put secrets in the callback's error message, because it is included in
-    /// the authentication error.
+    /// kind is used. Don't put secrets in the callback's error message, because the authentication
+    /// error includes that message.
     ///
     /// # Errors
     /// Returns `Unavailable` if the thread cannot be started.
@@ -134,9 +133,9 @@ impl Secret {
 
     /// Authenticates a backend by calling `attempt` with the current password in plain text.
     ///
-    /// If the service rejects the current password and it differs from the last accepted one,
-    /// `attempt` is retried with the last accepted password. As a last resort, this method asks the
-    /// secret's [callback](Self::from_callback), if there is one, for another password.
+    /// If the service rejects the current password, `attempt` is retried with the last password
+    /// that worked, unless the two are the same. As a last resort, this method asks the secret's
+    /// [callback](Self::from_callback), if there is one, for another password.
     ///
     /// Both `Unauthenticated` and `PermissionDenied` count as rejections. `PermissionDenied` is
     /// included because on some services the password determines which user you are.

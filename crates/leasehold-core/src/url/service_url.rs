@@ -365,7 +365,7 @@ impl ServiceUrl {
         Some(number)
     }
 
-    /// Removes the host and path and returns them as a file path.
+    /// Removes the host and path from the URL, and returns them joined into a file path.
     ///
     /// Use this for URLs such as `scheme://relative/file` and `scheme:///absolute/file`. The
     /// namespace then comes from the `namespace` option.

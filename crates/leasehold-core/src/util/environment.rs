@@ -13,7 +13,7 @@ use tokio::sync::watch;
 pub struct Timestamp(Duration);
 
 impl Timestamp {
-    /// Returns the time since `earlier`, or zero if `earlier` is later.
+    /// Returns the time since `earlier`, or zero if `earlier` is after `self`.
     pub fn saturating_since(self, earlier: Timestamp) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
@@ -79,8 +79,8 @@ impl Clock {
 
     /// Returns a clock that tests advance manually.
     ///
-    /// Advancing this clock doesn't advance Tokio's timers, which lets you simulate a machine that
-    /// was suspended. The clock's wall time starts at the Unix epoch.
+    /// Advancing this clock doesn't advance Tokio's timers, so you can use it to simulate a machine
+    /// that was suspended. The clock's wall time starts at the Unix epoch.
     pub fn manual() -> (Self, ManualClock) {
         let nanos = Arc::new(AtomicU64::new(0));
         (Self(ClockSource::Manual(nanos.clone())), ManualClock(nanos))

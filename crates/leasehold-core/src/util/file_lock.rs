@@ -61,7 +61,7 @@ pub fn open_at(directory: impl AsFd, path: &Path, flags: u32) -> io::Result<File
 /// Returns whether any process holds an exclusive lock on `file`, or `None` if that can't be
 /// determined.
 ///
-/// This function may take a shared lock on the file, which is held until you close `file`.
+/// This function may take a shared lock on the file. That lock is held until you close `file`.
 pub fn probe(file: &File) -> Option<bool> {
     match file.try_lock_shared() {
         Ok(()) => Some(false),
@@ -70,8 +70,8 @@ pub fn probe(file: &File) -> Option<bool> {
     }
 }
 
-/// Makes the descriptor inheritable, so that child processes started later hold its lock until they
-/// exit.
+/// Makes the descriptor inheritable. Any child process started afterwards holds the file lock until
+/// that child exits.
 ///
 /// # Errors
 /// Returns any error reported by the operating system.

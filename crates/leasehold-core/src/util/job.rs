@@ -8,8 +8,8 @@ use std::sync::{Arc, LazyLock};
 
 use crate::util::environment::RandomSource;
 
-/// The environment variable that holds the [`job_ids`] of the nearest ancestor process that set the
-/// variable.
+/// The environment variable through which a process passes its [`job_ids`] to its descendants. The
+/// value comes from the nearest ancestor that set it.
 pub const JOB_VARIABLE: &str = "LEASEHOLD_JOB";
 
 /// The maximum number of ids in an entry.

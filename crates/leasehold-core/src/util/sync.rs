@@ -2,10 +2,10 @@
 
 use std::sync::{MutexGuard, PoisonError, TryLockError};
 
-/// A wrapper around the standard library's mutex that ignores poisoning.
+/// Like the standard library's mutex, but ignores poisoning.
 ///
-/// After a panic, the next caller sees the state as it was left, so only use this where a partial
-/// update is harmless.
+/// After a panic, the next caller sees whatever state the panicking thread left behind, so use this
+/// type only where a partial update is harmless.
 #[derive(Debug, Default)]
 pub struct Mutex<T: ?Sized>(std::sync::Mutex<T>);
 

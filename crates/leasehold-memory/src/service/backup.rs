@@ -65,7 +65,7 @@ impl MemoryService {
     /// - Every connection breaks once, as in a [`restart`](Self::restart).
     /// - Waiters are not woken, because a real server can't send events for writes that it has
     ///   forgotten.
-    /// - **The numbers used to order entries and to version data go backwards**, as they would on a
+    /// - **Entry sequence numbers and data versions go backwards**, as they would on a
     ///   real server. The same fencing token can therefore be issued twice, and one version can
     ///   refer to two different values. Session IDs are never reused.
     ///

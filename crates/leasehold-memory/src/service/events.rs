@@ -19,7 +19,7 @@ pub struct EntryEvent {
     pub kind: EntryEventKind,
 }
 
-/// The kind of change to an entry.
+/// How an entry changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(hidden)]
@@ -39,7 +39,7 @@ pub enum EntryEventKind {
     Removed(RemovalReason),
 }
 
-/// The reason for an entry's removal.
+/// The reason why an entry was removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 #[doc(hidden)]

@@ -33,8 +33,8 @@ static NAMED_SERVICES: LazyLock<Mutex<HashMap<String, MemoryService>>> = LazyLoc
 /// can share a service. Clones are cheap and refer to the same service, which stays alive until all
 /// of its clones, backends and sessions have been dropped.
 ///
-/// A session expires exactly one TTL after its last renewal. By then, the coordinator that owns it
-/// already considers it lost. The minimum TTL is 100 ms.
+/// A session expires exactly one TTL after its last renewal. By then, its coordinator already
+/// considers the session lost. The minimum TTL is 100 ms.
 ///
 /// ```
 /// # mod leasehold { pub use leasehold_core::*; pub use leasehold_memory as memory; }
@@ -172,8 +172,8 @@ impl MemoryService {
     /// Sets a hook that is called whenever a queue's entries change.
     ///
     /// The hook sees changes in order. A request that causes a change doesn't return until the hook
-    /// has run. The hook must not modify the service, even though it runs with no internal mutex
-    /// held.
+    /// has run. The hook must not modify the service, even though no internal mutex is held during
+    /// the call.
     #[doc(hidden)]
     pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
         self.shared.event_hook.set(Arc::new(hook));
@@ -215,8 +215,8 @@ impl MemoryService {
 
     /// Simulates a restart that loses all sessions, queues and registers.
     ///
-    /// Every connection breaks. Despite the data loss, fencing tokens, versions and the numbers
-    /// that order queue entries keep increasing.
+    /// Every connection breaks. Despite the data loss, fencing tokens, versions and entry sequence
+    /// numbers keep increasing.
     pub fn restart_without_data(&self) {
         self.shared.transact(|state, _| state.lose_data());
         self.shared.interrupt_networks();
@@ -225,7 +225,7 @@ impl MemoryService {
     /// Simulates a leader change in the service's own cluster, breaking every connection.
     ///
     /// Because a new leader doesn't know when each session was last renewed, every session is
-    /// extended to at least its full TTL plus `more` from now.
+    /// extended so that its remaining time is at least a full TTL plus `more`.
     pub fn change_leader(&self, more: Duration) {
         self.shared.transact(|state, now| state.extend_sessions(now, more));
         self.shared.interrupt_networks();
@@ -236,8 +236,8 @@ impl MemoryService {
     ///
     /// Passing `false` deliberately violates the backend contract. It simulates a follower server
     /// that keeps acknowledging renewals while cut off from its leader. A session then expires
-    /// while its owner still believes it holds its locks, leaving fencing tokens as the only
-    /// protection for your data.
+    /// while its owner believes that the locks are still held. This leaves fencing tokens as the
+    /// only protection for your data.
     #[doc(hidden)]
     pub fn relay_renewals(&self, relay: bool) {
         self.shared.transact(|state, _| state.ignores_renewals = !relay);

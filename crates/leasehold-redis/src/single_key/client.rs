@@ -24,9 +24,9 @@ use crate::scheme::{self, RedisScheme};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A Redis client for single-key locks, which you can share with redis-py.
+/// A Redis client for single-key locks that are compatible with redis-py.
 ///
-/// Use it when Python programs lock the same keys. Otherwise, prefer a
+/// Use it when you need to share locks with Python programs. Otherwise, prefer a
 /// [`Coordinator`](leasehold_core::Coordinator), whose locks are fair, don't poll and provide
 /// fencing tokens.
 ///
@@ -161,8 +161,8 @@ impl SingleKeyClientBuilder {
 
     /// Sets whether the client is read-only. Defaults to `false`.
     ///
-    /// A read-only client can look up a lock's [holder](SingleKeyLock::holder), for which it needs
-    /// only the `+@read` ACL permission. All other calls fail with [`ErrorKind::ReadOnly`].
+    /// A read-only client can look up a lock's [holder](SingleKeyLock::holder). This requires only
+    /// the `+@read` ACL permission. All other calls fail with [`ErrorKind::ReadOnly`].
     pub fn read_only(mut self, is_read_only: bool) -> Self {
         self.is_read_only = is_read_only;
         self

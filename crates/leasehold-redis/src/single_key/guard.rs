@@ -65,7 +65,7 @@ impl SingleKeyGuard {
     /// # Errors
     /// - [`ErrorKind::Lost`] if the lock had already been lost.
     /// - [`ErrorKind::Indeterminate`] if the server did not confirm the release within the request
-    ///   timeout. The client keeps trying to remove the key in the background until it expires.
+    ///   timeout. Until the key expires, the client keeps trying to remove it in the background.
     ///
     /// # Cancel safety
     /// Once you have polled the future, dropping it doesn't cancel the release.

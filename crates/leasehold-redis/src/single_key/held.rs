@@ -76,8 +76,7 @@ impl SingleKeyHeld {
         self.liveness.impending_loss()
     }
 
-    /// Waits until the lock is about to be considered lost (less than `margin` remains) or is no
-    /// longer held.
+    /// Waits until the lock is within `margin` of being considered lost, or is no longer held.
     ///
     /// Use this as an early warning that gives you time to stop your work. `margin` is capped at a
     /// quarter of the TTL. The lock doesn't get that close to expiring unless renewals are failing.
@@ -108,7 +107,7 @@ impl SingleKeyHeld {
         Hold::check_stop(self)
     }
 
-    /// Waits for `future`, but returns early if your task should stop.
+    /// Waits for `future`, but returns early if your task needs to stop.
     ///
     /// See [`Held::unless_stopped`](leasehold_core::Held::unless_stopped) for details.
     ///

@@ -15,7 +15,7 @@ use crate::error::Idempotency;
 /// The reply to `PTTL` for a missing key.
 const NO_KEY: &str = "-2";
 
-/// The holder of a single-key lock, described by the key's value and remaining TTL.
+/// Information about the holder of a single-key lock: the key's value and remaining TTL.
 ///
 /// The key does not record the holder's identity or host, the acquisition time, or any waiters.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ impl SingleKeyHolder {
         &self.token
     }
 
-    /// Returns how long the key had left to live when it was read, or `None` if it never expires.
+    /// Returns the key's remaining TTL at the time it was read, or `None` if the key never expires.
     pub fn expires_in(&self) -> Option<Duration> {
         self.expires_in
     }
@@ -68,9 +68,9 @@ impl SingleKeyLock {
     /// unaffected.
     ///
     /// The holder doesn't find out that it has lost the lock until it next tries to renew or
-    /// release it, and may keep working in the meantime. In redis-py, that attempt raises
-    /// `LockNotOwnedError`. Because there is no fencing token, the protected resource cannot reject
-    /// the former holder's requests.
+    /// release it (at which point redis-py raises `LockNotOwnedError`). Until then, the holder may
+    /// keep working. Because there is no fencing token, the protected resource cannot reject the
+    /// former holder's requests.
     ///
     /// # Errors
     /// Returns the same errors as [`SingleKeyLock::holder`], or

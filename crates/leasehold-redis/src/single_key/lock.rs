@@ -20,33 +20,33 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A mutex stored in a single Redis key, compatible with redis-py's `Lock`.
 ///
 /// Use this lock to coordinate with Python programs, or with any client that locks with
-/// `SET key token NX PX ttl`. The key contains a random value chosen by the holder and expires
+/// `SET key token NX PX ttl`. The holder stores a random value in the key, and the key expires
 /// after the TTL. All clients must use exactly the same key and database, but each chooses its own
 /// TTL (`timeout` in redis-py).
 ///
 /// The lock also works with node-redlock and Go's redsync, but only if they use a single server.
-/// With several servers, those libraries can acquire the lock on a majority of them even while you
-/// hold the key on yours.
+/// Otherwise, those libraries can acquire the lock on a majority of their servers even while you
+/// hold the key on your server.
 ///
 /// # Guarantees and limits
 ///
 /// As long as the server doesn't lose keys and its clock doesn't jump, the lock has at most one
 /// holder across all clients, and the holder is notified before its key can expire. The limitations
 /// described in `leasehold::guide::redis` matter even more here, because this lock has **no fencing
-/// token**. Without one, a resource cannot detect a former holder, so use the lock to avoid
-/// duplicate work, not to protect data.
+/// token**. Without a token, a resource cannot tell a former holder from the current one. Use this
+/// lock to avoid duplicate work, not to protect data.
 ///
 /// The lock is **not fair**: the first request to arrive after a release wins. Waiters have to
 /// poll, because redis-py does not announce releases. The delay between polls starts at about 5 ms
-/// and doubles until it reaches the [poll interval](SingleKeyLock::poll_interval), after which it
-/// varies randomly between 50 and 100 ms by default. A waiter polls sooner if the key is about to
-/// expire.
+/// and doubles until it reaches the [poll interval](SingleKeyLock::poll_interval). Jitter shortens
+/// each delay by up to half, so by default the delay levels off at 50 to 100 ms. A waiter polls
+/// sooner if the key is about to expire.
 ///
 /// Tasks waiting on the same `SingleKeyLock` or its clones form a local FIFO queue. Only the first
 /// task in that queue polls, and it is woken immediately if the lock is released locally.
 ///
-/// While the lock is held, a background thread renews it three times per TTL, so you won't lose it
-/// by blocking your application's runtime.
+/// While the lock is held, a background thread renews it three times per TTL, so blocking your
+/// application's runtime won't cause you to lose the lock.
 #[derive(Clone)]
 pub struct SingleKeyLock {
     pub(super) client: SingleKeyClient,
@@ -72,7 +72,7 @@ impl SingleKeyLock {
         Self { client, key, ttl, poll_interval: POLL_INTERVAL, local_waiters: Arc::default() }
     }
 
-    /// Sets the TTL, which is how long the key can outlive a holder that crashes.
+    /// Sets the TTL, which is how long the key can remain after its holder crashes.
     ///
     /// Defaults to the [client's TTL](super::SingleKeyClientBuilder::ttl).
     #[must_use]
@@ -154,8 +154,8 @@ impl SingleKeyLock {
     /// Acquires the lock, giving up after `timeout`.
     ///
     /// The timeout covers both waiting for the server to reply and waiting for the lock to become
-    /// free. When it expires, the call returns even if a request is still in flight. With a zero
-    /// timeout, this method behaves like [`SingleKeyLock::try_lock`].
+    /// free. When the timeout expires, the call returns even if a request is still in flight. With
+    /// a zero timeout, this method behaves like [`SingleKeyLock::try_lock`].
     ///
     /// # Errors
     /// Returns the same errors as [`SingleKeyLock::try_lock`].

@@ -4,10 +4,10 @@ use std::fmt::Write;
 
 use super::table::{behaviours, find_reason, reasons, row};
 
-/// Returns a Markdown table of the behaviours that are proven on each of `backends`.
+/// Returns a Markdown table showing which behaviours are verified for each backend in `backends`.
 ///
-/// This function doesn't read any test results. To confirm the table, check that the
-/// [`BehaviourTable`](super::BehaviourTable) for a full run reports no errors.
+/// This function doesn't read any test results. To confirm that the table is accurate, check that
+/// the [`BehaviourTable`](super::BehaviourTable) for a full run reports no errors.
 pub fn document(backends: &[String]) -> String {
     let reasons = reasons();
     let mut notes: Vec<&str> = Vec::new();

@@ -19,19 +19,19 @@ pub enum CaseOutcome {
     NotRun(String),
 }
 
-/// The record of a case that ran or was skipped.
+/// The recorded result of running or skipping a test case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaseRun {
     /// The name of the case or test.
     pub case: String,
-    /// The clauses of the backend contract that the case tests.
+    /// The clauses of the backend contract that this test case covers.
     pub clauses: String,
-    /// The numbers of the behaviours that the case tests.
+    /// The behaviours that this test case covers, identified by number.
     pub behaviours: Vec<u32>,
     /// The name of the backend.
     pub backend: String,
-    /// The name of the recipe that was tested as a mutex, or an empty string for cases outside the
-    /// mutex suite.
+    /// The name of the recipe that the mutex suite was run against. This is empty for cases outside
+    /// that suite.
     pub adapter: String,
     /// The outcome of the case.
     pub outcome: CaseOutcome,

@@ -2,7 +2,7 @@
 
 use leasehold_core::config::{Resolver, Secret};
 
-/// The connection settings that a case chooses for a backend.
+/// The settings that a test case uses to connect a backend.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Access {

@@ -27,7 +27,7 @@ impl MemoryTestService {
 
     /// Creates a test service that gets its backends from `service` and applies `wrap` to each one.
     ///
-    /// Use this to run the suites on a wrapper, such as one that records metrics.
+    /// Use this to run the suites against a backend wrapper, such as one that records metrics.
     pub fn wrapping<B: LockBackend>(
         service: MemoryService,
         wrap: impl Fn(MemoryBackend) -> B + Send + Sync + 'static,

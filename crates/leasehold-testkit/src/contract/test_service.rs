@@ -11,16 +11,16 @@ use super::Access;
 
 /// A service under test, with methods to connect to it and to inject faults.
 ///
-/// Test cases run concurrently, each in its own namespace. Because they cut the network and restart
-/// the server, every case needs a new test service with its own network and server. All backends
-/// returned by one test service must connect to the same server, because the cases expect a read to
-/// see other sessions' changes.
+/// Test cases run concurrently, each in its own namespace. Because test cases cut the network and
+/// restart the server, each one needs a new test service with its own network and server. All
+/// backends returned by one test service must connect to the same server, because the cases expect
+/// a read to see other sessions' changes.
 ///
 /// If your backend has a [skip reason](crate::conformance#skipped-cases) for every case that calls
 /// a method, that method can be a stub that panics.
 ///
 /// # Cancel safety
-/// The methods need not be cancel safe, because cases await them to completion.
+/// The methods don't have to be cancel safe, because test cases run them to completion.
 #[async_trait]
 pub trait TestService: Send + Sync {
     /// Returns the name of the service, such as `memory` or `etcd`, which should match

@@ -213,7 +213,7 @@ impl Proxy {
 
     /// Limits the combined request bandwidth of all connections to `bytes_per_second`.
     ///
-    /// Requests that exceed the limit are queued, while replies are not affected. The limit applies
+    /// Requests that exceed the limit are queued. Replies are not affected. The limit applies
     /// until you call [`heal`](Self::heal).
     pub fn throttle(&self, bytes_per_second: usize) {
         self.inject_fault(Fault::Throttle(bytes_per_second.max(1)));

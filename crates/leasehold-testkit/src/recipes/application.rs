@@ -85,9 +85,8 @@ struct Progress {
 }
 
 impl Application {
-    /// Creates an application in which each replica receives four requests in every
-    /// `request_timeout` interval. Loading a value into the cache or running a job takes half of
-    /// `request_timeout`.
+    /// Creates an application in which each replica receives four requests per `request_timeout`.
+    /// Loading a value into the cache or running a job takes half of `request_timeout`.
     pub fn new(request_timeout: Duration) -> Self {
         Self { request_timeout, state: Arc::default() }
     }
@@ -132,7 +131,8 @@ impl Application {
         self.state.lock().warnings
     }
 
-    /// Describes what has failed to make progress, if anything.
+    /// If part of the application has failed to make progress, returns a description of the
+    /// problem.
     pub fn problem(&self) -> Option<String> {
         let State { workers, period, replicas, .. } = &*self.state.lock();
         for role in ITEMS.into_iter().chain([LEADER]) {
@@ -147,7 +147,8 @@ impl Application {
         late.map(|(replica, progress)| format!("replica {replica} has {progress:?} in period {period}"))
     }
 
-    /// Runs the given replica. If one of its loops exits, returns a description of what happened.
+    /// Runs the given replica. If one of its loops exits, this method returns a description of what
+    /// happened.
     pub async fn run(self, replica: usize, node: Coordinator) -> String {
         self.update(replica, |progress| *progress = Progress::default());
         let grace = self.request_timeout * 2;

@@ -38,7 +38,7 @@ table! {
     a_shutdown_keeps_its_time_limit [108]
 }
 
-/// A set of lock holders that wait to be told that they have lost their locks. You can also use
+/// A set of lock holders waiting to be notified that their locks are lost. You can also use
 /// this type to test locks that the conformance suites don't cover.
 #[derive(Debug, Default)]
 pub struct WaitingHolders {
@@ -56,7 +56,7 @@ struct WaitingHolder {
 }
 
 impl WaitingHolders {
-    /// Starts a never-ending task under `guard` and waits until it is running.
+    /// Starts a never-ending task protected by `guard` and waits until the task is running.
     ///
     /// # Panics
     /// Panics if the lock is no longer held.
@@ -77,8 +77,8 @@ impl WaitingHolders {
         begun.await.expect("the work begins");
     }
 
-    /// Waits until every holder has learned that its deadline has passed, checking each of the ways
-    /// in which a guard reports a lost lock.
+    /// Waits until every holder has learned that its deadline has passed. This checks each guard's
+    /// `expiring`, `lost`, `cancellation_token` and `with` methods.
     ///
     /// # Panics
     /// Panics if a holder is not notified, or if it loses its lock for a different reason.

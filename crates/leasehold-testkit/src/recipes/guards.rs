@@ -32,7 +32,7 @@ table! {
     kinds_of_locks_with_the_same_name_are_independent
 }
 
-/// The event that a test causes between [`GuardTrial::add`] and [`GuardTrial::finish`].
+/// The event that a test triggers between calls to [`GuardTrial::add`] and [`GuardTrial::finish`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Disturbance {
     /// Nothing happens.
@@ -68,8 +68,8 @@ impl GuardTrial {
         Self { disturbance, disturbed: CancellationToken::new(), holds: Vec::new() }
     }
 
-    /// Spawns a task for each way of using a guard and waits for it to start. Each task holds a
-    /// lock with a different name.
+    /// Spawns one task for each way a guard can be used, and waits for the tasks to start. Each
+    /// task holds a lock with a different name.
     ///
     /// # Panics
     /// Panics if an acquisition fails.
@@ -86,10 +86,11 @@ impl GuardTrial {
         }
     }
 
-    /// Lets the tasks finish, checks their outcomes and returns the reason for each lost lock.
+    /// Lets the tasks finish, checks their outcomes and returns the reasons why any locks were
+    /// lost.
     ///
     /// # Panics
-    /// Panics if an outcome does not match the disturbance.
+    /// Panics if a task's outcome isn't the one expected for this `Disturbance`.
     pub async fn finish(self) -> Vec<LossReason> {
         self.disturbed.cancel();
         let mut reasons = Vec::new();

@@ -137,7 +137,8 @@ impl Coordinator {
         self.inner.double_barrier(name, parties).into()
     }
 
-    /// Returns a handle for listing the namespace's contenders and requesting or forcing releases.
+    /// Returns a handle that lets you list the holders and waiters in the namespace, and request or
+    /// force the release of a lock.
     pub fn admin(&self) -> Admin {
         self.inner.admin().into()
     }
@@ -173,8 +174,8 @@ impl Coordinator {
     /// Shuts down gracefully; see [`Coordinator::shutdown`](crate::Coordinator::shutdown).
     ///
     /// # Errors
-    /// Returns [`Unavailable`](crate::ErrorKind::Unavailable) if there are still held locks,
-    /// unconfirmed releases or pending requests after `grace`.
+    /// Returns [`Unavailable`](crate::ErrorKind::Unavailable) if `grace` elapses while a lock is
+    /// still held, a release is unconfirmed or a request is pending.
     ///
     /// # Panics
     /// Panics if called from async code; see the [module docs](crate::blocking#panics).

@@ -59,8 +59,8 @@ impl DoubleBarrier {
 
 /// The blocking version of [`DoubleBarrierGuard`](crate::barrier::DoubleBarrierGuard).
 ///
-/// Dropping the guard without [leaving](DoubleBarrierGuard::leave) fails the round for all parties.
-/// Dropping it never blocks or panics.
+/// If you drop the guard without [leaving](DoubleBarrierGuard::leave), the round fails for all
+/// parties. Dropping the guard never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping the guard without leaving fails the round for all parties"]
 pub struct DoubleBarrierGuard {

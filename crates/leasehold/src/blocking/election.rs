@@ -101,7 +101,7 @@ impl Election {
         candidates() => Vec<Candidate>
     }
 
-    /// Returns an iterator over the current leader and all later changes; see
+    /// Returns an iterator that yields the current leader and then each change; see
     /// [`Election::watch`](crate::Election::watch). This call doesn't block, but iterating does.
     ///
     /// # Errors
@@ -110,14 +110,14 @@ impl Election {
         self.inner.watch().map(From::from)
     }
 
-    /// Campaigns for leadership and runs `work` whenever elected, until `shutdown` resolves or the
-    /// coordinator shuts down.
+    /// Campaigns for leadership and runs `work` whenever this candidate is elected. Continues until
+    /// `shutdown` resolves or the coordinator shuts down.
     ///
     /// As with the async [`Election::lead`](crate::Election::lead), `work` is restarted whenever it
-    /// returns or panics. However, it is never interrupted and has no grace period of its own, so
-    /// you should call [`Held::check_stop`] between steps. After a stop request, this candidate
-    /// remains the leader until `work` returns. Likewise, if the candidate loses the leadership, it
-    /// doesn't campaign again until `work` returns.
+    /// returns or panics. In this version, however, `work` is never interrupted and has no grace
+    /// period of its own, so you should call [`Held::check_stop`] between steps. After a stop
+    /// request, this candidate remains the leader until `work` returns. Likewise, if the candidate
+    /// loses the leadership, it doesn't campaign again until `work` returns.
     ///
     /// `shutdown` is polled on a separate thread and must not depend on a runtime.
     ///

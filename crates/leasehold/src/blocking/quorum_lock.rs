@@ -15,7 +15,7 @@ twin::handle! {
 }
 
 impl QuorumLock {
-    /// Creates a lock called `name` that spans the given labelled members; see
+    /// Creates a lock called `name` from the given members and their labels; see
     /// [`QuorumLock`](crate::composite::QuorumLock#the-members).
     ///
     /// # Errors
@@ -40,7 +40,7 @@ impl QuorumLock {
         self.inner.name()
     }
 
-    /// Returns the label of each member, in the order the lock waits for them.
+    /// Returns the members' labels, in the order in which the lock waits for the members.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.inner.labels()
     }

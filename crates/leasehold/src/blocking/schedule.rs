@@ -82,13 +82,13 @@ impl Schedule {
         self.inner.on_skip(hook).into()
     }
 
-    /// Takes part in running the schedule until `shutdown` resolves or the coordinator shuts down;
-    /// see [`Schedule::run`](crate::Schedule::run).
+    /// Runs the schedule in coordination with the other replicas until `shutdown` resolves or the
+    /// coordinator shuts down; see [`Schedule::run`](crate::Schedule::run).
     ///
     /// `work` is never interrupted, so call [`check_stop`](crate::Held::check_stop) between steps.
     /// If `work` is still running after both the timeout and the grace period have passed, this
     /// replica loses the job's lock. One TTL later, another replica takes over, and **only the
-    /// fencing token protects you from the run that is still going**.
+    /// fencing token protects you from the `work` that is still running here**.
     ///
     /// `shutdown` is polled on a separate thread and must not depend on a runtime.
     ///

@@ -44,8 +44,8 @@ macro_rules! guard {
         }
 
         impl $name {
-            /// Returns a cloneable handle that worker threads can use to observe what this guard
-            /// holds.
+            /// Returns a cloneable handle that worker threads can use to monitor this guard's
+            /// status.
             pub fn held(&self) -> $held {
                 self.inner.held()
             }
@@ -82,7 +82,7 @@ macro_rules! guard {
             }
 
             /// Converts this guard into a cloneable one that releases the lock when the last clone
-            /// is gone.
+            /// is dropped.
             ///
             /// To release a clone from blocking code, use
             /// [`wait(shared.release())`](crate::blocking::wait).

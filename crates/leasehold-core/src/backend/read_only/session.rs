@@ -42,9 +42,9 @@ const MIN_TTL: Duration = Duration::from_secs(2);
 /// A namespace without a format version is treated as empty.
 ///
 /// # Errors
-/// Returns `Unavailable` if the connect timeout elapses, `Unsupported` if the format differs and
-/// `Corrupt` if the version is unreadable. Errors from `connect` and [`Reader::read`] are passed
-/// on.
+/// Returns `Unavailable` if the connect timeout elapses, `Unsupported` if the format version
+/// doesn't match, and `Corrupt` if the version is unreadable. Errors from `connect` and
+/// [`Reader::read`] are passed on.
 ///
 /// # Cancel safety
 /// Dropping the future drops the reader.

@@ -132,7 +132,7 @@ pub use source::{Change, Replica, ReplicaSource, Snapshot, WatchEvent};
 pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions};
 pub use watch_pacer::{WatchPacer, WatchTurn};
 
-/// A table of waiters by topic. Keep it under the same lock as the watched state.
+/// A table of waiters, indexed by topic. Keep it under the same lock as the watched state.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {

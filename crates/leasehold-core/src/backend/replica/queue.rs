@@ -44,9 +44,9 @@ const UNKNOWN_REVISION: u64 = 0;
 /// A local copy of a queue's contenders, with change notifications.
 ///
 /// It implements [`Queue::view`](crate::backend::Queue::view) and
-/// [`Queue::wait`](crate::backend::Queue::wait). To meet their contract, the backend must tell the
-/// replica about everything that the session learns from its own requests rather than from the
-/// watch:
+/// [`Queue::wait`](crate::backend::Queue::wait). For these methods to meet their contract, the
+/// backend must inform the replica whenever the session learns something from one of its own
+/// requests rather than from the watch:
 ///
 /// - Call [`QueueReplica::require_revision`] with the revision of each change that the session
 ///   makes, and with the version of each entry that it reads.
@@ -162,8 +162,8 @@ impl QueueReplica {
         state.min_revision = state.min_revision.max(revision);
     }
 
-    /// Removes an entry that the service reported as missing. A replica that still had the entry is
-    /// reloaded, because it may have missed other changes too.
+    /// Removes an entry that the service reported as missing. If the replica still contained the
+    /// entry, it may have missed other changes too, so it is reloaded.
     pub fn remove_entry(&self, attempt: AttemptId) {
         self.update_and_wake(|state, wake_list| {
             state.is_incomplete |= state.contenders.get(attempt).is_some();
@@ -203,7 +203,7 @@ impl QueueReplica {
         .await
     }
 
-    /// Returns the version of an entry in the replica, which may be outdated.
+    /// Returns the version of an entry in the replica. The result may be out of date.
     pub fn version_of(&self, attempt: AttemptId) -> Option<u64> {
         self.state.lock().versions.get(&attempt).copied()
     }
@@ -300,8 +300,8 @@ impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
     /// entries.
     ///
     /// If the replica saw a different length, it has missed an event and is reloaded. Call this
-    /// method before `enqueue` returns, and only for a replica of the whole queue. It is safe for
-    /// `len` to count keys that aren't leasehold entries, but doing so causes an extra reload.
+    /// method before `enqueue` returns, and only for a replica of the whole queue. `len` may safely
+    /// include keys that aren't leasehold entries, at the cost of an extra reload.
     pub fn require_len(&self, position: u64, len: usize) {
         if self.is_running() {
             self.replica().require_len(position, len);

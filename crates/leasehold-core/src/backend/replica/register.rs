@@ -22,7 +22,7 @@ pub struct RegisterReplica(watch::Sender<RegisterReplicaState>);
 pub struct RegisterState {
     /// The version, or 0 if the register is absent.
     pub version: u64,
-    /// The revision up to which this state includes all changes.
+    /// This state includes all changes up to this revision.
     pub revision: u64,
 }
 

@@ -111,8 +111,8 @@ impl<S: ReplicaSource> Drop for ReplicaHandle<'_, S> {
 }
 
 impl<S: ReplicaSource> ReplicaTask<S> {
-    /// Creates an idle replica task. Cancelling `closing` fails all waiters with `SessionLost`.
-    /// All replicas of a session must share `pacer`.
+    /// Creates an idle replica task. When `closing` is cancelled, all waiters fail with
+    /// `SessionLost`. All replicas of a session must share `pacer`.
     pub fn new(source: S, closing: CancellationToken, pacer: WatchPacer) -> Self {
         let usage = Usage {
             users: 0,
@@ -206,7 +206,7 @@ impl<S: ReplicaSource> ReplicaTask<S> {
     /// Concurrent callers share a single request.
     ///
     /// # Cancel safety
-    /// After the first poll, the load happens even if the future is dropped.
+    /// After the first poll, the snapshot is loaded even if the future is dropped.
     pub async fn reload(&self) {
         let (done, reloaded) = oneshot::channel();
         {

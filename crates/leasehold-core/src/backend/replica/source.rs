@@ -12,8 +12,9 @@ use crate::contract::backend_error::BackendError;
 ///    another `Resync` or ends. Whenever the stream misses changes, it must yield a `Resync`
 ///    afterwards. If the watch itself is lost, for example because the connection broke, the stream
 ///    yields [`Interrupted`](WatchEvent::Interrupted) instead.
-/// 2. A snapshot requested after receiving a `Resync` contains all changes before the `Resync`. It
-///    may contain later changes too: the replica skips events up to the snapshot's revision.
+/// 2. If a snapshot is requested after a `Resync` is received, it contains all changes made before
+///    that `Resync`. It may contain later changes too: the replica skips events up to the
+///    snapshot's revision.
 /// 3. Revisions and versions come from a single sequence that increases with every change to the
 ///    queue or register. Unless the service has lost data, a snapshot's revision is never lower
 ///    than a revision that was already seen.
@@ -58,10 +59,10 @@ pub trait ReplicaSource: Send + Sync + 'static {
     }
 }
 
-/// The change type of a source.
+/// The type of change that a source reports.
 pub type Change<S> = <<S as ReplicaSource>::Replica as Replica>::Change;
 
-/// The snapshot type of a source.
+/// The type of snapshot that a source provides.
 pub type Snapshot<S> = <<S as ReplicaSource>::Replica as Replica>::Snapshot;
 
 /// An event from a watch.

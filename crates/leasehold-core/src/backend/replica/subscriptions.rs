@@ -42,12 +42,12 @@ const MAX_RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// How long a connection must stay up for the backoff to be reset.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(2);
 
-/// A backend's connection for subscriptions. Its methods are never called concurrently.
+/// The connection that a backend uses for subscriptions. Its methods are never called concurrently.
 ///
 /// # Errors
 /// A transient error triggers a reconnect. If `connect` fails with a permanent error, every
-/// subscription receives [`Denied`](WatchEvent::Denied). If `subscribe` fails with a permanent
-/// error when called with a single channel, only that channel's subscriptions receive `Denied`.
+/// subscription receives [`Denied`](WatchEvent::Denied). If a `subscribe` call for a single channel
+/// fails with a permanent error, only that channel's subscriptions receive `Denied`.
 pub trait Subscriber: Send + 'static {
     /// The type of published messages.
     type Message: Clone + Send + 'static;

@@ -66,7 +66,7 @@ pub enum UpdateReply {
 pub struct LoadedQueue {
     /// The entries in the scope.
     pub snapshot: QueueSnapshot,
-    /// The time until one of the sessions with an entry in the queue could expire.
+    /// How soon any session that has an entry in the queue could expire.
     pub next_expiry: Option<Duration>,
     /// The number of entries ahead of this session's first entry, or 0 if unknown. This is only
     /// used for [polling](super::Store::needs_polling).

@@ -59,8 +59,8 @@ pub struct NewSession {
 /// Implements [`LockBackend::open_session`] for a [`Store`] whose format version is `format`.
 ///
 /// `connect` should connect to the store and check its settings. It returns the [`Store`] together
-/// with a task that runs for the lifetime of the session, starting once [`Store::open`] has
-/// returned. If that task exits, the session stops renewing.
+/// with a task that runs for the lifetime of the session. The task starts once [`Store::open`] has
+/// returned, and if the task exits, the session is no longer renewed.
 ///
 /// # Errors
 /// - `Unsupported` if the backend sets [`fresh_reads`](crate::backend::Capabilities::fresh_reads)

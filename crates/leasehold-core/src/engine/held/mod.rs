@@ -27,9 +27,9 @@ pub(crate) use state::{HoldLimits, HoldState};
 /// your task should stop. It is `'static` and cheap to clone, so you can pass it to any task that
 /// runs under the lock.
 ///
-/// Unlike the guard, a `Held` doesn't keep the lock held. Once the guard is released or dropped,
-/// every clone of its `Held` reports that the lock is no longer held. A handle never goes back to
-/// reporting the lock as held, even if you acquire it again.
+/// Unlike the guard, a `Held` doesn't stop the lock from being released. Once the guard is released
+/// or dropped, every clone of its `Held` reports that the lock is no longer held. A handle never
+/// goes back to reporting the lock as held, even if you acquire it again.
 #[derive(Clone)]
 pub struct Held {
     state: Arc<HoldState>,
@@ -116,7 +116,7 @@ impl Held {
         async move { state.explain(state.wait_ended().await) }
     }
 
-    /// Describes why the lock will be lost unless the session is renewed in time.
+    /// Describes what will cause the lock to be lost if the session isn't renewed in time.
     ///
     /// You can use this to explain an [early warning](Held::expiring), for example. It returns
     /// `None` as long as renewals are succeeding. Once the lock is no longer held, it describes
@@ -128,8 +128,7 @@ impl Held {
         }
     }
 
-    /// Waits until session renewals have been failing for so long that the lock is due to expire
-    /// within `margin`.
+    /// Waits until the lock is within `margin` of expiring because session renewals keep failing.
     ///
     /// Use this as an early warning, and set `margin` to how long your task takes to stop. If the
     /// task doesn't begin stopping until the lock is [lost](Held::lost), it can still be running
@@ -138,9 +137,8 @@ impl Held {
     ///
     /// The margin is capped at a quarter of the TTL so that a healthy session never triggers the
     /// warning. On ZooKeeper, the cap can be lower if the TTL is less than three times the server's
-    /// `tickTime`. If you stop holding the lock for a reason other than failing renewals, such as a
-    /// revoked session or a paused process, the future still completes, but you get no advance
-    /// warning.
+    /// `tickTime`. The future also completes, without advance warning, if you release the lock or
+    /// lose it for another reason, such as a revoked session or a paused process.
     ///
     /// You are also warned before the [maximum hold time](crate::Mutex::max_hold) runs out. For
     /// that warning, the margin is capped at half of the maximum hold time.
@@ -170,8 +168,8 @@ impl Held {
         self.state.is_release_requested()
     }
 
-    /// Waits until someone asks you to release the lock, and returns the name they identified
-    /// themselves with.
+    /// Waits until someone asks you to release the lock, and returns the name that the requester
+    /// gave.
     ///
     /// The request itself doesn't release the lock. It takes about one round trip to arrive, but is
     /// never delivered during the first 50 ms or so after the lock is granted. If nobody asks, the

@@ -8,9 +8,9 @@ use crate::engine::held::HoldLimits;
 /// [`Mutex::cohort`](crate::Mutex::cohort).
 ///
 /// A *turn* is one task's use of the lock, from acquisition to release. By default
-/// ([`CohortConfig::new`]), a process stops starting new turns after 100 turns or 100 ms, whichever
-/// comes first, and then releases the lock. It also releases the lock as soon as no task holds or
-/// wants it.
+/// ([`CohortConfig::new`]), the limit is 100 turns or 100 ms, whichever comes first. The process
+/// then lets the current turn finish and releases the lock. It also releases the lock as soon as no
+/// task holds or wants it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "pass the settings to `Mutex::cohort`"]
 pub struct CohortConfig {

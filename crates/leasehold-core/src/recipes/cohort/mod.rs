@@ -73,10 +73,11 @@ pub use self::guard::CohortMutexGuard;
 
 /// A [`Mutex`] that the tasks in a process pass among themselves without contacting the service.
 ///
-/// Use this type when many tasks in the same process each hold a lock for less than the round-trip
-/// time to the service. Handing the lock to the next task takes about a microsecond.
+/// Use this type when many tasks in one process need the same lock, and each critical section is
+/// shorter than a round trip to the service. Handing the lock to the next task takes about a
+/// microsecond.
 ///
-/// All tasks that lock through clones of the same handle form a *cohort*. They share a single entry
+/// All tasks that use clones of the same handle form a *cohort*. They share a single entry
 /// in the lock's queue and take turns holding the lock, in FIFO order. When the process reaches its
 /// [turn limit or time limit](CohortConfig), it releases the entry and goes to the back of the
 /// queue. You can also have the process [keep the lock for a while](CohortConfig::linger) when no
@@ -115,12 +116,12 @@ pub use self::guard::CohortMutexGuard;
 /// [`as_i64`](crate::FencingToken::as_i64) cannot represent the sub-order, the resource must store
 /// the whole token.
 ///
-/// Tasks within a cohort are served in FIFO order, and so are the entries in the service's queue,
-/// but a task can overtake one that has waited longer in another process. Contenders outside the
-/// cohort wait longer than they would with a plain [`Mutex`], up to the limits in [`CohortConfig`].
-/// If they call [`try_lock`](Mutex::try_lock) while the cohort is keeping an idle lock, they get
-/// `Busy`. Because that call does not wait in the queue, it does not prompt the cohort to release
-/// the lock.
+/// Tasks within a cohort are served in FIFO order, as are the entries in the service's queue.
+/// Across processes, however, a task can overtake another that has waited longer. Contenders
+/// outside the cohort wait longer than they would with a plain [`Mutex`], up to the limits in
+/// [`CohortConfig`]. If they call [`try_lock`](Mutex::try_lock) while the cohort is keeping an idle
+/// lock, they get `Busy`. Because that call does not wait in the queue, it does not prompt the
+/// cohort to release the lock.
 ///
 /// Spans, events and metrics record when the cohort as a whole acquires and releases the lock. They
 /// don't record each task's turn.
@@ -215,8 +216,8 @@ impl CohortMutex {
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if someone is holding the lock or waiting for it.
-    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a request was needed and got no reply
-    ///   within the request timeout.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the call had to contact the service and
+    ///   got no reply within the request timeout.
     /// - Any error from [`CohortMutex::lock`].
     ///
     /// # Cancel safety
@@ -231,8 +232,8 @@ impl CohortMutex {
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout.
-    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if a request was needed and got no reply
-    ///   within `timeout`.
+    /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the call had to contact the service and
+    ///   got no reply within `timeout`.
     /// - Any error from [`CohortMutex::lock`].
     ///
     /// # Cancel safety

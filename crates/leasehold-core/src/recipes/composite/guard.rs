@@ -25,13 +25,13 @@ pub(crate) type ReleaseReply = oneshot::Sender<ReleaseReport>;
 /// [`QuorumLock`](crate::composite::QuorumLock).
 ///
 /// The guard dereferences to [`CompositeHeld`]. Dropping it releases all members in the background,
-/// even if you drop it outside a runtime, and any errors are ignored. If a release does not get
+/// even if you drop it outside a runtime. Any errors are ignored. If a release does not get
 /// through, that member is freed when its session expires.
 ///
 /// [`CompositeGuard::release`] releases all members concurrently, even if the lock has been lost.
-/// If it fails, the error message lists each member that failed. Releasing a quorum lock succeeds
-/// even if a minority of the members don't confirm. The call waits for those members only up to the
-/// [member timeout](crate::composite::QuorumLock::member_timeout).
+/// If the call returns an error, the message lists each member whose release failed. Releasing a
+/// quorum lock succeeds even if a minority of the members don't confirm. The call stops waiting for
+/// those members after the [member timeout](crate::composite::QuorumLock::member_timeout).
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct CompositeGuard {
     inner: Acquired,

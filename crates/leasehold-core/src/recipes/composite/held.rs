@@ -73,8 +73,8 @@ impl CompositeHeld {
         self.member(label, name)?.fencing_token()
     }
 
-    /// Returns `true` if enough members are still held for you to keep the lock, according to each
-    /// member's local deadline.
+    /// Returns `true` if you still hold enough members to keep the lock, based on their local
+    /// deadlines.
     ///
     /// See [`Held::is_held`](crate::Held::is_held) for the limits of this check.
     #[must_use]
@@ -112,7 +112,7 @@ impl CompositeHeld {
         async move { state.wait_ended().await }
     }
 
-    /// Waits until the lock is due to expire within `margin` or is no longer held.
+    /// Waits until the lock is either within `margin` of expiring or no longer held.
     ///
     /// See [`Held::expiring`](crate::Held::expiring) for details.
     ///

@@ -11,8 +11,8 @@ use crate::recipes::mutex::Mutex;
 
 /// One of the locks that make up a [`CompositeHeld`](crate::composite::CompositeHeld).
 ///
-/// This value tracks only one acquisition of the member, whichever was the most recent when the
-/// value was created. If a quorum lock loses the member and reacquires it, call
+/// When a `CompositeMember` is created, it is tied to the member's latest acquisition, and it
+/// doesn't track later ones. If a quorum lock loses the member and reacquires it, call
 /// [`members`](crate::composite::CompositeHeld::members) again to get an up-to-date value.
 #[derive(Clone)]
 pub struct CompositeMember {
@@ -60,8 +60,8 @@ impl CompositeMember {
         self.hold.as_ref()?.state().end_reason()
     }
 
-    /// Returns the [`Held`] for a member of a multi-lock, which you can use for a [guarded
-    /// write](crate::Register::write_held), for example.
+    /// Returns the [`Held`] for a member of a multi-lock, for example to use in a [guarded
+    /// write](crate::Register::write_held).
     ///
     /// For a quorum lock, this returns `None`. Holding a single member does not protect anything,
     /// because the next holder may reach a majority without it.

@@ -166,7 +166,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// when that party's session ends. As soon as they have received the error, they can enter again.
 ///
 /// The barrier cannot tell whether a party's *work* failed, so the parties have to communicate that
-/// themselves. Nor can the barrier stop a party from carrying on after losing its session. Use
+/// themselves. Nor can the barrier stop a party that has lost its session from carrying on. Use
 /// [`Held::lost`] to detect a lost session.
 ///
 /// For each name, the service stores the state of the latest round in a small register until you
@@ -319,7 +319,7 @@ impl fmt::Debug for DoubleBarrier {
     }
 }
 
-/// A guard held by a party that is inside a [`DoubleBarrier`] after all parties have arrived.
+/// The guard that each party receives once all parties have arrived at a [`DoubleBarrier`].
 ///
 /// The guard dereferences to [`Held`]. Dropping it without [leaving](DoubleBarrierGuard::leave)
 /// breaks the round, just as a crash would.

@@ -54,15 +54,15 @@ impl Election {
     ///
     /// Before campaigning again, this method waits outside the queue to give another candidate a
     /// chance to lead. The delay doubles each time, from 200 ms up to 30 s, and jitter shortens it
-    /// by up to half. The longer `work` ran, the shorter the delay: after the first second, every
-    /// 2 s of running time halves it. Once `work` has run for 30 s, the delay is reset. The first
-    /// restart after losing the leadership is not delayed.
+    /// by up to half. The longer `work` ran, the shorter the wait: the delay is halved for every
+    /// 2 s of running time, not counting the first second. Once `work` has run for 30 s, the delay
+    /// is reset. The first restart after losing the leadership is not delayed.
     ///
     /// Each term runs a fresh clone of `work`, so **changes to variables moved into the closure do
     /// not survive a restart**. Keep long-lived state in a `tokio::sync::Mutex` or an atomic, and
-    /// share it with the closure by reference or through an `Arc`. Don't track the leadership with
-    /// your own flag, because losing the leadership drops `work` at an await point, and the code
-    /// that would clear the flag never runs. Call [`Election::is_leader`] instead.
+    /// share it with the closure by reference or through an `Arc`. Don't use your own flag to track
+    /// whether you are the leader: if you lose the leadership, `work` is dropped at an await point
+    /// and never gets to clear the flag. Call [`Election::is_leader`] instead.
     ///
     /// The loop keeps going if the session is lost, the service is unreachable or someone removes
     /// this candidate's queue entry by hand. Once the coordinator has opened its first session, the
@@ -73,12 +73,12 @@ impl Election {
     ///
     /// # Stopping
     ///
-    /// A shutdown or a [release request](Held::asked_to_release) asks `work` to stop by cancelling
-    /// its [token](Held::cancellation_token). This process remains the leader until `work` returns
-    /// or the [grace period](Election::grace) runs out. In the latter case, `work` is dropped and
-    /// the leadership is [lost](crate::LossReason::GracePassed). The next candidate then has to
-    /// wait one TTL before taking over, because threads and tasks spawned by `work` may still be
-    /// running.
+    /// On shutdown or after a [release request](Held::asked_to_release), this method cancels the
+    /// [token](Held::cancellation_token) to ask `work` to stop. This process remains the leader
+    /// until `work` returns or the [grace period](Election::grace) runs out. In the latter case,
+    /// `work` is dropped and the leadership is [lost](crate::LossReason::GracePassed). The next
+    /// candidate then has to wait one TTL before taking over, because threads and tasks spawned by
+    /// `work` may still be running.
     ///
     /// After a shutdown, this method returns `Ok` regardless of how `work` exited. After a release
     /// request, it campaigns again.

@@ -8,8 +8,8 @@ use crate::error::Error;
 impl Election {
     /// Returns `true` if this coordinator is the leader, without contacting the service.
     ///
-    /// The coordinator counts as the leader from the moment a campaign hands it the leadership
-    /// until that leadership is released or lost. The campaign may have been started by
+    /// The coordinator counts as the leader from the moment one of its campaigns succeeds until the
+    /// leadership is released or lost. The campaign may have been started by
     /// [`lead`](Election::lead), [`campaign`](Election::campaign) or one of its `try_` variants. It
     /// doesn't have to use this handle: any `Election` with the same name will do, as long as it
     /// was created from this coordinator or a clone of it. If the name is invalid, the result is
@@ -55,7 +55,7 @@ impl Election {
     /// If the coordinator is already the leader, this returns immediately.
     ///
     /// **This method does not campaign.** Another task must call [`Election::lead`] or
-    /// [`Election::campaign`]. If the leadership is won and then ends before your task is next
+    /// [`Election::campaign`]. If a term both starts and ends before your task is next
     /// polled, this call misses that term and keeps waiting.
     ///
     /// ```

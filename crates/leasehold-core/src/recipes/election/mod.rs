@@ -69,7 +69,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// An `Election` is just a name and a [`Coordinator`], so creating one involves no I/O and cloning
 /// it is cheap. Because each campaign is a separate candidacy, two tasks in the same process
-/// exclude each other just as two machines do.
+/// compete for leadership just as two machines do.
 ///
 /// To lead for a single term instead of in a loop, use [`Election::campaign`]:
 ///
@@ -93,7 +93,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// [`Held::is_held`](crate::Held::is_held)). This guarantee is subject to the backend's
 /// [capabilities](crate::backend::Capabilities). A [forced
 /// release](crate::admin::Admin::force_release) is an exception, because a disconnected leader
-/// believes that it is still leading until its deadline passes. Watchers can lag behind, so they
+/// still considers itself the leader until its deadline passes. Watchers can lag behind, so they
 /// may still see a former leader or not yet see the new one.
 ///
 /// Your *code* can keep running after the leadership has ended. To keep this kind of split brain
@@ -180,7 +180,7 @@ impl Election {
 
     /// Becomes the leader if there is currently no leader and no other candidate.
     ///
-    /// This method waits only for the service to reply, up to the request timeout.
+    /// This method waits only for the service's reply, and for no longer than the request timeout.
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if there is a leader or candidate.

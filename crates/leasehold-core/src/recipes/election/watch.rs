@@ -123,7 +123,7 @@ impl Election {
 
     /// Returns a stream that yields the current leader and its value, followed by each change.
     ///
-    /// Any item, including the first, is `None` if there is no leader.
+    /// The stream yields `None` when there is no leader, so even the first item can be `None`.
     ///
     /// The latest state is always delivered eventually, but intermediate states may be skipped if
     /// changes happen faster than they are fetched or consumed. You never get the same item twice

@@ -129,8 +129,8 @@ impl Group {
 
     /// Lists the members in the order in which they joined.
     ///
-    /// The list is up to date for members that joined or left through this session. Depending on
-    /// the backend, changes made by other sessions may appear slightly later.
+    /// If a member joins or leaves through this session, the list reflects the change immediately.
+    /// Depending on the backend, changes made by other sessions may appear slightly later.
     ///
     /// # Errors
     /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
@@ -169,7 +169,7 @@ impl Group {
     /// The stream starts with a [`Joined`](GroupEvent::Joined) event for each current member. After
     /// that, it reports the differences between successive member lists from [`Group::watch`].
     ///
-    /// The difference between two snapshots of the group may take several events to describe.
+    /// It may take several events to get from one snapshot of the group to the next.
     /// Once you have applied all of them, you have a member list that actually existed, and you
     /// eventually catch up with the current list. A member that both joins and leaves between two
     /// snapshots does not produce any events.

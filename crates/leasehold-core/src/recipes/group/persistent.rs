@@ -34,10 +34,11 @@ use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::into_value::IntoValue;
 
-/// A group membership that rejoins whenever it is lost, returned by [`Group::join_persistent`].
+/// A group membership that is re-established whenever it is lost, returned by
+/// [`Group::join_persistent`].
 ///
-/// Each time it rejoins, it gets a new [id](MemberId) and goes to the end of the member list. While
-/// it is rejoining, the rest of the group sees the member as absent. When you drop the handle, the
+/// Each time the member rejoins, it gets a new [id](MemberId) and goes to the end of the member
+/// list. While it is rejoining, the rest of the group doesn't see it. When you drop the handle, the
 /// member is removed from the group in the background.
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
@@ -119,9 +120,9 @@ impl PersistentMembership {
     /// Runs `work` until it returns or the membership [ends](PersistentMembership::ended)
     /// permanently, and then leaves the group.
     ///
-    /// Unlike with a [`Guard`](crate::Guard), `work` keeps running if the membership is lost and
-    /// the member has to rejoin. That is why `work` receives the membership itself rather than a
-    /// `Held`.
+    /// Unlike a [`Guard`](crate::Guard), a persistent membership lets `work` keep running if the
+    /// member drops out of the group and has to rejoin. That is why `work` receives the membership
+    /// itself rather than a `Held`.
     ///
     /// ```
     /// # async fn serve() {}
@@ -137,8 +138,8 @@ impl PersistentMembership {
     /// # Errors
     /// If the membership ends before `work` returns, this method fails with the cause from
     /// [`PersistentMembership::ended`], and `work` is either dropped at its current await point or
-    /// never called. Once `work` has returned, you get no error if the service doesn't confirm in
-    /// time that you have left, or if the membership turns out to have been lost already.
+    /// never called. Once `work` has returned, it isn't an error if the request to leave isn't
+    /// confirmed in time or the membership has already been lost.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and the member is removed from the group in the

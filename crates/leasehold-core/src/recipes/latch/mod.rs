@@ -57,14 +57,15 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// Each successful [`CountDownLatch::count_down`] takes effect exactly once, even if there are
-/// concurrent callers or replies get lost. A call that fails with [`ErrorKind::Indeterminate`] took
-/// effect either once or not at all.
+/// Each successful [`CountDownLatch::count_down`] takes effect exactly once, even if calls overlap
+/// or replies are lost. A call that fails with [`ErrorKind::Indeterminate`] took effect either once
+/// or not at all.
 ///
-/// If a participant crashes before counting down, the waiters keep waiting, so use a lock or a
-/// group if that can happen. Like a [`Register`](crate::Register), the latch is durable unless the
-/// service loses confirmed writes. If the service loses some of the `count_down` calls made since
-/// the latch was created or last reset, the count goes back up and the waiters keep waiting.
+/// If a participant crashes before counting down, the waiters stay blocked. If your participants
+/// might crash, use a lock or a group instead. Like a [`Register`](crate::Register), the latch is
+/// durable unless the service loses confirmed writes. If the service loses some of the `count_down`
+/// calls made since the latch was created or last reset, the count goes back up and the waiters
+/// keep waiting.
 ///
 /// A latch can disappear because it was deleted, or because the service lost data in a restart,
 /// failover, restore or eviction. Its waiters then fail with [`ErrorKind::Indeterminate`], because

@@ -83,8 +83,8 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 ///
 /// # Losing members
 ///
-/// If a member is lost while the multi-lock is still being acquired, the multi-lock goes to the
-/// back of that member's queue and also reacquires every member that follows it in the lock order.
+/// If the multi-lock loses a member before it has acquired them all, it goes to the back of that
+/// member's queue. It also reacquires every member that comes later in the lock order.
 ///
 /// Once you hold the multi-lock, losing any member means losing the whole lock.
 /// [`CompositeHeld::is_held`] returns `false`, and [`MultiLock::with`] cancels your closure and
@@ -136,8 +136,9 @@ impl MultiLock {
     /// `label` identifies the mutex's service. You can choose any label, as long as all processes
     /// use the same one for that service.
     ///
-    /// The mutex's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) are measured from when that
-    /// member is granted. The minimum applies only once all members have been acquired.
+    /// The mutex's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) are measured from the moment
+    /// that particular mutex is granted. The minimum applies only once all members have been
+    /// acquired.
     pub fn member(mut self, label: impl AsRef<str>, mutex: Mutex) -> Self {
         self.members.push(Member { label: label.as_ref().into(), mutex });
         self

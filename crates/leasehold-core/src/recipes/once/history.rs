@@ -79,8 +79,9 @@ impl Once {
     /// This takes one request per occurrence, plus one for every 1,000 records across all jobs in
     /// the namespace. The result is not an atomic snapshot.
     ///
-    /// On Kubernetes, if a runner appears to be dead, the call waits up to a minute for its session
-    /// to expire. A dead runner whose TTL is longer than a minute stays listed until the next run.
+    /// On Kubernetes, if a runner appears to be dead, the call waits up to a minute for that
+    /// runner's session to expire. A dead runner whose TTL is longer than a minute stays listed
+    /// until the next run.
     ///
     /// # Errors
     /// Same as [`Admin::contenders`](crate::admin::Admin::contenders).

@@ -83,10 +83,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// effects, so make the job idempotent or pass the [fencing token](Held::fencing_token) to the
 /// resource.
 ///
-/// Once the completion has been recorded, no node starts the job. A runner that has lost the lock
-/// cannot record a completion, even if it wakes up from a long pause. However, if the service loses
-/// acknowledged writes, as Redis may during a failover, completion records can be lost too. See
-/// [`Register`](crate::Register) for details.
+/// Once the completion has been recorded, no node starts the job again. A runner that has lost the
+/// lock cannot record a completion, even if it wakes up from a long pause. However, if the service
+/// loses acknowledged writes, as Redis may during a failover, completion records can be lost too.
+/// See [`Register`](crate::Register) for details.
 ///
 /// # Occurrences
 ///
@@ -137,8 +137,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// job, the record that it wrote is kept until you delete it.
 ///
 /// Set a [retention period](Once::retention) if you backfill or run occurrences in parallel. By
-/// default, only the record of the occurrence that completed last is kept indefinitely, and that
-/// may not be the current occurrence.
+/// default, only the most recently written record is kept indefinitely, and it may not belong to
+/// the current occurrence.
 ///
 /// With a retention period, even the most recent record expires. A caller whose wall clock is past
 /// the expiry time ignores the record and runs the occurrence again, so the period must be **longer
@@ -156,12 +156,12 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// Two checks stop a single node with a bad clock from removing the other nodes' records:
 ///
-/// - A [host](crate::config::HolderInfo::host) doesn't rely on its own clock alone to remove a
-///   record that it didn't write. Some other host must also have completed a job around or after
-///   the record's expiry time. Containers with different host names count as different hosts, even
-///   if they share a clock.
-/// - If a clock shows that more than an hour has passed since the previous completion, that clock
-///   isn't trusted until 10 completions have confirmed the jump.
+/// - A [host](crate::config::HolderInfo::host) doesn't rely on its own clock alone when deciding
+///   whether to remove another host's record. Some other host must also have completed a job around
+///   or after the record's expiry time. Containers with different host names count as different
+///   hosts, even if they share a clock.
+/// - If a clock shows that more than an hour has passed since a job last completed, the clock may
+///   have jumped. It isn't trusted until 10 completed runs have confirmed the new time.
 ///
 /// The timestamps for both checks are stored in the `<namespace>/!times` register.
 #[derive(Clone)]
@@ -195,7 +195,7 @@ impl Once {
     /// The maximum size of a result, in bytes.
     pub const MAX_RESULT_BYTES: usize = 4096;
 
-    /// How long a record is kept by default (7 days), counted from the job's next completion.
+    /// The default retention period. A record expires 7 days after the job next completes.
     pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
     /// Returns a handle to one occurrence of the job, such as the one for a given date.
@@ -230,8 +230,8 @@ impl Once {
         self.key.name()
     }
 
-    /// Runs `work` unless the job has already completed, and returns the completion record no
-    /// matter which node ran the job.
+    /// Runs `work` unless the job has already completed, and returns the completion record, even if
+    /// another node ran the job.
     ///
     /// If another caller is running the job, this method waits for that run to finish and takes
     /// over if it fails.
@@ -268,7 +268,7 @@ impl Once {
     /// been recorded.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work` and leaves the queue, as in
+    /// Dropping the future drops `work` and removes your queue entry, as in
     /// [`Mutex::lock`](crate::Mutex::lock). If the request to record the completion has already
     /// been sent, it may still take effect.
     pub async fn run<F, W, R, E>(&self, work: F) -> Result<Result<Completion, E>, Error>
@@ -350,7 +350,8 @@ impl Once {
         Ok(Ok(done))
     }
 
-    /// Returns the job's completion, or `None` if it hasn't completed or its record has expired.
+    /// Returns the completion record, or `None` if the job hasn't completed or the record has
+    /// expired.
     ///
     /// # Errors
     /// Same as [`Register::read`](crate::Register::read).

@@ -97,8 +97,8 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 /// [`Mutex`](crate::Mutex): a paused process, for example, can resume after losing its lock. Pass
 /// the [fencing token](crate::Held::fencing_token) to any resource that you access for the item.
 ///
-/// - An unclaimed item is picked up within seconds by a member that has the item on its list and
-///   has room for another lock in its session.
+/// - An unclaimed item is picked up within seconds, provided that some member has the item on its
+///   list and that member's session has room for another lock.
 /// - One member can briefly own every item, for example at a cold start or after an outage, so
 ///   don't assume an even share when you size a process.
 /// - If all members are healthy and have the same list, their shares converge to within one item of
@@ -107,15 +107,15 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 ///   [settling time](Partition::settling_time) has passed.
 /// - If your closure fails or panics three times in a row for most of a member's items, that member
 ///   *offers* its items to the others. It keeps working on the items until healthy members take
-///   over. After a backoff of between 1 and 32 minutes, it takes a single item to test whether it
-///   has recovered.
+///   over. After backing off for 1 to 32 minutes, the member tests whether it has recovered by
+///   taking a single item.
 /// - Being stopped or losing the lock doesn't count as a failure. An item's failure count is reset
-///   when your closure returns `Ok` or runs for 70 s. The exception is a closure that keeps failing
-///   after the same length of time, which suggests that it is hitting a timeout. Such a run doesn't
-///   reset the count unless it lasts five minutes.
+///   when your closure returns `Ok` or runs for 70 s. However, a closure that keeps failing after
+///   the same length of time is probably hitting a timeout, so it has to run for five minutes to
+///   reset the count.
 /// - If your closure keeps failing on all members, every item still has an owner, and items
-///   eventually stop moving between members. If there are more members than items, however, the
-///   idle members keep taking over an item to test whether they have recovered. The interval
+///   eventually stop moving between members. If there are more members than items, however, each
+///   idle member periodically tests whether it has recovered by taking over an item. The interval
 ///   between these attempts grows to 32 minutes.
 ///
 /// A task that hangs doesn't count as failed, so put a timeout on each operation that your closure
@@ -187,7 +187,7 @@ impl Partition {
     ///
     /// A member has *settled* once its settling time has passed. If no member has settled yet, the
     /// items are divided immediately. If a member leaves before it has settled, the settled members
-    /// get first pick of unclaimed items until the settling time has elapsed once more.
+    /// get first pick of unclaimed items for another settling period.
     #[must_use]
     pub fn settling_time(mut self, time: Duration) -> Self {
         self.settling_time = time;
@@ -196,8 +196,8 @@ impl Partition {
 
     /// Replaces the item list for this handle and its clones, including any that are running.
     ///
-    /// When you remove an item, this member releases it, but **it then runs on any member that
-    /// still lists it**. To retire an item, remove it in every process.
+    /// When you remove an item, this member releases it, but **if another member still lists the
+    /// item, that member takes it over**. To retire an item, remove it in every process.
     ///
     /// # Errors
     /// Returns [`InvalidName`](crate::ErrorKind::InvalidName), leaving the list unchanged, if
@@ -236,8 +236,8 @@ impl Partition {
     /// By the time an error is returned, every item's task has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future aborts every item's task and leaves the group in the background. Each
-    /// item's lock is released once its task has exited.
+    /// Dropping the future aborts every item's task, and the member is removed from the group in
+    /// the background. Each item's lock is released once its task has exited.
     pub async fn run<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
         F: FnOnce(OwnedItem) -> W + Clone + Send + 'static,

@@ -90,11 +90,11 @@ const MIN_MEMBERS: usize = 3;
 /// # The members
 ///
 /// **All processes must use the same members**, or two majorities might not have any member in
-/// common. Each member has a label, which is your own name for its service. Labels must also be the
+/// common. You give each member a label to identify its service. Labels must also be the
 /// same everywhere, because they determine the order in which callers wait for the members.
 ///
-/// No two members may use the same service. leasehold can catch this mistake only if both use the
-/// same coordinator or [sessions derived from it](Coordinator::to_builder).
+/// No two members may use the same service. leasehold can catch this mistake only if the two
+/// members use the same coordinator or [sessions derived from it](Coordinator::to_builder).
 ///
 /// Use an odd number of members. Going from three to four, for example, costs an extra request
 /// without letting you survive another failure. Each member is an ordinary
@@ -110,10 +110,10 @@ const MIN_MEMBERS: usize = 3;
 /// [`QuorumLock::capabilities`] returns the combined guarantees.
 ///
 /// Some services cannot guarantee that a lock lasts until the holder's local deadline. Redis, for
-/// example, expires locks by its wall clock, which can jump forward. If the holder has a bare
+/// example, bases lock expiry on its wall clock, which can jump forward. If the holder has a bare
 /// majority, a single faulty service is enough to let in a second holder. If the holder has every
 /// member, a majority of the services would have to misbehave within one TTL for that to happen.
-/// For that extra safety, the holder keeps trying to acquire any members that it is missing.
+/// This is why the holder keeps trying to acquire any members that it is missing.
 ///
 /// **A member that loses its data must stay down for one TTL.** Otherwise, a restarted Redis server
 /// will grant its mutex again while the first holder is still relying on it. Redis's [description
@@ -125,8 +125,8 @@ const MIN_MEMBERS: usize = 3;
 /// to increase from one holder to the next. As Martin Kleppmann's [analysis] explains, without such
 /// a number, nothing stops a paused holder from resuming its work after it has lost the lock. Use
 /// this lock to avoid duplicate work that is wasteful but harmless. To protect data, use the
-/// resource's own compare-and-swap, or a [fence](crate::fencing) with a [`Mutex`] on a single
-/// service that has durable tokens (etcd, ZooKeeper).
+/// resource's own compare-and-swap, or combine a [fence](crate::fencing) with a [`Mutex`] on a
+/// single service that has durable tokens (etcd, ZooKeeper).
 ///
 /// **There are no guarded writes, and grants are not strictly FIFO.** No single service knows who
 /// has the majority, so you can't pass the guard to
@@ -146,12 +146,12 @@ const MIN_MEMBERS: usize = 3;
 ///
 /// # Order
 ///
-/// Waiters get the lock in the order in which they joined the queue of the first reachable member,
-/// with members sorted by label. However, a caller that finds a majority of members free can
-/// overtake the next waiter. That waiter can be overtaken at most once if the lock has three
-/// members, or twice if it has five. No order is guaranteed between processes that can't reach the
-/// same set of members. A waiter also loses its position if it has to start over because too few
-/// members are responding.
+/// The members are sorted by label, and the queue on the first reachable member determines which
+/// waiter gets the lock next. However, a caller that finds a majority of members free can overtake
+/// the next waiter. That waiter can be overtaken at most once if the lock has three members, or
+/// twice if it has five. No order is guaranteed between processes that can't reach the same set of
+/// members. A waiter also loses its position if it has to start over because too few members are
+/// responding.
 ///
 /// [redlock]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
 /// [analysis]: https://martin.kleppmann.com/2016/02/08/how-to-do-distributed-locking.html
@@ -255,7 +255,7 @@ impl QuorumLock {
         &self.name
     }
 
-    /// Returns the members' labels, in the order in which callers wait for the members.
+    /// Returns the members' labels in sorted order. Callers wait for the members in this order.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.members.iter().map(|member| &*member.label)
     }
@@ -269,8 +269,8 @@ impl QuorumLock {
     ///
     /// `durable_tokens` is always `false`, because a quorum lock has no fencing token. The lock as
     /// a whole has a safe deadline if every pair of majorities shares at least one member whose
-    /// deadline is safe. With an odd number of members, two majorities can overlap in any single
-    /// member, so every member needs a safe deadline.
+    /// deadline is safe. With an odd number of members, any member could be the only one that two
+    /// majorities have in common, so every member needs a safe deadline.
     pub fn capabilities(&self) -> Capabilities {
         let members = || self.members.iter().map(|member| member.coordinator().capabilities());
         let min_ttl = members().map(|member| member.min_ttl).max().unwrap_or_default();
@@ -324,9 +324,9 @@ impl QuorumLock {
     /// Acquires the lock if a majority of its members are free.
     ///
     /// This method waits only until enough members have replied to decide the outcome, and no
-    /// longer than the [member timeout](QuorumLock::member_timeout). If it fails, releasing the
-    /// members it did acquire can take up to another member timeout. When several callers try at
-    /// the same time, they may all fail.
+    /// longer than the [member timeout](QuorumLock::member_timeout). If the attempt fails, the
+    /// method may wait for up to another member timeout while it releases any members it acquired.
+    /// When several callers try at the same time, they may all fail.
     ///
     /// # Errors
     /// - [`ErrorKind::Busy`] if too many members are busy.

@@ -38,7 +38,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// Every write increases the version. [`Register::compare_and_set`] and [`Register::update`] only
 /// write if the version hasn't changed (compare-and-swap). [`Register::write_held`] only writes if
-/// you still hold a lock, which the service checks in the same transaction.
+/// you still hold a lock. The service checks the lock in the same transaction as the write.
 ///
 /// A `Register` is just a name and a [`Coordinator`], so creating one doesn't contact the service.
 /// It stores bytes by default, but with the `serde` feature you can call `json` to get a typed
@@ -63,8 +63,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// At most one conditional write is applied per version. A register with no value has version 0,
-/// and no other version is ever reused, even after the register is deleted.
+/// At most one conditional write is applied per version. A register with no value has version 0.
+/// Nonzero versions are never reused, even after the register is deleted.
 ///
 /// Values are limited to
 /// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about
@@ -81,17 +81,16 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// [`ErrorKind::Indeterminate`].
 ///
 /// If you have several writers, prefer [`Register::update`]. It reads the register before writing,
-/// which lets it preserve the IDs that other writers need to recover from a lost reply.
+/// so it can preserve the IDs in the header. Other writers rely on those IDs when a reply is lost.
 /// [`Register::write`] and deletions erase those IDs. After [`Register::compare_and_set`], the
 /// header shows only which write replaced the version that you passed.
 ///
-/// A read reflects every change that any client had completed or observed before the read
-/// began. The exception is ZooKeeper, where a read can miss a write that another session has
-/// just completed. A ZooKeeper server that is no longer the ensemble's leader also serves stale
-/// values until it notices that it has been replaced. Even on ZooKeeper, a lock holder sees
-/// everything that the lock's earlier holders wrote. A stale read never determines whether a
-/// conditional write succeeds. Nor can it cause an update or deletion to be skipped and still
-/// return `Ok`.
+/// A read reflects every change that any client had completed or observed before the read began.
+/// The exception is ZooKeeper, where a read can miss a write that another session has just
+/// completed. A ZooKeeper server that is no longer the ensemble's leader also serves stale values
+/// until it notices that it has been replaced. Even on ZooKeeper, a lock holder sees everything
+/// that the lock's earlier holders wrote. A stale read never determines whether a conditional write
+/// succeeds. Nor will a call skip an update or deletion and return `Ok` because of a stale read.
 ///
 /// These guarantees rely on two conditions:
 ///
@@ -215,9 +214,11 @@ impl<T> Register<T> {
     ///
     /// # Errors
     /// - [`ErrorKind::TooLarge`] or any error from [`Register::read`], in which case nothing was
-    ///   written. The old value isn't read, so an invalid one doesn't cause [`ErrorKind::Corrupt`].
-    /// - [`ErrorKind::InvalidArgument`] if the value can't be encoded and then decoded, as with NaN
-    ///   in JSON. Nothing was written. Note that JSON silently stores `Some(NaN)` as `None`.
+    ///   written. The old value isn't read, so overwriting an invalid value doesn't cause
+    ///   [`ErrorKind::Corrupt`].
+    /// - [`ErrorKind::InvalidArgument`] if the value can't be encoded, or can't be decoded again
+    ///   (NaN in JSON, for example). Nothing was written. Note that JSON silently stores
+    ///   `Some(NaN)` as `None`.
     /// - [`ErrorKind::Indeterminate`] if the reply was lost and leasehold couldn't find the write
     ///   in the register afterwards. The write may have been overwritten or lost, or it may still
     ///   be in flight.
@@ -317,8 +318,8 @@ impl<T> Register<T> {
         self.update_within("update", AcquireTimeout::Never, compute).await
     }
 
-    /// Like [`Register::update`], but gives up waiting for its turn or retrying conflicts once
-    /// `timeout` has elapsed.
+    /// Like [`Register::update`], but with a time limit. Once `timeout` has elapsed, the call stops
+    /// waiting for its turn and no longer retries on conflict.
     ///
     /// This method always makes at least one attempt and never abandons one partway through. The
     /// call can therefore overrun `timeout` by up to one request timeout for each request in its
@@ -393,7 +394,7 @@ impl<T> Register<T> {
     }
 
     /// Waits until the register's version differs from `version`, then returns the current value,
-    /// or `None` if it has been deleted.
+    /// or `None` if the register has been deleted.
     ///
     /// Pass 0 to wait until the register has a value. The call keeps waiting through
     /// disconnections, service restarts and session loss.
@@ -415,9 +416,9 @@ impl<T> Register<T> {
 
     /// Returns a stream that yields the current value, followed by the new value after each change.
     ///
-    /// The stream yields `None` as the value when the register is deleted. It may skip a value or
-    /// deletion that has since been overwritten, but it always delivers the latest. Streams on the
-    /// same coordinator share their reads: each change costs one read in total, and opening another
+    /// The stream yields `None` as the value when the register is deleted. It may skip intermediate
+    /// values and deletions, but it always delivers the latest state. Streams on the same
+    /// coordinator share their reads: each change costs one read in total, and opening another
     /// stream costs one more.
     ///
     /// # Errors

@@ -84,7 +84,7 @@ impl Admin {
         }
     }
 
-    /// Triggers a run of the schedule `name` without waiting for it.
+    /// Triggers a run of the schedule `name` without waiting for the run to happen.
     ///
     /// The leader starts an extra occurrence immediately, even if the schedule is paused. If an
     /// occurrence is waiting to be retried, the leader starts that retry instead. Any run that is
@@ -112,8 +112,8 @@ impl Admin {
     ///
     /// A run in progress is allowed to finish, but no occurrences or retries start after that
     /// unless you call [`Admin::run_now`]. If the run in progress is stopped, it doesn't restart
-    /// until the schedule is resumed, even if it was triggered manually. The schedule stays paused
-    /// even if every replica restarts.
+    /// until the schedule is resumed. This also applies to manually triggered runs. The schedule
+    /// stays paused even if every replica restarts.
     ///
     /// # Errors
     /// Same as [`Admin::run_now`].
@@ -154,8 +154,9 @@ impl Admin {
     /// [`ScheduleInfo::last_skip`], but the job isn't marked as failing and the [skip
     /// hook](crate::Schedule::on_skip) isn't called.
     ///
-    /// **A run in progress is not cancelled** and can still be retried. To cancel it too, first
-    /// pause the job, [ask](Admin::ask_to_release) its runner to stop, and wait until the state is
+    /// **A run in progress is not cancelled** and can still be retried. To cancel that run as well,
+    /// do the following before calling this method: pause the job, [ask](Admin::ask_to_release) its
+    /// runner to stop, and wait until the state is
     /// [`Paused`](crate::schedule::ScheduleState::Paused).
     ///
     /// # Errors
@@ -198,8 +199,8 @@ impl Admin {
     /// Deletes the stored state of the schedule `name`, returning `false` if there was none.
     ///
     /// Use this to clean up a job that is no longer deployed, or to recover from an unreadable
-    /// state. If a replica runs the job later, it starts from scratch, as if it had just been
-    /// deployed for the first time.
+    /// state. If a replica runs the job later, the schedule starts from scratch, just as it did on
+    /// the first deployment.
     ///
     /// # Errors
     /// Same as [`Register::delete`](crate::Register::delete), plus [`ErrorKind::InUse`] if the

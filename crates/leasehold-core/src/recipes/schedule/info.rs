@@ -21,8 +21,8 @@ pub struct ScheduleInfo {
     /// The most recent leader's [timetable](crate::Timetable) as text, or an empty string if the
     /// state is unreadable.
     pub timetable: String,
-    /// Timetables that other replicas have configured, but that aren't in effect because they
-    /// differ from the leader's [`timetable`](Self::timetable).
+    /// Any timetables on other replicas that differ from the leader's
+    /// [`timetable`](Self::timetable). These are not in effect.
     pub other_timetables: Vec<ReplicaTimetable>,
     /// When the next run is due (possibly in the past), or `None` if the job is paused and no run
     /// has been requested.
@@ -31,7 +31,7 @@ pub struct ScheduleInfo {
     pub is_paused: bool,
     /// Whether a "run now" request is pending.
     pub is_requested: bool,
-    /// The live replicas in queue order, starting with the leader, which runs the job.
+    /// The live replicas in queue order, starting with the leader (the replica that runs the job).
     ///
     /// A replica stays in this list for up to one TTL after it crashes or drops a hung run. After
     /// dropping a hung run, it may be listed twice because it has rejoined the queue.

@@ -203,7 +203,7 @@ impl Schedule {
     ///
     /// A run uses up an attempt if it returns an error, panics or times out, or if its replica dies
     /// or loses the lock. The retry goes to another replica if one is available. A run that stops
-    /// early for a shutdown or a release request is started again without using up an attempt.
+    /// early because of a shutdown or a release request is restarted without using up an attempt.
     ///
     /// **If you set this to 1, an occurrence starts at most once**, even if it is stopped. Choose
     /// this when you would rather miss a run than repeat it.
@@ -244,22 +244,23 @@ impl Schedule {
         self
     }
 
-    /// Sets how many missed occurrences to run after an outage, a pause or a long run. The default
-    /// is 1.
+    /// Sets how many missed occurrences to run after an outage, a pause or a job that overran. The
+    /// default is 1.
     ///
     /// The most recent `count` occurrences run, oldest first, and anything older is skipped. An
     /// occurrence that is waiting to be retried counts towards this limit. With the default of 1,
-    /// its retries therefore stop as soon as the next occurrence is due. If you don't want late
-    /// occurrences to run at all, set [`Schedule::max_delay`].
+    /// this means that a failed occurrence is no longer retried once the next one is due. If you
+    /// don't want late occurrences to run at all, set [`Schedule::max_delay`].
     ///
-    /// Pass [`u32::MAX`] to run every occurrence. With any other value, the leader searches through
-    /// up to `count` due times before each catch-up run, so keep `count` in the thousands at most.
+    /// Pass [`u32::MAX`] to run every occurrence. With any other value, the leader scans up to
+    /// `count` due times before each catch-up run, so keep `count` in the thousands at most.
     pub fn catch_up(mut self, count: u32) -> Self {
         self.policy.catch_up = count;
         self
     }
 
-    /// Sets how long after its due time an attempt may still start. There is no limit by default.
+    /// Sets how late an attempt may start, measured from the due time. There is no limit by
+    /// default.
     ///
     /// An occurrence that can't start in time is skipped. Allow at least several seconds, because
     /// every run starts slightly late and replacing a crashed leader takes one TTL. The limit also
@@ -280,8 +281,8 @@ impl Schedule {
         self
     }
 
-    /// Takes part in the schedule as a replica until `shutdown` resolves or the coordinator shuts
-    /// down.
+    /// Runs this process as one of the schedule's replicas until `shutdown` resolves or the
+    /// coordinator shuts down.
     ///
     /// Each run calls a fresh clone of `work`, so **changes to variables captured by value do not
     /// carry over to the next run**. Keep state such as a cursor in your database or a
@@ -300,14 +301,14 @@ impl Schedule {
     /// error, such as the one from [`check_stop`](crate::Held::check_stop). On shutdown, this
     /// method waits for the current run, records its outcome and returns `Ok`.
     ///
-    /// **Keep polling the future.** If it goes unpolled for a minute when it has something to do,
+    /// **Keep polling the future.** If it is ready to make progress but isn't polled for a minute,
     /// the lock is [lost](crate::LossReason::NotPolled) and a standby takes over. This rule applies
     /// just after this replica becomes the leader, and whenever a run is due. Once this replica has
     /// recorded the start of a run, however, it keeps the lock even if you stop polling, unless the
     /// run's [timeout](Schedule::timeout) expires.
     ///
     /// A failure in `work` never causes this method to return. Like
-    /// [`Election::lead`](crate::Election::lead), it also keeps retrying through service faults. If
+    /// [`Election::lead`](crate::Election::lead), it keeps retrying when the service fails. If
     /// the stored state is damaged or in a newer format, this method waits for an operator to
     /// [delete](crate::admin::Admin::delete_schedule) the state. The coordinator's
     /// [status](crate::observability::Status::stalled_loops) is unhealthy in the meantime.
@@ -323,8 +324,8 @@ impl Schedule {
     ///   has shut down.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work` and leaves the queue in the background. A run that is
-    /// dropped this way uses up its attempt.
+    /// Dropping the future drops `work`, and this replica's queue entry is removed in the
+    /// background. A run that is dropped this way uses up its attempt.
     pub async fn run<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
         F: FnOnce(Run) -> W + Clone,
@@ -334,8 +335,8 @@ impl Schedule {
         stop_on(shutdown, &stop, pin!(running)).await
     }
 
-    /// Returns the loop behind [`Schedule::run`] and a token that shuts it down, for callers that
-    /// don't poll the loop while the job is running.
+    /// Returns the future that runs the [`Schedule::run`] loop, along with a token that shuts the
+    /// loop down. This is for callers that don't poll the future while the job is running.
     #[doc(hidden)]
     pub fn run_with_token<F, W>(
         &self,

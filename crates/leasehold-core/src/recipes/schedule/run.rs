@@ -33,7 +33,7 @@ impl Run {
 
     /// Returns the attempt number, starting at 1.
     ///
-    /// If a run is stopped, it keeps the same number when it restarts.
+    /// Stopping and restarting a run doesn't change its attempt number.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
@@ -44,8 +44,8 @@ impl Run {
         self.is_requested
     }
 
-    /// Returns this run's [`Held`], which carries the fencing token and stops being valid when your
-    /// closure returns.
+    /// Returns this run's [`Held`], which carries the fencing token. The `Held` becomes invalid
+    /// when your closure returns.
     pub fn held(&self) -> &Held {
         &self.held
     }

@@ -115,8 +115,8 @@ impl Timetable {
 
     /// Returns `true` if this is a six-field cron expression, whose first field is seconds.
     ///
-    /// A schedule that uses a six-field expression logs that fact when it starts, in case the sixth
-    /// field is a typo. One stray `*` shifts the meaning of every field and can turn a daily job
+    /// Because the sixth field could be a typo, a schedule with a six-field expression logs a
+    /// message on startup. One stray `*` shifts the meaning of every field and can turn a daily job
     /// into an hourly one.
     pub fn counts_seconds(&self) -> bool {
         match &self.0 {

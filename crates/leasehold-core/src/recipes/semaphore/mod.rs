@@ -64,8 +64,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Changing the limit
 ///
 /// Clients may use different limits for the same name, which lets you change the limit in a rolling
-/// deploy. The limit that applies to a request is the smallest one used by the request itself, any
-/// current holder or any waiter ahead of it.
+/// deploy. A request is subject to its own limit and to the limits of all holders and earlier
+/// waiters, so the smallest limit wins.
 ///
 /// - A **larger** limit takes effect when the last contender with the old limit has left the queue.
 /// - A **smaller** limit applies to the first request that uses it and to every request behind that
@@ -85,10 +85,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// Because the limit is stored only in each contender's entry, a process's limit has no effect
-/// unless that process is holding or waiting for permits. Using the wrong limit is not reported as
-/// an error, but you can see each contender's limit with `leasehold who NAME`. The guarantee is
-/// weaker with [Curator's layout](ForeignPath::semaphore).
+/// Limits are stored only in queue entries, so your limit has no effect unless you are holding or
+/// waiting for permits. Using the wrong limit is not reported as an error, but you can see each
+/// contender's limit with `leasehold who NAME`. The guarantee is weaker with [Curator's
+/// layout](ForeignPath::semaphore).
 ///
 /// # Losing permits
 ///
@@ -152,7 +152,7 @@ impl Semaphore {
         self.limit
     }
 
-    /// Acquires a permit, runs `work` while holding it, and then releases it.
+    /// Acquires a permit, runs `work` and then releases the permit.
     ///
     /// `work` receives a [`Held`], which it can clone and pass to other tasks. If the permit is
     /// lost before `work` finishes, `work` is dropped at its current await point.

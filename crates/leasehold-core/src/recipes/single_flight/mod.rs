@@ -96,8 +96,8 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 ///
 /// When a popular cache entry expires, every request tries to recompute it at the same time (a
 /// thundering herd). With `SingleFlight`, one caller loads the value while the others wait and then
-/// read it from the cache. Your own cache still stores and expires the values, and the service only
-/// sees a lock.
+/// read it from the cache. Your own cache still handles storage and expiry, and the service is used
+/// only for locking.
 ///
 /// ```
 /// # use std::io;
@@ -120,12 +120,12 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 /// # Guarantees and limits
 ///
 /// - A cache hit doesn't contact the service, so it works even when the service is down. If new
-///   callers keep missing the cache while a load is running, each coordinator sends the service up
-///   to ten reads per second to check that it is still reachable.
+///   callers keep missing the cache while a load is running, each coordinator checks that the
+///   service is still reachable, using up to ten reads per second.
 /// - A load runs while holding the [`Mutex`](crate::Mutex) of the same name, so the mutex's
 ///   guarantees apply. Instead of queueing for the lock, the other callers wait for the load to
-///   finish and then read the cache again. A coordinator waits on behalf of all its handles, so
-///   they don't each contact the service.
+///   finish and then read the cache again. A coordinator waits on behalf of all its handles, so the
+///   handles don't contact the service individually.
 /// - The caller that gets the lock checks the cache one last time before loading. If that lookup or
 ///   the load hangs, the other callers are held up. They are also held up if that caller's future
 ///   stops being polled, for example in a `buffered` stream. A slow lookup by a caller that doesn't
@@ -144,23 +144,23 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 ///
 /// # Callers that give up
 ///
-/// If your request handler has a timeout, it may be cancelled just after its call gets the lock.
-/// The load then carries on in a task on your runtime, without the caller's task-local values or
-/// span. **The load may run for as long as the caller had spent in the call before being
-/// cancelled.** That time limit is counted from when the lock was acquired, and the load is dropped
-/// if it runs over. A load that takes less time than your timeout therefore still fills the cache.
-/// If the first caller's load hangs, it keeps the lock for the length of your timeout.
+/// A request handler may time out and be cancelled just after it gets the lock. The load then
+/// carries on in a task on your runtime, without the caller's task-local values or span. **The load
+/// gets as much time as the caller spent in the call**, counted from when the lock was acquired. If
+/// the load exceeds that limit, it is dropped. A load that takes less time than your timeout
+/// therefore still fills the cache. If the first caller's load hangs, it keeps the lock for the
+/// length of your timeout.
 ///
-/// A coordinator that was already waiting for the lock on behalf of earlier callers may have waited
-/// longer than the cancelled caller did. In that case, the load's time limit is raised to the time
-/// that the coordinator waited, up to one TTL. Without this extension, many processes with short
-/// timeouts could take turns at the lock without ever filling the cache. If a load takes longer
-/// than both the TTL and your usual timeout, run it from a caller that has no timeout.
+/// The coordinator may have waited longer than the cancelled caller, if earlier callers were
+/// already waiting for the lock. In that case, the load's time limit is raised to the time that the
+/// coordinator waited, up to one TTL. Without this extension, many processes with short timeouts
+/// could take turns at the lock without ever filling the cache. If a load takes longer than both
+/// the TTL and your usual timeout, run it from a caller that has no timeout.
 ///
-/// A dropped call can't continue in the background if its runtime isn't running, as is the case for
-/// a current-thread runtime after `block_on` returns. The call then blocks other loads of the same
-/// name until leasehold discards it. That takes `max(TTL, time the caller spent in the call)` plus
-/// twice the coordinator's request timeout.
+/// A dropped call can't continue in the background if its runtime isn't running. A current-thread
+/// runtime, for example, stops running when `block_on` returns. The dropped call then blocks other
+/// loads of the same name until leasehold discards it. That takes
+/// `max(TTL, time the caller spent in the call)` plus twice the coordinator's request timeout.
 ///
 /// # Failed loads
 ///
@@ -168,9 +168,9 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 /// no difference whether the load failed, panicked, was dropped or lost the lock, or whether its
 /// process died.
 ///
-/// Only the caller that ran the load sees its error or panic. A waiter gives up with
-/// [`ErrorKind::LoadFailed`] once two loads on its coordinator have returned an error or panicked.
-/// No matter how many concurrent callers there are, they cause at most two failing loads per
+/// If a load fails or panics, only the caller that ran it sees the error or panic. A waiter gives
+/// up with [`ErrorKind::LoadFailed`] once two loads on its coordinator have returned an error or
+/// panicked. Even a large burst of concurrent calls causes at most two failed loads per
 /// coordinator. Failures aren't cached, and a later call will try again.
 #[derive(Clone)]
 pub struct SingleFlight {
@@ -219,15 +219,16 @@ impl SingleFlight {
     /// - [`ErrorKind::LoadFailed`] after [two failed loads](SingleFlight#failed-loads).
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout. A call
     ///   doesn't check for an outage itself if it is already waiting, or if the service replied in
-    ///   the 100 ms before its cache miss. Instead, it fails when a later call misses the cache and
-    ///   discovers the outage. If no later call does so, it fails once the session is lost and a
-    ///   new one can't be opened, which takes about one TTL plus the connect timeout.
+    ///   the 100 ms before its cache miss. Instead, the waiting call fails when a later call misses
+    ///   the cache and discovers the outage. If that never happens, the waiting call fails once the
+    ///   session is lost and a new one can't be opened. This takes about one TTL plus the connect
+    ///   timeout.
     /// - [`ErrorKind::Closed`] if the coordinator shuts down before the call starts waiting or
     ///   while it waits. A load that is already running has until the end of the grace period to
     ///   finish.
     /// - [`ErrorKind::PermissionDenied`] or a similar error if the service rejects the request.
-    /// - [`ErrorKind::Lost`] if this call lost the lock. This is the only outer error after which
-    ///   `load` may have run.
+    /// - [`ErrorKind::Lost`] if this call lost the lock. In this case, `load` may have run. Any
+    ///   other outer error means that it didn't.
     ///
     /// # Cancel safety
     /// If you drop the future while it holds the lock, `load` [keeps running for a limited
