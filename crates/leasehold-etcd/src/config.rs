@@ -68,8 +68,9 @@ impl EtcdConfig {
         self
     }
 
-    /// Overrides the threshold for treating a queue as long. In a long queue, a session waits for a
-    /// notification instead of keeping a local copy. Tests use this to force either behaviour.
+    /// Overrides the threshold for treating a queue as long. When a queue is long, a session waits
+    /// to be notified instead of keeping a local copy of the queue. Tests use this to force either
+    /// behaviour.
     #[doc(hidden)]
     pub fn with_replica_limit(mut self, entries: usize) -> Self {
         self.replica_limit = entries;

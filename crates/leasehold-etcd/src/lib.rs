@@ -43,16 +43,16 @@
 //! of contenders rather than on the number of acquisitions.
 //!
 //! Each session picks a random lease ID, and every change to an entry is a conditional transaction.
-//! Even if entries disappear because etcd is restored from a backup or loses all its data, a
-//! request meant for one of them never affects a different entry.
+//! Entries can disappear if etcd is restored from a backup or loses all its data. Even then, a
+//! request meant for a lost entry never affects a different entry.
 //!
 //! Locks shared with [etcd's own clients](leasehold_core::interop::ClientLayout::EtcdV3) use these
 //! keys instead:
 //!
 //! - `<path>/<lease>-<attempt>`: a leasehold entry, attached to the session's lease. The value is
 //!   empty for a mutex, and the candidate's value for an election.
-//! - `<path>/…`: another client's entry, which can have any value and lease. etcd's clients create
-//!   `<path>/<lease>`.
+//! - `<path>/…`: another client's entry, which can have any value and any lease. The key that
+//!   etcd's own clients use is `<path>/<lease>`.
 //! - `<namespace>/!withdrawn/<attempt>`: an empty tombstone, attached to the session's lease.
 //!
 //! # Requests
@@ -60,21 +60,21 @@
 //! - An uncontended lock takes one transaction to acquire and one to release. If you have to wait
 //!   for an exclusive lock, joining the queue takes a second transaction, unless your session
 //!   already waited for that lock in the last few seconds.
-//! - A non-blocking attempt to acquire permits or a read lock first lists the queue and then sends
-//!   a transaction. Concurrent attempts all succeed as long as the lock can admit them all. If the
-//!   lock is busy, a non-blocking attempt writes nothing.
-//! - When a session has many pending transactions, it batches transactions on different locks into
-//!   a single request and Raft log entry.
+//! - When you try to acquire permits or a read lock without waiting, the backend lists the queue
+//!   and then sends a transaction. Concurrent attempts all succeed as long as the lock can admit
+//!   them all. If the lock is busy, a non-blocking attempt writes nothing.
+//! - When a session has many pending transactions, it combines those for different locks into a
+//!   single request, which becomes a single Raft log entry.
 //! - While a session is waiting for a lock, it keeps a local copy of that lock's queue. The
 //!   session's first waiter opens a watch and lists the keys once. From then on, watch events keep
 //!   the copy up to date for all of the session's waiters. Every change to the queue is sent to
 //!   every waiting session.
-//! - Long mutex and election queues work differently. A session that owns less than a quarter of a
-//!   queue's entries doesn't keep a copy, and watches only its own notification key. The
-//!   transaction that releases the lock writes to the notification key of whichever session is
-//!   next. Since a crashed holder cannot send a notification, a waiter also starts watching the
-//!   entry ahead of it after one second.
-//! - All of a session's watches share one stream, including the watch on the session key.
+//! - Mutexes and elections work differently when the queue is long. A session that owns less than a
+//!   quarter of a queue's entries doesn't keep a copy, and watches only its own notification key.
+//!   The transaction that releases the lock writes to the notification key of whichever session is
+//!   next. After one second, a waiter also starts watching the entry ahead of it, because a crashed
+//!   holder cannot send a notification.
+//! - All of a session's watches, including the one on the session key, share a single stream.
 //! - Deleting a register takes one transaction, which etcd accepts even when its database is full.
 //!   When listing registers, the backend reads only their keys. Each page of results takes one
 //!   request, or up to three if you are listing `Once` records.

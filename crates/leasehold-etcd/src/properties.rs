@@ -49,7 +49,7 @@ fn head_notification(bytes: &[u8]) -> bool {
     true
 }
 
-/// Runs all checks on the bytes.
+/// Runs every check on the given input.
 pub fn check(bytes: &[u8]) {
     for check in [entry_key, entry_value, listed_key, head_notification] {
         check(bytes);

@@ -53,10 +53,10 @@ const MAX_NAMESPACE_BYTES: usize = 63;
 ///
 /// # Requests
 ///
-/// A session has at most 16 lock releases and 16 new requests in flight at a time. As soon as a
-/// session opens, it cleans up as many as 64 abandoned sessions. A session counts as abandoned if
-/// it has no queue entries and the server's timestamps show that it hasn't been renewed within its
-/// TTL.
+/// A session limits its in-flight requests to 16 for releasing locks and 16 for starting new
+/// operations. As soon as a session opens, it removes up to 64 abandoned sessions. A session counts
+/// as abandoned if it has no queue entries and the server's timestamps show that it hasn't been
+/// renewed within its TTL.
 #[derive(Clone)]
 pub struct KubernetesBackend {
     connector: Arc<Connector>,

@@ -69,7 +69,7 @@ impl KubernetesConfig {
         self
     }
 
-    /// Sets the API servers to connect to in a cluster that has no load balancer.
+    /// Sets the API servers to connect to. Use this if your cluster has no load balancer.
     ///
     /// Each server's certificate must be valid for the host in the configured server URL. This
     /// setting has no effect if you connect through a proxy.

@@ -1,4 +1,5 @@
-//! The Kubernetes backend for leasehold, which builds locks and leader election on `Lease` objects.
+//! The Kubernetes backend for leasehold. It implements locks and leader election using `Lease`
+//! objects.
 //!
 //! To use it, enable the `kubernetes` feature of the `leasehold` crate. See
 //! `leasehold::guide::kubernetes` for the URL format, required permissions, guarantees and

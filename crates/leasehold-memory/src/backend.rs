@@ -63,7 +63,7 @@ impl MemoryBackend {
     /// Sets a hook that controls when renewals and deadline timers are polled. It applies to each
     /// new session.
     ///
-    /// To simulate a paused process, suspend polling in both this hook and [the coordinator's
+    /// To simulate a paused process, return `Pending` from both this hook and [the coordinator's
     /// hook](leasehold_core::CoordinatorBuilder::poll_hook). Requests that have already been sent
     /// still reach the service.
     #[doc(hidden)]

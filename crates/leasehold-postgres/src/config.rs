@@ -101,8 +101,9 @@ impl PostgresConfig {
     /// Tells the backend that each commit is confirmed by every standby that could become the
     /// primary (see PostgreSQL's `synchronous_standby_names` setting).
     ///
-    /// If you set this to `true`, the backend rejects a server that has no synchronous standbys. It
-    /// also reports fencing tokens as durable, unless `fsync` or `full_page_writes` is off.
+    /// If you set this to `true`, the backend rejects servers that have no synchronous standbys.
+    /// The backend also reports that fencing tokens are durable, unless `fsync` or
+    /// `full_page_writes` is off.
     pub fn synchronous_replicas(mut self, promised: bool) -> Self {
         self.synchronous_replicas = promised;
         self

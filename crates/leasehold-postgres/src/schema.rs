@@ -50,19 +50,19 @@ pub(crate) fn owner_check_sql() -> String {
 /// PostgreSQL truncates longer names, and could end up granting privileges to the wrong role.
 const MAX_ROLE_BYTES: usize = 63;
 
-/// Returns a statement that creates both parts of the schema: the layout, which stores locks, and
-/// the fence, which rejects stale fencing tokens.
+/// Returns a statement that creates the whole schema. The schema has two parts: the *layout* stores
+/// locks, and the *fence* rejects stale fencing tokens.
 ///
-/// The statement leaves existing parts untouched and can run inside a transaction. The role that
-/// runs it needs `CREATE` on the `leasehold` schema, or on the database if the schema doesn't exist
-/// yet. When run by a superuser, the statement fails if a less privileged role can modify the
-/// schema.
+/// If either part already exists, it is left untouched. The statement can run inside a transaction.
+/// The role that runs it needs `CREATE` on the `leasehold` schema, or on the database if the schema
+/// doesn't exist yet. When run by a superuser, the statement fails if a less privileged role can
+/// modify the schema.
 pub fn creation_sql() -> String {
     create(&[LAYOUT, FENCE])
 }
 
-/// Like [`creation_sql`], but the statement creates only the fence (the part of the schema that
-/// rejects stale fencing tokens).
+/// Like [`creation_sql`], but returns a statement that creates only the fence (the part of the
+/// schema that rejects stale fencing tokens).
 ///
 /// ```
 /// # async fn example(client: tokio_postgres::Client) -> Result<(), tokio_postgres::Error> {

@@ -71,7 +71,8 @@ impl RedisConfig {
         Self::of(Servers::Single(endpoint.into()))
     }
 
-    /// Creates a configuration for the primary that `sentinels` monitor under the name `master`.
+    /// Creates a configuration that uses Redis Sentinel to find the primary. `master` is the
+    /// primary's name, as configured on the sentinels.
     ///
     /// Specify each sentinel as `host:port`. If a host name resolves to several addresses, each one
     /// is treated as a separate sentinel. For every new connection, the backend asks the sentinels
@@ -86,8 +87,9 @@ impl RedisConfig {
 
     /// Creates a configuration for a Redis Cluster.
     ///
-    /// List some of the nodes as `host:port`, and the backend discovers the rest. All keys in a
-    /// namespace hash to the same slot, and sessions connect to that slot's primary.
+    /// Specify each node as `host:port`. You don't have to list every node, because the backend
+    /// discovers the rest. All keys in a namespace hash to the same slot, and sessions connect to
+    /// that slot's primary.
     pub fn cluster(nodes: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self::of(Servers::Cluster(nodes.into_iter().map(Into::into).collect()))
     }
@@ -135,15 +137,16 @@ impl RedisConfig {
         self
     }
 
-    /// Sets the user and password for the sentinels, if there are any.
+    /// Sets the username and password to use when connecting to sentinels.
     ///
     /// The user needs `+sentinel|get-master-addr-by-name`. The servers' credentials are never sent
-    /// to sentinels.
+    /// to sentinels. This setting is ignored if you don't use Sentinel.
     pub fn sentinel_user(self, name: impl Into<String>, password: impl Into<Secret>) -> Self {
         self.with_sentinel_credentials(Some(name.into()), password.into())
     }
 
-    /// Sets the default user's password for the sentinels, if there are any.
+    /// Sets the password to use when connecting to sentinels as the default user. This setting is
+    /// ignored if you don't use Sentinel.
     pub fn sentinel_password(self, password: impl Into<Secret>) -> Self {
         self.with_sentinel_credentials(None, password.into())
     }
@@ -155,7 +158,8 @@ impl RedisConfig {
         self
     }
 
-    /// Connects to `actual` when sentinels or cluster nodes report `advertised` (both `host:port`).
+    /// Maps an address advertised by sentinels or cluster nodes to the address that the backend
+    /// should connect to. Specify both as `host:port`.
     ///
     /// Use this behind NAT, where clients cannot reach the addresses that the servers advertise.
     pub fn map_address(mut self, advertised: impl Into<String>, actual: impl Into<String>) -> Self {

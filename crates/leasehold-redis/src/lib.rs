@@ -23,9 +23,9 @@
 //!   expires.
 //! - `…:sessions` (sorted set): the expiry time of each session.
 //! - `…:entries` (hash): the queue entries of all holders and waiters, keyed by acquisition
-//!   attempt. The `<attempt>` field stores an entry's order, version, session, mode and queue, and
-//!   `=<attempt>` stores its value. `!<attempt>` is a tombstone, which marks the attempt as
-//!   withdrawn.
+//!   attempt. The `<attempt>` field stores an entry's order, version, session, mode and queue. The
+//!   `=<attempt>` field stores the entry's value. `!<attempt>` is a tombstone, which marks the
+//!   attempt as withdrawn.
 //! - `…:index` (sorted set): lists the entries in each queue as `<kind>/<name>/<order>/<attempt>`,
 //!   and the items that belong to each session as `!<session>/…`.
 //! - `…:seq` (string): the newest sequence number. Never expires.
@@ -47,8 +47,8 @@
 //! ordering of `index` or `registers` by adding a member with a nonzero score.
 //!
 //! Queue entries and fencing tokens are ordered by sequence number. Each new number is either the
-//! previous number plus 1 or the server's current time in microseconds, whichever is greater. Using
-//! the time keeps the numbers increasing if the `seq` key is lost.
+//! previous number plus 1 or the server's current time in microseconds, whichever is greater.
+//! Because the numbers are based on the clock, they keep increasing if the `seq` key is lost.
 //!
 //! # Requests
 //!

@@ -19,7 +19,7 @@ const DEFAULT_SENTINEL_PORT: u16 = 26_379;
 /// * `valkey://` and `valkeys://` are aliases for `redis://` and `rediss://`.
 /// * The `ssl_cert_reqs=required` option is accepted in TLS URLs. The `protocol` option is ignored.
 ///
-/// A number at the start of the path selects the database, as in other clients' URLs.
+/// As with other Redis clients, a number at the start of the path selects the database.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RedisScheme;
 

@@ -23,7 +23,8 @@ impl PollSwitch {
         self.is_stopped.send_replace(false);
     }
 
-    /// Runs `future`, suspending it whenever polling is stopped.
+    /// Runs `future` under the control of this switch. After you call `stop`, the future isn't
+    /// polled until you call `resume`.
     ///
     /// # Cancel safety
     /// Dropping the returned future drops `future`.

@@ -35,10 +35,10 @@ use tokio::sync::Notify;
 /// whenever it is woken, or when `poll_interval` passes without a wake-up. Simultaneous wake-ups
 /// result in a single poll.
 ///
-/// Because of `poll_interval`, the future may be polled even though it hasn't been woken. Every
-/// future must tolerate this. These extra polls let you drop a future between two wake-ups, and
-/// they keep this function from hanging on a future that is never woken. If Tokio's clock is
-/// paused, they happen whenever the runtime is idle.
+/// This means that the future may be polled without having been woken. All futures must tolerate
+/// such spurious polls. The extra polls let you drop a future between two wake-ups, and they keep
+/// this function from hanging on a future that is never woken. If Tokio's clock is paused, an extra
+/// poll happens whenever the runtime is idle.
 ///
 /// # Cancel safety
 /// Cancelling this call drops `future`.
@@ -62,9 +62,9 @@ pub async fn poll_times<F: Future>(future: F, polls: usize, poll_interval: Durat
 /// dropping it. The sequence includes every number up to 64 and then grows in increasingly large
 /// steps.
 ///
-/// Most high counts are skipped because they would test nothing new. While a future is waiting for
-/// a slow reply, [`poll_times`] polls it once per `poll_interval`. Those polls increase the count
-/// without moving the future to a new await point.
+/// The sequence skips most of the larger numbers because they wouldn't test anything new. While a
+/// future is waiting for a slow reply, [`poll_times`] polls it once per `poll_interval`. Those
+/// polls increase the count without moving the future to a new await point.
 ///
 /// # Panics
 /// The iterator panics once the count reaches 100,000 (a minute or more of polling), on the
@@ -84,7 +84,7 @@ pub fn poll_counts() -> impl Iterator<Item = usize> {
 /// of polls. See [`poll_times`] for the meaning of `poll_interval`.
 ///
 /// # Cancel safety
-/// Cancelling this call drops the current future.
+/// Cancelling this call drops whichever future it is currently polling.
 pub async fn drop_at_every_poll<T>(
     poll_interval: Duration,
     mut make_future: impl AsyncFnMut() -> T,

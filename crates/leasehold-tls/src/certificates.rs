@@ -98,7 +98,7 @@ impl Certificates {
     /// Checks the [client certificate](Self::identity) for a flaw that would make it unusable with
     /// crates that handle TLS themselves.
     ///
-    /// Such a flaw doesn't affect [`client_config`](Self::client_config).
+    /// These flaws don't matter if you use [`client_config`](Self::client_config).
     pub fn identity_flaw(&self) -> Option<CertificateFlaw> {
         let (chain, _) = self.identity()?;
         let own = CertificateDer::from_pem_slice(chain).ok()?;

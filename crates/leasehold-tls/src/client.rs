@@ -54,12 +54,12 @@ impl TlsClient {
     ///
     /// # Errors
     /// Returns `InvalidConfig` if a setting is invalid or there is no crypto provider. The error
-    /// identifies the setting but never includes the key.
+    /// identifies the setting but never includes the private key.
     pub fn new(tls: &Tls, protocols: &[&str]) -> Result<Self, BackendError> {
         Self::create(tls, protocols, None)
     }
 
-    /// Creates a client like [`new`](Self::new), but lets you choose how strictly servers are
+    /// Like [`new`](Self::new), but lets you choose how strictly servers are
     /// verified.
     ///
     /// ```
@@ -137,9 +137,9 @@ impl TlsClient {
     /// error messages.
     ///
     /// # Errors
-    /// If the handshake fails, the error has a [`TlsErrorKind`] as its source, and
-    /// [`TlsErrorKind::backend_kind`] determines the error's kind. If `host` is invalid, the error
-    /// is `InvalidConfig` and has no such source.
+    /// If the handshake fails, the error's source is a [`TlsErrorKind`]. See
+    /// [`TlsErrorKind::backend_kind`] for the kind of error you get in each case. If `host` is
+    /// invalid, the error is `InvalidConfig` and has no such source.
     ///
     /// # Cancel safety
     /// Dropping the future closes the connection.
@@ -199,8 +199,8 @@ impl TlsClient {
         }
     }
 
-    /// Connects to all `endpoints` and returns the first TLS error, in the order the endpoints are
-    /// listed.
+    /// Connects to all `endpoints` and checks for TLS errors. If several endpoints have a TLS
+    /// error, this returns the error for the one listed first.
     ///
     /// Error messages start with `what` and the endpoint. `greeting` must be a valid first request
     /// that the server will reply to. Servers are ignored if they do not reply within two seconds

@@ -13,8 +13,8 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 ///
 /// By default, the client trusts the system's certificate authorities (CAs) and doesn't present a
 /// certificate of its own. A server's certificate must match the host name or IP address of its
-/// endpoint. Only certificate pinning or the `sslmode` option in a PostgreSQL URL overrides this
-/// check.
+/// endpoint. The only ways to override this check are to pin the certificate or to set `sslmode` in
+/// a PostgreSQL URL.
 ///
 /// Files are reread for each new connection, so you can rotate certificates without a restart. If a
 /// file is missing or partially written, or the key doesn't match the certificate, connections keep
@@ -109,7 +109,7 @@ impl Tls {
         self
     }
 
-    /// Reads the [`authorities`](Self::authorities) from a file.
+    /// Like [`authorities`](Self::authorities), but reads the CA certificates from a file.
     ///
     /// # Errors
     /// Returns `InvalidConfig` if the file cannot be read.

@@ -16,8 +16,8 @@ use crate::flaw::CertificateFlaw;
 /// How strictly to verify a server's certificate.
 ///
 /// Whichever level you choose, the server must prove that it has the certificate's private key. The
-/// server may present a trusted CA certificate as its own certificate. This happens when you trust
-/// a self-signed certificate.
+/// server is allowed to identify itself with one of the trusted CA certificates, which is what
+/// happens when you trust a self-signed certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verification {
     /// Any certificate is accepted, which protects against eavesdropping but not impersonation.

@@ -66,8 +66,8 @@ const FORMAT: u32 = 2;
 ///   ACL. Even if the session lacks that permission, the nodes it creates in a Curator or kazoo
 ///   directory inherit the ACL's non-digest entries.
 /// - If the inherited ACL would lock the session out of a new directory, the backend adds
-///   permissions for that session. When checking for such a lockout, the backend assumes that any
-///   `ip` entry in the ACL applies to an unauthenticated session.
+///   permissions for that session. When checking for such a lockout, the backend assumes that an
+///   unauthenticated session matches every `ip` entry in the ACL.
 /// - The backend may have to create missing *parents* of a restricted node. If the existing tree is
 ///   open to `world`, everyone who could list or create children there keeps those permissions on
 ///   the new parents. For example, using the `team/prod` namespace doesn't lock other users out of
@@ -76,28 +76,27 @@ const FORMAT: u32 = 2;
 ///
 /// # Costs
 ///
-/// - A lock's node doesn't exist until the lock is first used, and the server may clean it up once
-///   it is empty. If a session repeatedly finds these nodes missing, it assumes that it has to
-///   create the next lock's node too. If that node already exists, the transaction fails and a
-///   second round trip is needed.
+/// - A lock's node doesn't exist until the lock is first used, and the server may delete the node
+///   once it is empty. A session that keeps finding lock nodes missing starts creating them up
+///   front. If the node already exists, the transaction fails and a second round trip is needed.
 /// - Reading a register involves several requests and often takes two round trips. If an update
 ///   turns out to change nothing, it also costs a second read and an empty transaction. The servers
 ///   log that transaction as they would a write. Use a plain read if you only need the value.
 /// - Each register counts as two nodes towards a quota.
 /// - Semaphores and watchers normally use persistent watches. If a server is configured with
 ///   `WatchManagerOptimized`, which doesn't support those watches, the backend has to list the
-///   queue after every change. In that case, watchers don't see value changes until the session's
-///   next periodic check.
+///   queue after every change. In that case, watchers don't see an updated value until the
+///   session's next periodic check.
 ///
 /// # Connection delays
 ///
 /// If one server is unresponsive, opening a session is delayed by one second. On a slow network,
 /// the delay can be up to a quarter of the connect timeout.
 ///
-/// If you list one host name per server, the ZooKeeper client is given those names along with their
-/// addresses, as resolved when the session was opened. When the client reconnects, each
-/// unresponsive address or slow DNS lookup delays it by a fifth of the TTL (at most 6 s). In the
-/// meantime, the backend renews the session over short-lived connections to the most recently
+/// If you list one host name per server, the backend resolves the names when it opens the session,
+/// and passes both the names and the addresses to the ZooKeeper client. When the client reconnects,
+/// each unresponsive address or slow DNS lookup delays it by a fifth of the TTL (at most 6 s). In
+/// the meantime, the backend renews the session over short-lived connections to the most recently
 /// resolved addresses. Even so, the client gives up on the session unless it reconnects within 1.4
 /// times the TTL. If the whole ensemble is behind a single address, the client makes as many
 /// connection attempts as it would with a list of servers.
@@ -119,8 +118,8 @@ impl ZooKeeperBackend {
     /// Creates a backend from a configuration, without connecting yet.
     ///
     /// # Errors
-    /// Returns `InvalidConfig` if a host, the root, a user, the tick, a TLS certificate or the TLS
-    /// key is invalid, or if a TLS server name is set.
+    /// Returns `InvalidConfig` if `config` contains an invalid host, root path, user, tick, TLS
+    /// certificate or TLS key, or if it sets a TLS server name.
     pub fn new(config: ZooKeeperConfig) -> Result<Self, BackendError> {
         Ok(Self {
             tick: config.tick,
@@ -140,10 +139,9 @@ impl ZooKeeperBackend {
     /// Together, the leasehold sessions use up to 96 KiB of that limit, or 112 KiB if they also use
     /// semaphores or watchers. Make sure that your own watched paths fit in the remaining 16 KiB.
     ///
-    /// **All servers must have the same `maxSessionTimeout`.** To work out how long the session is
-    /// certain to stay alive, the backend relies on the TTL that the client was originally granted.
-    /// Reconnecting to a server with a lower limit can shorten the TTL without the backend
-    /// noticing.
+    /// **All servers must have the same `maxSessionTimeout`.** The backend calculates the session's
+    /// earliest possible expiry from the TTL that the client was originally granted. Reconnecting
+    /// to a server with a lower limit can shorten the TTL without the backend noticing.
     ///
     /// Opening a leasehold session takes about one [tick](ZooKeeperConfig::tick), because the
     /// backend has to confirm that the client's ZooKeeper session is alive. If the ZooKeeper

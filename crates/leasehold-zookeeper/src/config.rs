@@ -149,10 +149,11 @@ impl ZooKeeperConfig {
     /// Gives another user full access to new nodes.
     ///
     /// For example, call `share_with("x509", "CN=worker-2")` or `share_with("sasl", "locks")`. If
-    /// you use this method, new nodes no longer inherit the ACL of an existing node.
+    /// you use this method, new nodes no longer inherit an existing ACL.
     ///
-    /// If the session is not authenticated, this method only takes effect with the `ip` scheme. In
-    /// that case, you must also share the nodes with this client's own IP address.
+    /// If the session is not authenticated, this method only takes effect with the `ip` scheme.
+    /// When you use `ip` without authentication, you must also give access to this client's own IP
+    /// address.
     #[must_use]
     pub fn share_with(mut self, scheme: impl Into<String>, id: impl Into<String>) -> Self {
         if let Sharing::With(others) = &mut self.sharing {
@@ -170,10 +171,10 @@ impl ZooKeeperConfig {
 
     /// Tells the backend which `tickTime` the servers use.
     ///
-    /// To work out how long a session is certain to stay alive, the backend assumes that the TTL
-    /// started counting down about one tick before the last confirmed renewal. A shorter tick
-    /// therefore leaves more of the TTL for riding out an outage. However, it is **unsafe** to set
-    /// a value below the real `tickTime`.
+    /// The backend uses the tick to calculate the earliest time a session could expire. It assumes
+    /// that the TTL started counting down about one tick before the last confirmed renewal. A
+    /// shorter tick therefore leaves more of the TTL for riding out an outage. However, it is
+    /// **unsafe** to set a value below the real `tickTime`.
     ///
     /// The default is 3 s or half the TTL that the server grants, whichever is shorter. This
     /// default is safe if the servers use the default `minSessionTimeout` and `tickTime`, because

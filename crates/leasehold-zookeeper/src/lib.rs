@@ -25,7 +25,7 @@
 //!
 //! [format version]: leasehold_core::backend::check_format
 //!
-//! Entries and registers store their value as the node's data. `Once` records are spread across
+//! The value of an entry or register is stored as its node's data. `Once` records are spread across
 //! *shards*, which are container nodes named after the first two digits of a record's `<hash>`. The
 //! server eventually deletes empty containers. Apart from queues, shards and `!sessions`, all
 //! parent nodes are persistent. The backend ignores unrecognised child nodes in a queue. Sessions
@@ -56,22 +56,23 @@
 //!
 //! When you share a lock with kazoo, the backend creates the lock's directory (the parent of its
 //! entries) as a persistent node, just as kazoo would. For both Curator and kazoo, the backend
-//! checks that directory for unknown nodes before and after creating an entry, and on every read
-//! that could grant the lock. Sharing a lock with these clients comes with some restrictions:
+//! checks that directory for unknown nodes before and after creating an entry. It repeats the check
+//! on every read that could result in the lock being granted. Sharing a lock with these clients
+//! comes with some restrictions:
 //!
 //! - Curator and kazoo sort sequence numbers as text, which gives the wrong order once ZooKeeper's
 //!   sequence counter reaches its limit. The backend leaves a safety margin to keep this from
 //!   happening while a leasehold entry exists.
 //! - You can't downgrade a lock, because that would require a node name that the other client never
 //!   creates.
-//! - An election candidate can't change its value, because the change would cause a `LeaderLatch`
-//!   further back in the queue to stop watching the candidate's node.
+//! - An election candidate can't change its value. If it did, a `LeaderLatch` further back in the
+//!   queue would stop watching the candidate's node.
 //! - You can only request one permit at a time, because Curator's semaphore acquires permits one by
 //!   one and could get stuck holding only some of them.
 //!
 //! Curator's semaphore uses two directories: `leases` has a node for each permit, and `locks`
 //! contains a mutex that guards the creation of those nodes. A Curator waiter creates its node in
-//! `leases` up front and counts every other node there as a permit in use. To avoid being counted
+//! `leases` up front and counts all the other nodes there as permits in use. To avoid being counted
 //! as a holder, a leasehold waiter stays in `locks` and has no node in `leases` until it is granted
 //! a permit. The fencing token comes from the node in `leases`.
 //!
@@ -79,9 +80,9 @@
 //!
 //! - Joining a queue takes one transaction. Besides creating the entry, the transaction writes an
 //!   empty value to the queue's directory so that the reply includes the number of entries. If
-//!   there are other entries, the backend then lists them. When the lock is shared with Curator or
-//!   kazoo, or the session lacks write permission on the directory, the backend instead sends a
-//!   list request right after the create request, without waiting for a reply.
+//!   there are other entries, the backend then lists them. The backend skips the write if the lock
+//!   is shared with Curator or kazoo, or if the session lacks write permission on the directory.
+//!   Instead, it pipelines a create request and a list request.
 //! - If the queue's directory is missing, a second transaction creates both the directory and the
 //!   entry. Once that has happened twice in a row, the session skips the first transaction until it
 //!   comes across a directory that already exists.
@@ -119,9 +120,9 @@
 //!   needs. Each shard holds 1/256 of the records. Other kinds of register are listed in a single
 //!   reply, which may exceed 1 MB.
 //! - A session uses one connection and is renewed with a `sync` once per
-//!   [tick](ZooKeeperConfig::tick). If that would mean fewer than six renewals per TTL, the session
-//!   is renewed more often so that it gets at least six. While its connection is down, the session
-//!   is renewed at the same interval over extra, short-lived connections.
+//!   [tick](ZooKeeperConfig::tick). If necessary, the backend shortens this interval to get at
+//!   least six renewals per TTL. While its connection is down, the session is renewed at the same
+//!   interval over extra, short-lived connections.
 //! - After reconnecting, the backend opens a temporary session on each server to find out what TTL
 //!   that server grants. If there is more than one server, the backend also does this whenever a
 //!   new leasehold session starts, and checks that all the servers belong to the same ensemble.
@@ -131,9 +132,9 @@
 //! zookeeper-client 0.11.2 provides no way to set `TCP_NODELAY`. As a result, a request can be
 //! delayed by up to one round trip if the previous request hasn't been acknowledged yet. The
 //! round-trip counts above assume that the connection is otherwise idle. Where the backend controls
-//! the order of requests, it avoids this delay. It waits one second before removing a watch, so
-//! that the removal doesn't hold up a request to release a lock, leave a queue or check whether a
-//! lock has been granted. Delays are still possible in these cases:
+//! the order of requests, it avoids this delay. Removing a watch could hold up the requests that
+//! release a lock, leave a queue or check for a grant, so the backend postpones each removal by one
+//! second. Delays are still possible in these cases:
 //!
 //! - A request can get stuck behind a renewal, a periodic check, a delayed watch removal or another
 //!   task's request. The backend never postpones renewals.
@@ -142,7 +143,7 @@
 //!   requests.
 //! - A holder starts watching its own entry 50 ms after acquiring the lock. If you release the lock
 //!   while that watch request is in flight, the release has to wait for it. The backend doesn't
-//!   postpone the watch request any further, because the reply also proves that the holder's entry
+//!   wait longer to set the watch because it also uses the reply to confirm that the holder's entry
 //!   exists.
 //! - Pipelined requests are often split across two socket writes, in which case they take two round
 //!   trips. This can happen when you read a register, or when you request a lock shared with

@@ -66,7 +66,7 @@ fn directory_of(layout: Layout, lines: &[String]) -> bool {
     !listed.is_empty()
 }
 
-/// Runs all checks on the bytes.
+/// Runs all property checks on the given input.
 pub fn check(bytes: &[u8]) {
     for check in [node_name, directory] {
         check(bytes);

@@ -136,8 +136,8 @@ impl Connector {
         Ok(self)
     }
 
-    /// Sets the password to use when connecting. For example, you can supply it through a
-    /// [callback](Secret::from_callback).
+    /// Sets the password to use when connecting. To fetch the password dynamically, pass a `Secret`
+    /// created from a [callback](Secret::from_callback).
     ///
     /// Once you set a password here, the connector rejects any URL that also specifies a password.
     #[must_use]

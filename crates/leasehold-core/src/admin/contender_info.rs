@@ -67,8 +67,8 @@ pub struct ContenderInfo {
     pub state: ContenderState,
     /// The kind of access that the contender requested.
     pub mode: Mode,
-    /// The fencing token that the contender has or will receive. This assumes that the contender
-    /// uses the same epoch as the coordinator that read the queue.
+    /// The contender's fencing token. For a waiter, this is the token it will receive. The value
+    /// assumes that the contender uses the same epoch as your coordinator.
     pub fencing_token: FencingToken,
     /// The decoded value, or `None` if the value is not in leasehold's format.
     pub details: Option<EntryDetails>,
@@ -86,8 +86,8 @@ pub struct EntryDetails {
     pub since: SystemTime,
     /// The entry's age according to the local wall clock, or zero if `since` is in the future.
     ///
-    /// A holder's age includes the time it spent waiting, because the time of the grant is not
-    /// stored.
+    /// For a holder, this includes the time spent waiting, because the entry doesn't record when
+    /// the lock was acquired.
     pub age: Duration,
     /// The value published by a candidate or group member. For a lock, this is empty.
     pub value: Bytes,
@@ -95,8 +95,8 @@ pub struct EntryDetails {
     pub asked_to_release: Option<String>,
     /// Who is forcing the contender to release the lock, if a forced release is in progress.
     pub released_by_force: Option<String>,
-    /// A summary of the items that the entry's owner has claimed, if the owner is a group member
-    /// running a [`Partition`](crate::group::Partition).
+    /// For a group member running a [`Partition`](crate::group::Partition), a summary of the items
+    /// it has claimed.
     ///
     /// This is `None` for any other entry, and for a member whose claims are missing or unreadable.
     pub claims: Option<ClaimsInfo>,

@@ -89,15 +89,17 @@ impl Admin {
         self
     }
 
-    /// Makes this handle operate on queues in another client's layout, like [`Coordinator::at`].
+    /// Configures this handle to use another client library's queue layout, as [`Coordinator::at`]
+    /// does.
     ///
     /// Every name is then interpreted as a literal path, and the following operations fail with
     /// [`ErrorKind::Unsupported`]:
     ///
     /// - Listing [names](Admin::names).
-    /// - Any operation on a semaphore, because identifying its holders requires the total number of
-    ///   permits, which is not stored.
-    /// - Asking for a release, because the entries have nowhere to store the request.
+    /// - Any operation on a semaphore. The total number of permits is not stored, so there is no
+    ///   way to tell holders from waiters.
+    /// - Asking a holder to release its lock, because the entry format has no field for such a
+    ///   request.
     #[must_use]
     pub fn layout(mut self, layout: ClientLayout) -> Self {
         self.layout = Some(layout);
@@ -107,8 +109,8 @@ impl Admin {
     /// Lists the holders and waiters of `name` in queue order.
     ///
     /// The list is a snapshot that may be out of date by the time you see it. It is empty if the
-    /// queue doesn't exist. Entries whose values are not in leasehold's format are listed without
-    /// [details](ContenderInfo::details), and data that is not an entry at all is omitted.
+    /// queue doesn't exist. If an entry's value is not in leasehold's format, the entry is listed
+    /// without [details](ContenderInfo::details). Anything that isn't a queue entry is skipped.
     ///
     /// # Errors
     /// - [`ErrorKind::InvalidName`] if the name is invalid.
@@ -142,8 +144,8 @@ impl Admin {
         QueueStream::open(&self.key(recipe, name)?, recipe)
     }
 
-    /// Returns the sorted names of the `recipe` queues that have contenders. Only names that start
-    /// with `prefix` are included.
+    /// Lists the queues of type `recipe` that have holders or waiters, sorted by name. Only names
+    /// that start with `prefix` are included.
     ///
     /// The prefix is matched as plain text. For example, the name `cachet` matches the prefix
     /// `cache` but not `cache/`. Names are read in pages, which means that the list is not a
@@ -204,7 +206,8 @@ impl Admin {
 
     /// Asks the owner of `entry` to release the lock, and returns `true` if the entry exists.
     ///
-    /// If the owner is still waiting, it is notified once it has been granted the lock.
+    /// If the owner is still waiting for the lock, it receives the request after acquiring the
+    /// lock.
     ///
     /// # Errors
     /// Returns the same errors as [`Admin::ask_to_release`].
@@ -226,13 +229,14 @@ impl Admin {
     /// 1. Each holder receives a request, as with [`Admin::ask_to_release`], and is given a [grace
     ///    period](Admin::grace) to finish its work and release the lock. If every holder does so in
     ///    time, the result is [`Released::ByHolder`].
-    /// 2. Any remaining holder loses the lock, and its [`Held::lost`](crate::Held::lost) resolves
-    ///    with [`ForceReleased`](crate::LossReason::ForceReleased). The holder then has three more
-    ///    seconds to stop.
+    /// 2. Any remaining holder loses the lock, which causes [`Held::lost`](crate::Held::lost) to
+    ///    resolve with [`ForceReleased`](crate::LossReason::ForceReleased). The holder then has
+    ///    three more seconds to stop.
     /// 3. Finally, the holder's queue entry is removed if it still exists. This happens when the
     ///    holder is dead, paused or disconnected.
     ///
-    /// A holder in another client's layout cannot be notified, so its entry is removed immediately.
+    /// If the lock uses another client library's layout, the holder cannot be notified, so its
+    /// entry is removed immediately.
     ///
     /// This only affects whoever holds the lock when you make the call, never the next holder.
     ///
@@ -244,9 +248,10 @@ impl Admin {
     /// In addition to the errors from [`Admin::contenders`], this method returns:
     ///
     /// - [`ErrorKind::InvalidArgument`] if `requester` is too long (see [`Admin::ask_to_release`]).
-    /// - [`ErrorKind::Indeterminate`] if the removal was sent but got no reply.
+    /// - [`ErrorKind::Indeterminate`] if the request to remove the entry was sent but no reply
+    ///   arrived.
     ///
-    /// If the call fails, some entries may already have been marked for release or removed. Calling
+    /// If the call fails, some entries may already have been removed or marked for release. Calling
     /// this method again resumes the release, but acts on whoever holds the lock at that point.
     ///
     /// # Cancel safety
@@ -263,8 +268,8 @@ impl Admin {
     /// Removes a single entry, or returns [`Released::WasFree`] if it does not exist.
     ///
     /// If the entry belongs to a holder, this method follows the same steps as
-    /// [`Admin::force_release`]. A waiter's entry is forcibly removed right away. A
-    /// waiter that is still alive rejoins at the back of the queue within a second or two.
+    /// [`Admin::force_release`]. If it belongs to a waiter, it is removed right away. A waiter that
+    /// is still alive rejoins at the back of the queue within a second or two.
     ///
     /// # Errors
     /// Returns the same errors as [`Admin::force_release`].
@@ -319,7 +324,8 @@ fn check_requester(key: &KeyHandle, operation: &'static str, requester: &str) ->
 }
 
 impl Coordinator {
-    /// Returns a handle for listing the namespace's contenders and requesting or forcing releases.
+    /// Returns a handle for administering this namespace. You can use it to list holders and
+    /// waiters, and to ask or force a holder to release its lock.
     pub fn admin(&self) -> Admin {
         Admin::new(self.clone())
     }

@@ -7,10 +7,10 @@ use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::{KeyKind, KeyPath};
 use crate::error::{Error, ErrorKind};
 
-/// A kind of data that stays in the service until it is deleted.
+/// The kinds of data that remain in the service until they are deleted.
 ///
-/// Pass this to [`Admin::stored`] to choose what to list. Different kinds can use the same name
-/// without affecting each other.
+/// Pass this to [`Admin::stored`] to choose what to list. You can use the same name for different
+/// kinds of data without causing a conflict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Stored {
@@ -68,8 +68,8 @@ impl fmt::Display for Stored {
 }
 
 impl Admin {
-    /// Lists one kind of stored data, returning a sorted list of the names that start with
-    /// `prefix`.
+    /// Lists the stored data of the given kind, sorted by name. Only names that start with `prefix`
+    /// are included.
     ///
     /// The prefix is matched as plain text. The list is not a consistent snapshot, so a name that
     /// is created or deleted during the call may or may not appear. The call sends one request per

@@ -44,14 +44,14 @@ const FIRST_LOCK: usize = 0;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WaitChain {
-    /// The lock's holders, each followed by the locks that its process is waiting for, in
-    /// depth-first order. The list is empty if the lock has no holder.
+    /// The links of the chain, in depth-first order. Each holder of the lock is followed by the
+    /// locks that the holder's process is waiting for. The list is empty if the lock has no holder.
     pub links: Vec<WaitLink>,
     /// A cycle of processes that have been waiting for each other's locks for two seconds, or an
     /// empty list if none was found.
     ///
-    /// Each link's holder may be blocked until the next link's waiter gets its lock. The cycle
-    /// wraps around from the last link to the first.
+    /// The `holder` in each link may be blocked until the `waiter` in the next link acquires its
+    /// lock. The cycle wraps around from the last link to the first.
     pub deadlock: Vec<WaitLink>,
 }
 

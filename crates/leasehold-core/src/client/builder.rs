@@ -131,7 +131,7 @@ impl CoordinatorBuilder {
 
     /// Sets the prefix for all keys.
     ///
-    /// Coordinators in different namespaces never contend with each other. The default is
+    /// Coordinators in different namespaces never contend with each other. The default namespace is
     /// `leasehold`.
     pub fn namespace(mut self, namespace: Namespace) -> Self {
         self.namespace = namespace;
@@ -169,9 +169,9 @@ impl CoordinatorBuilder {
     /// The default is 5 s, and the value is capped at one year. If it is zero, connecting fails
     /// with [`ErrorKind::InvalidConfig`].
     ///
-    /// A call can take longer than this timeout if it needs several requests or is part of a burst.
-    /// A session limits the number of requests in flight, so some may have to queue during a burst.
-    /// The timeout doesn't start until the request is sent.
+    /// A call can take longer than this timeout if it needs several requests. A session also limits
+    /// the number of requests in flight, so requests may be queued when you make many calls at
+    /// once. The timeout doesn't start until the request is sent.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self
@@ -185,7 +185,7 @@ impl CoordinatorBuilder {
         self
     }
 
-    /// Sets the epoch for fencing tokens, which is 0 by default.
+    /// Sets the epoch for fencing tokens. The default is 0.
     ///
     /// The epoch is the most significant part of a token. Token numbering is reset when you migrate
     /// to another service or restore from a backup. To keep new tokens higher than the old ones,
@@ -212,21 +212,22 @@ impl CoordinatorBuilder {
     /// recovery directory lets the restarted process free them sooner.
     ///
     /// The coordinator holds a kernel file lock in the directory for as long as its process is
-    /// alive. If another process that uses the same directory manages to take that file lock, the
-    /// first process must have died. The other process then removes the dead process's entries, but
-    /// only for the locks and other recipes that it uses itself. It never inherits the dead
-    /// process's locks, and has to acquire them in the usual way.
+    /// alive. If a second process using the same directory manages to take that file lock, the
+    /// first must have died. The second process then removes the leftover entries, but only from
+    /// the locks and other recipes that it uses. Locks are never inherited: the second process
+    /// still has to acquire them in the usual way.
     ///
     /// There are a few things to keep in mind:
     ///
-    /// - A request sent by the dead process can still arrive after the lock has been granted again,
-    ///   so have your resource check the [fencing token](crate::FencingToken).
+    /// - A request that the process sent before it died can still arrive after the next holder has
+    ///   acquired the lock. Make sure your resource checks the [fencing
+    ///   token](crate::FencingToken).
     /// - If child processes do any of the work that a lock protects, set
     ///   [`include_children`](Self::include_children).
     /// - Don't use this option on a machine that gets cloned along with its memory, or in a process
     ///   that closes file descriptors it doesn't own.
-    /// - Entries that have a [minimum hold](crate::Mutex::min_hold) or use another client's layout
-    ///   aren't removed until the TTL expires.
+    /// - If a lock has a [minimum hold time](crate::Mutex::min_hold) or uses another client
+    ///   library's layout, the dead process's entry isn't removed until the TTL expires.
     ///
     /// If the directory doesn't exist, it is created with mode 700. Connecting fails with
     /// [`ErrorKind::InvalidConfig`] if the directory is writable by another user or is on a network
@@ -253,8 +254,8 @@ impl CoordinatorBuilder {
         self
     }
 
-    /// Prevents this process from being treated as dead until a
-    /// [`JobRecord`](crate::backend::JobRecord) confirms that its job has exited.
+    /// Requires a [`JobRecord`](crate::backend::JobRecord) to confirm that the supervised job has
+    /// exited before this process can be treated as dead.
     #[doc(hidden)]
     pub fn supervised(mut self) -> Self {
         self.recovery.needs_job_record = true;

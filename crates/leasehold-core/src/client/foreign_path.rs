@@ -11,12 +11,12 @@ use crate::error::{Error, ErrorKind};
 
 const OPERATION: &str = "at";
 
-/// A path for sharing a lock with another client library, created by [`Coordinator::at`].
+/// A path for sharing a lock with another client library. Create one with [`Coordinator::at`].
 ///
 /// Its methods return the usual recipes, such as a [`Mutex`](crate::Mutex), with the usual
-/// guarantees for guards, fencing tokens, deadlines and lost locks. Because the other client reads
-/// and writes the same queue entries, you can't use features that it lacks: entries don't record
-/// which process created them, and a holder can't be [asked to
+/// guarantees for guards, fencing tokens, deadlines and lost locks. Because both libraries read and
+/// write the same queue entries, you can only use features that both support. In particular,
+/// entries don't record which process created them, and a holder can't be [asked to
 /// release](crate::admin::Admin::ask_to_release) the lock.
 ///
 /// You must ensure that all users of a path use the same layout and recipe.

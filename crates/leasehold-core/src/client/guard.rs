@@ -102,9 +102,9 @@ where
 
 /// A cloneable guard that releases its lock when the last clone is gone.
 ///
-/// Use this where you would otherwise reach for a reentrant lock. Instead of acquiring a lock that
-/// its caller may already hold, a function takes a `SharedGuard`, or a reference to one, as proof
-/// that the lock was acquired:
+/// Use this where you would otherwise reach for a reentrant lock. If a function may be called with
+/// the lock already held, have it take a `SharedGuard` (or a reference to one) instead of locking
+/// again. The guard proves that the lock was acquired:
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;

@@ -27,9 +27,10 @@ static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::
 /// Returns a future that resolves when the process receives SIGTERM or Ctrl-C (SIGINT).
 ///
 /// systemd, Docker and Kubernetes all stop a process by sending it SIGTERM. For a graceful
-/// shutdown, pass this future to a [leader](crate::Election::lead), a
-/// [schedule](crate::Schedule::run) or a [partition](crate::group::Partition::run). When a
-/// deployment stops your process, the recipe hands its work over to another process right away.
+/// shutdown, pass this future to [`Election::lead`](crate::Election::lead),
+/// [`Schedule::run`](crate::Schedule::run) or [`Partition::run`](crate::group::Partition::run).
+/// When your process is stopped during a deployment, its work is handed over to another process
+/// right away.
 ///
 /// This function requires the `signal` feature. The future doesn't need a runtime, so it also works
 /// with the blocking API. On Windows, only Ctrl-C is supported.
@@ -54,18 +55,17 @@ static RECEIVED: LazyLock<CancellationToken> = LazyLock::new(CancellationToken::
 /// future. It is up to your program to exit. Other listeners, such as those from `tokio::signal`,
 /// still receive every signal.
 ///
-/// When a signal arrives, leasehold logs `shutdown signal received`. If you passed the future to a
-/// leader, schedule or partition, that recipe then waits for your closure to return. You can limit
-/// how long it waits with a [grace period](crate::Election::grace) or a
-/// [timeout](crate::Schedule::timeout).
+/// When a signal arrives, leasehold logs `shutdown signal received`. Any election, schedule or
+/// partition that was given the future then waits for your closure to return. To limit the waiting
+/// time, set a [grace period](crate::Election::grace) or a [timeout](crate::Schedule::timeout).
 ///
 /// The signal handlers are installed when you call this function, not when the future is first
 /// polled. You can call the function as often as you like. A single signal resolves all of the
 /// returned futures, including any that you create after it arrives.
 ///
-/// The future never resolves because of an error. If leasehold can't install a signal handler or
-/// start the thread that listens for signals, a `signal handler failed` warning is logged and the
-/// signal behaves as it did before.
+/// Errors never cause the future to resolve. If leasehold can't install a signal handler or start
+/// the thread that listens for signals, it logs a `signal handler failed` warning and the signal
+/// keeps its previous behaviour.
 ///
 /// # Cancel safety
 /// No signals are lost if you drop the future.

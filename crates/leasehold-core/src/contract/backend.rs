@@ -20,8 +20,8 @@ use crate::util::environment::{Clock, RandomSource};
 /// 1. The engine always calls backend, session and queue methods from the driver, the Tokio runtime
 ///    that runs the session's background tasks. These methods may use `tokio::spawn` but must not
 ///    assume anything else about the caller.
-/// 2. `open_session` returns within the connect timeout. If it fails or its future is dropped,
-///    anything that it leaves in the service expires after one TTL, apart from the stored format
+/// 2. `open_session` returns within the connect timeout. If the call fails or is cancelled, any
+///    data it leaves in the service expires after one TTL. The only exception is the stored format
 ///    version.
 /// 3. An operation gives up if the service doesn't reply within the request timeout. If the
 ///    operation makes several requests, it may take longer than that in total. Only `wait`,
@@ -30,8 +30,8 @@ use crate::util::environment::{Clock, RandomSource};
 ///    [`Indeterminate`](crate::backend::BackendErrorKind::Indeterminate). The engine limits the
 ///    number of operations in flight.
 /// 4. `Debug` output and errors never contain a secret.
-/// 5. If different builds of the backend could connect to the same service, `open_session` calls
-///    [`check_format`](crate::backend::check_format) as its last step.
+/// 5. If different builds of the backend might connect to the same service, `open_session` must
+///    call [`check_format`](crate::backend::check_format) as its last step.
 ///
 /// # Wrapping a backend
 ///
@@ -49,7 +49,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     /// Returns the backend's guarantees and limits.
     fn capabilities(&self) -> Capabilities;
 
-    /// Returns the clock for local deadlines.
+    /// Returns the clock used to track local deadlines.
     ///
     /// A backend for a real service returns [`Clock::system`]. A wrapper must return the clock of
     /// the backend it wraps. Otherwise, a holder could miss its deadline in a test with paused
@@ -71,7 +71,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
         Ok(Vec::new())
     }
 
-    /// Opens a session over a verified connection.
+    /// Connects to the service, verifies the connection and opens a session.
     ///
     /// # Errors
     /// Fails with `Unavailable` (no server replied), `Untrusted`, `Unauthenticated`,
@@ -98,7 +98,7 @@ pub trait LockBackend: Send + Sync + std::fmt::Debug + 'static {
     }
 }
 
-/// Returns 32 random hexadecimal digits, for use as an id that must be unique.
+/// Returns 32 random hexadecimal digits for use as a unique id.
 ///
 /// # Errors
 /// Returns [`Unavailable`](BackendErrorKind::Unavailable) if the operating system cannot provide
@@ -186,18 +186,19 @@ impl<B: LockBackend + ?Sized> LockBackend for Arc<B> {
 pub struct Capabilities {
     /// `true` if fencing tokens keep increasing across restarts and failovers of the service.
     pub durable_tokens: bool,
-    /// `true` if the service cannot reassign a lock before a live holder's local deadline, barring
-    /// the server bugs listed in the backend's documentation. If a backend can prove that a process
-    /// has died, it may free that process's locks immediately.
+    /// `true` if the service cannot take a lock from a live holder and reassign it before the
+    /// holder's local deadline. This guarantee doesn't cover the server bugs listed in the
+    /// backend's documentation. If a backend can prove that a process has died, it may free that
+    /// process's locks immediately.
     pub safe_deadline: bool,
     /// `true` if only clients with write permission can trigger a notification. If this is `false`,
-    /// notifications could be forged. The engine then double-checks any grant that was based on
-    /// notifications, by querying the service once the lock has been held for a while.
+    /// notifications could be forged, so the engine double-checks any grant that relied on them. It
+    /// does this by querying the service after the lock has been held for a while.
     pub trusted_notifications: bool,
     /// `true` if a register read always returns a state that is at least as recent as every earlier
     /// reply from the service, including replies to other sessions. If this is `false`, the engine
-    /// [confirms the value it read](Session::read_confirmed) before concluding that no change is
-    /// needed.
+    /// [confirms that a value is current](Session::read_confirmed) before deciding that the
+    /// register doesn't need to be updated.
     ///
     /// A backend built on a [`Store`](crate::backend::store::Store) must leave this field set to
     /// `true`.
@@ -221,9 +222,9 @@ pub struct Capabilities {
     /// should call [`Capabilities::supports_layout`] instead.
     pub client_layouts: &'static [(ClientLayout, KeyKind)],
     /// `true` if the URL has a path but no `root` option, and third-party clients would treat that
-    /// path as a chroot. Because leasehold treats it as a namespace instead, a lock's path could
-    /// refer to either of two nodes. Attempts to share a lock with those clients are therefore
-    /// rejected.
+    /// path as a chroot. Because leasehold treats the URL's path as a namespace instead, a lock
+    /// path would be ambiguous: it could refer to a node inside or outside the chroot. Attempts to
+    /// share a lock with those clients are therefore rejected.
     pub has_ambiguous_root: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The format version that prevents incompatible builds from sharing a namespace.
+//! Checks the format version so that incompatible builds cannot share a namespace.
 //!
 //! # Implementation
 //!

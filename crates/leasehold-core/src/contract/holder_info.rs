@@ -1,4 +1,4 @@
-//! Information about the process behind an entry.
+//! Information about the process that owns a queue entry.
 
 /// Information that helps operators and tools identify who holds a lock.
 ///

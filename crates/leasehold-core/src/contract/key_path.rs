@@ -178,9 +178,9 @@ impl KeyKind {
     /// Returns `true` if the last path segment starts with a hash of the name (eight hexadecimal
     /// digits) followed by `!`.
     ///
-    /// Hashing is used for kinds that have many registers. Because the paths sort by hash, listing
-    /// the registers from any starting point gives a random sample. A backend can also shard the
-    /// registers by the leading digits of the hash.
+    /// Names are hashed if there can be many registers of this kind. Because the paths sort by
+    /// hash, listing the registers from any starting point gives a random sample. A backend can
+    /// also shard the registers by the leading digits of the hash.
     pub fn is_hashed(self) -> bool {
         matches!(self, KeyKind::Once)
     }
@@ -209,8 +209,8 @@ impl KeyKind {
     /// Returns `true` if a session may keep joining queues of this kind until it reaches the
     /// backend's limit.
     ///
-    /// A backend that limits the number of entries per session must reserve some room for the other
-    /// kinds.
+    /// A backend that limits the number of entries per session must reserve part of that limit for
+    /// other kinds of queue.
     pub fn fills_session(self) -> bool {
         matches!(self, KeyKind::Partition)
     }

@@ -22,8 +22,8 @@ pub enum LossReason {
     EntryRemoved,
     /// An administrator or another process forcibly released the lock. See [`Loss::released_by`].
     ForceReleased,
-    /// The lock was granted because of a false notification. When leasehold checked with the
-    /// service, other contenders were still ahead in the queue.
+    /// A notification wrongly indicated that the lock had been granted. When leasehold checked with
+    /// the service, other contenders were still ahead in the queue.
     FalseGrant,
     /// The maximum hold time was exceeded.
     MaxHoldPassed,
@@ -31,9 +31,9 @@ pub enum LossReason {
     /// did not return within its [grace period](crate::Election::grace). The lock becomes free one
     /// TTL later.
     GracePassed,
-    /// The application didn't poll a [schedule's future](crate::Schedule::run) for a minute, either
-    /// after this replica became the leader or while a run was due. No job was running at the time.
-    /// A standby replica takes over immediately.
+    /// The application left a [schedule's future](crate::Schedule::run) unpolled for one minute.
+    /// This happened either after this replica became the leader or while a run was due. No job was
+    /// running at the time. A standby replica takes over immediately.
     NotPolled,
     /// The coordinator was shut down, or its last handle was dropped, while the lock was held.
     ShutDown,
@@ -174,7 +174,8 @@ impl Loss {
         self.reason
     }
 
-    /// Returns what prevented the session from being renewed, if a renewal failure caused the loss.
+    /// Returns the reason why the session could not be renewed, or `None` if the loss wasn't caused
+    /// by a renewal failure.
     pub fn cause(&self) -> Option<LossCause> {
         let (cause, _) = self.facts.as_ref()?.cause?;
         Some(cause)

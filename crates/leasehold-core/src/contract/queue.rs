@@ -52,8 +52,8 @@ use crate::contract::contenders::{AttemptId, Contenders, Mode};
 /// 7. Keys or nodes that are not in leasehold's format are ignored. The exception is a path in
 ///    another client's [layout](crate::backend::ForeignQueueLayout):
 ///    - Anything that the other client treats as a contender also counts as a contender here. Such
-///      a contender is given a [derived attempt id](AttemptId::for_foreign_entry), and its mode is
-///      determined by that client's rules.
+///      a contender is given a [derived attempt id](AttemptId::for_foreign_entry), and the other
+///      client's rules determine the contender's mode.
 ///    - Data that the other client would consider invalid is rejected.
 ///    - An entry stores the value from [`NewEntry`] verbatim.
 /// 8. If an operation's future is dropped, the worst that can happen is that a request's outcome is
@@ -152,16 +152,17 @@ pub trait Queue: Send + Sync + 'static {
     /// `mode` wouldn't have to wait. However, a backend may still return a duration if dead
     /// sessions are piling up in the namespace. This method doesn't send a request.
     ///
-    /// If a lock attempt would give up within the returned duration plus one request timeout, the
-    /// engine first waits up to that long for this method to return `None`.
+    /// The engine expects the removal to take at most the returned duration plus one request
+    /// timeout. If a lock attempt would give up sooner than that, the engine delays the attempt
+    /// until this method returns `None` or that much time has passed.
     fn pending_expiry(&self, mode: Mode) -> Option<Duration>;
 }
 
 /// The future returned by [`Queue::confirm_grant`].
 pub type GrantConfirmation<'a> = Pin<Box<dyn Future<Output = Result<Contenders, BackendError>> + Send + 'a>>;
 
-/// A callback that reads the contenders. It runs under a backend lock, so it must never wait and
-/// must return quickly.
+/// A callback that reads the contenders. It runs under a backend lock, so it must return quickly
+/// and never block.
 pub type VisitContenders<'a> = &'a mut (dyn FnMut(&Contenders) + Send);
 
 /// An entry to create.
@@ -202,9 +203,9 @@ pub enum QueueScope {
     Whole,
     /// This attempt's entry, which was created through this handle.
     ///
-    /// This scope lets the service notify each session only about its own entries. The engine may
-    /// use it to wait for changes to the entry itself, whatever the entry's mode. If the entry
-    /// isn't exclusive, the engine never calls `view` or watches other targets in this scope.
+    /// This scope lets the service notify each session only about its own entries. Whatever the
+    /// entry's mode, the engine may use this scope to wait for the entry itself to change. Calls to
+    /// `view` and watches on other targets use this scope only if the entry is exclusive.
     ///
     /// If the attempt's entry is at the front of the queue, a view in this scope must list it
     /// first. Otherwise, the entry must directly follow a *predecessor*: any entry that is, or once
@@ -225,7 +226,7 @@ pub enum QueueScope {
     Observed,
 }
 
-/// The object to watch, with the state the caller last saw.
+/// The entry or queue to watch, along with the state that the caller last saw.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WatchTarget {
     /// An entry. The watch fires when the entry is removed, when its mode differs from `mode`, or
@@ -250,9 +251,9 @@ pub enum WatchTarget {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum WaitOutcome {
     /// The exclusive entry identified by [`QueueScope::Own`] reached the front of the queue. That
-    /// is, at some point it had no entries ahead of it while it still existed and its mode was
-    /// unchanged. The engine can then grant the lock without calling `view` again, which helps if
-    /// `view` has to send a request.
+    /// is, there was a moment when the entry was still in the queue, with the same mode and with
+    /// nothing ahead of it. The engine can then grant the lock without calling `view` again, which
+    /// helps if `view` has to send a request.
     ///
     /// Don't return this outcome just because the preceding entry has disappeared from a cached
     /// copy of the queue. Another client may have removed the waiter's own entry before that

@@ -11,7 +11,7 @@ const MAX_PAGE_SIZE: usize = 1000;
 
 /// A request for one page of keys of a given kind.
 ///
-/// Keys are relative to the kind's [prefix](KeyPath::prefix) and are compared byte by byte.
+/// Keys don't include the [prefix](KeyPath::prefix) for that kind. They are compared byte by byte.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPage {
     /// The page starts after this key.

@@ -10,8 +10,8 @@
 //! 2. Until a reply arrives, another renewal is sent every `resend_interval`, and the earlier
 //!    requests stay in flight. This lets a session survive a broken connection, a slow service, or
 //!    a service that only accepts renewals intermittently.
-//! 3. The session becomes suspect when an error occurs, or the first time a renewal is resent after
-//!    the [timeout](renewal_timeout).
+//! 3. The session becomes suspect when an error occurs, or when the loop resends a renewal that has
+//!    gone unanswered for at least the [renewal timeout](renewal_timeout).
 //! 4. When a renewal is acknowledged, the granted TTL is measured from just before that particular
 //!    request was sent.
 //! 5. A reply is *stale* if a later renewal has already been acknowledged. A stale reply never
@@ -52,9 +52,9 @@ pub enum Renewal {
 /// Keeps renewing a session until it is lost. Use this if your service needs explicit renewal
 /// requests.
 ///
-/// `renew` sends one renewal and should wait up to one TTL for the reply. If no reply arrives
-/// within the shorter [renewal timeout](renewal_timeout), later requests should stop using that
-/// connection.
+/// `renew` sends one renewal and should wait up to one TTL for the reply. However, once the
+/// [renewal timeout](renewal_timeout) has elapsed without a reply, new requests should no longer be
+/// sent on that connection.
 ///
 /// Notify `renew_now` to renew immediately, for example after a connection breaks.
 ///
@@ -63,7 +63,8 @@ pub enum Renewal {
 /// if a later renewal can overtake an earlier one.
 ///
 /// # Cancel safety
-/// Dropping the future stops the renewals. A renewal already sent may still arrive.
+/// Dropping the future stops the renewals. A request that has already been sent may still reach the
+/// service.
 pub async fn keep_renewed<R>(
     liveness: &LivenessCell,
     ttl: Duration,
@@ -257,8 +258,7 @@ mod tests {
         assert!(lived < TTL && sent < 10, "{lived:?}, {sent} renewals");
     }
 
-    /// With TTLs this short, the renewal timeout is too long to use as the interval between
-    /// renewals.
+    /// With TTLs this short, the loop can't afford to wait a full renewal timeout between renewals.
     #[tokio::test(start_paused = true)]
     async fn a_session_with_a_short_ttl_is_renewed_in_time() {
         for ttl in [100, 300].map(Duration::from_millis) {

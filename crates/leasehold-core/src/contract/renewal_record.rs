@@ -4,11 +4,11 @@
 //!    fires late indicates a *pause* in its thread.
 //! 2. A renewal is due two thirds of a TTL before the deadline. A driver pause is reported as the
 //!    cause if it used up most of the time available for the failed renewal. A shorter pause is
-//!    mentioned, but not as the cause.
+//!    only mentioned in the description.
 //! 3. The pause is attributed to the driver only if the timer thread kept running for most of it.
 //!    Otherwise, the whole process was paused.
-//! 4. A refusal is often followed by a less informative timeout, so the refusal takes precedence
-//!    for half a TTL.
+//! 4. After one renewal is refused, later ones often just time out. The refusal is more
+//!    informative, so it takes precedence over timeouts for half a TTL.
 
 use std::error::Error;
 use std::io;
@@ -61,8 +61,8 @@ impl Runs {
         (self.ttl / 8).min(MAX_SLEEP)
     }
 
-    /// Returns the pause that overlaps most with the TTL leading up to `until`. The pause may still
-    /// be ongoing.
+    /// Returns the longest pause, counting only the time between `until - ttl` and `until`. The
+    /// pause may still be ongoing.
     fn longest_pause(&self, now: Timestamp, until: Timestamp) -> Option<Period> {
         let due = self.last + self.interval();
         let is_paused = now > due + self.interval();

@@ -36,9 +36,9 @@ impl ServerReport {
 pub enum ClockSkew {
     /// The clocks agree to within the request's round-trip time.
     InSync,
-    /// The server's clock is ahead by at least this duration.
+    /// The server's clock is at least this far ahead of the local clock.
     Ahead(Duration),
-    /// The server's clock is behind by at least this duration.
+    /// The server's clock is at least this far behind the local clock.
     Behind(Duration),
 }
 

@@ -23,9 +23,10 @@ use crate::contract::session_deadline::LivenessCell;
 /// # Contract
 ///
 /// 1. Every entry belongs to a session and is removed after that session ends. On etcd and
-///    ZooKeeper, the service removes the entry. On a [store](crate::backend::store), the remaining
-///    sessions remove it. If no sessions remain, the entry stays until a new session finds that the
-///    old one has expired, which [can take one TTL](Queue::pending_expiry).
+///    ZooKeeper, the service removes the entry. If the backend is built on a
+///    [store](crate::backend::store), the remaining sessions remove the entry instead. If no
+///    sessions remain, the entry stays until a new session finds that the old one has expired,
+///    which [can take one TTL](Queue::pending_expiry).
 /// 2. The session renews itself until it is closed or dropped, and updates its [`LivenessCell`]:
 ///    - It records each acknowledged renewal, using a timestamp taken *before the request was
 ///      sent*.
@@ -40,29 +41,31 @@ use crate::contract::session_deadline::LivenessCell;
 ///    unreachable, they expire after the TTL instead. A dropped session stops renewing and may end
 ///    immediately. The liveness cell must be marked as lost before the entries are removed.
 /// 5. A register that doesn't exist has version 0. Each write produces a version higher than all of
-///    the register's earlier versions, even after a deletion. The result of `read_confirmed` is at
-///    least as recent as anything that any session observed before the call. A `VersionDiffers`
-///    outcome must be based on equally recent state. If the backend declares
-///    [`fresh_reads`](crate::backend::Capabilities::fresh_reads), `read` must give the same
-///    guarantee. Otherwise, the result of `read` only has to be as recent as every reply that this
-///    session has already received.
+///    the register's earlier versions, even after a deletion. If any session has observed a state
+///    before `read_confirmed` is called, the call returns that state or a newer one. The same
+///    guarantee applies to the state that a `VersionDiffers` outcome is based on. If the backend
+///    declares [`fresh_reads`](crate::backend::Capabilities::fresh_reads), `read` must give this
+///    guarantee too. Otherwise, the result of `read` only has to be as recent as every reply that
+///    this session has already received.
 /// 6. `write` checks its conditions and writes the value in a single server-side transaction. If
 ///    the reply is lost, the backend returns `Indeterminate` and never retries the write. No matter
 ///    which session sends the write, `if_held` is satisfied only by a
 ///    [matching](HeldEntry::matches) entry.
-/// 7. `own_entries` lists the entries that the service has for this session, in any layout. If the
-///    service has forgotten that an entry was withdrawn, that entry is listed too.
+/// 7. `own_entries` lists the entries that the service has for this session, regardless of their
+///    layout. This includes withdrawn entries that reappeared because the service lost the
+///    deletion.
 /// 8. Once `reload_register` has returned, `register_changed` does not use any state that the
 ///    session cached before the call.
 /// 9. `delete` checks the version and deletes the register in a single transaction, leaving no data
-///    behind. Pending `register_changed` calls then return, and writes or deletions that expect an
-///    earlier version are no longer applied. The format version is never deleted.
+///    behind. Once the register is deleted, pending `register_changed` calls return. Any later
+///    write or deletion that expects an earlier version has no effect. The format version is never
+///    deleted.
 /// 10. `registers` lists every register that exists throughout the call. It never lists a register
 ///     whose deletion was observed by any session before the call. However, if the backend doesn't
 ///     declare `fresh_reads`, the listing can be as stale as a `read`. Keys that leasehold could
-///     not have written are skipped. Listing a [hashed kind](KeyKind::is_hashed) must be cheap,
-///     because it happens every time a `Once` job completes. A call reads the `count` registers
-///     requested and at most a small fraction of the rest.
+///     not have written are skipped. Registers of a [hashed kind](KeyKind::is_hashed) must be cheap
+///     to list, because they are listed every time a `Once` job completes. Such a call may read the
+///     `count` registers requested and at most a small fraction of the rest.
 ///
 /// # Errors
 /// Unless stated otherwise, operations fail with the *general* errors: `Unavailable`,
@@ -87,8 +90,8 @@ pub trait Session: Send + Sync + 'static {
     /// Keep the list short, and return `None` if your backend doesn't check for such risks.
     fn warnings(&self) -> Option<tokio::sync::watch::Receiver<Vec<Finding>>>;
 
-    /// Returns `true` if the session is not currently receiving notifications and therefore cannot
-    /// be misled by an incorrect one. It is always safe to return `false`.
+    /// Returns `true` if the session is not currently receiving notifications. Incorrect
+    /// notifications can't affect a session in that state. It is always safe to return `false`.
     fn is_polling(&self) -> bool;
 
     /// Returns the session's liveness cell.
@@ -103,11 +106,11 @@ pub trait Session: Send + Sync + 'static {
     /// Only queues whose [last segment](KeyPath::last_segment) starts with `prefix` are included.
     /// The prefix is printable ASCII.
     ///
-    /// The listing need not be atomic. No request may tie up the service for long, and names that
-    /// don't match the prefix should not cost extra requests.
+    /// The listing need not be atomic. Individual requests must not tie up the service for long,
+    /// and skipping names that don't match the prefix should not require extra requests.
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError>;
 
-    /// Asks the service for this session's entries, in any order.
+    /// Fetches this session's entries from the service. They may be returned in any order.
     ///
     /// The listing need not be atomic and may be stale, since the engine double-checks a missing
     /// entry with [`Queue::entry`]. If several sessions share one server-side session, the listing
@@ -125,10 +128,10 @@ pub trait Session: Send + Sync + 'static {
 
     /// Reads a register's up-to-date value. This may be as expensive as a write.
     ///
-    /// The result is at least as new as every register or queue state that any session observed
-    /// earlier. Recipes rely on this guarantee when they read a value and decide that it doesn't
-    /// need to change. A backend with [`fresh_reads`](crate::backend::Capabilities::fresh_reads)
-    /// can simply call `read`.
+    /// If any session observed the state of a register or queue before this call, the result is at
+    /// least as recent as that state. Recipes rely on this guarantee when they read a value and
+    /// decide that it doesn't need to change. A backend with
+    /// [`fresh_reads`](crate::backend::Capabilities::fresh_reads) can simply call `read`.
     async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError>;
 
     /// Writes a register, if the conditions are met.
@@ -138,8 +141,9 @@ pub trait Session: Send + Sync + 'static {
         write: RegisterWrite,
     ) -> Result<RegisterWriteOutcome, BackendError>;
 
-    /// Returns a condition that the application can add to its own transactions to get the same
-    /// protection as [`RegisterWrite::if_held`], or `None` if the backend can't provide one.
+    /// Returns a condition that the application can add to its own transactions, or `None` if the
+    /// backend can't provide one. The condition gives the same protection as
+    /// [`RegisterWrite::if_held`].
     ///
     /// `held` is one of this session's exclusive or shared entries. This method doesn't send a
     /// request.
@@ -159,9 +163,9 @@ pub trait Session: Send + Sync + 'static {
     /// path.
     ///
     /// Only registers whose [last segment](KeyPath::last_segment) starts with `prefix` are
-    /// included. The page begins at the first such segment that follows `after` in byte order, or
-    /// at the very start if `after` is empty. A page may contain more than `count` registers, but
-    /// only the last page may contain fewer.
+    /// included. The page starts with the first register whose last segment is greater than `after`
+    /// in byte order. An empty `after` requests the first page. A page may contain more than
+    /// `count` registers, but only the last page may contain fewer.
     ///
     /// On a service with sorted keys, avoid reading any keys outside the prefix.
     async fn registers(
@@ -189,8 +193,9 @@ pub trait Session: Send + Sync + 'static {
 /// An entry in the result of [`Session::own_entries`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnEntry {
-    /// The path of a queue in which [`Queue::withdraw`] can find the entry. If several client
-    /// layouts store entries the same way, the path may use any of them.
+    /// The path of the entry's queue. [`Queue::withdraw`] must be able to find the entry under this
+    /// path. If several client layouts store entries the same way, the path may use any of those
+    /// layouts.
     pub queue: KeyPath,
     /// The attempt that created the entry.
     pub attempt: AttemptId,
@@ -210,7 +215,8 @@ pub struct VersionedValue<T = Bytes> {
 pub struct RegisterWrite {
     /// The new value.
     pub value: Bytes,
-    /// Write only if the register has this version, where 0 means that it doesn't exist.
+    /// Write only if the register has this version. Use 0 to write only if the register doesn't
+    /// exist.
     pub if_version: Option<u64>,
     /// Write only if this entry still exists and still requests the same kind of access.
     pub if_held: Option<HeldEntry>,
@@ -218,11 +224,11 @@ pub struct RegisterWrite {
 
 /// Identifies a holder's entry so that a write can be made conditional on it.
 ///
-/// The attempt id alone doesn't prove that the lock is still held. A delayed enqueue request can
-/// recreate a removed entry with the same id but a higher order, and downgrading a write lock keeps
-/// the entry but lets readers in. The condition therefore checks the order and the mode too. Once
-/// it is false, it can never become true again, because orders are never reused and the engine
-/// never undoes a downgrade.
+/// The attempt id alone doesn't prove that the lock is still held. After an entry is removed, a
+/// delayed enqueue request can recreate it with the same id but a higher order. A writer that
+/// downgrades also keeps its entry, even though readers can now acquire the lock. The condition
+/// therefore checks the order and the mode too. Once the condition is false, it stays false,
+/// because order numbers are never reused and the engine never undoes a downgrade.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HeldEntry {
     /// The queue that contains the entry.
@@ -236,7 +242,7 @@ pub struct HeldEntry {
 }
 
 impl HeldEntry {
-    /// Returns `true` if the attempt's entry satisfies the condition, given its order and mode.
+    /// Returns `true` if `order` equals this entry's order and `mode` requests the same access.
     pub fn matches(&self, order: u64, mode: Mode) -> bool {
         order == self.order && mode.requests_same_as(self.mode)
     }

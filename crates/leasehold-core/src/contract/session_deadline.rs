@@ -5,8 +5,8 @@
 //! 1. Each session has a [`LivenessCell`], updated by the backend's renewals. Its states are
 //!    `Live{until}` ⇄ `Suspect{until}` → `Lost`. `Lost` is final.
 //! 2. `until` is the local deadline: the time just *before* the last acknowledged renewal was sent,
-//!    plus the TTL, minus a margin for clock drift. Because the service measures the TTL from the
-//!    renewal's *arrival*, which is later, the local deadline passes before the session expires.
+//!    plus the TTL, minus a margin for clock drift. The service doesn't start counting the TTL
+//!    until the renewal *arrives*, so the local deadline passes before the session expires.
 //! 3. Every transition runs under a `watch` channel's lock and checks the clock first, so a reply
 //!    that arrives after the deadline cannot revive the session. Readers, timers and renewals all
 //!    agree on the state, whatever order they run in.
@@ -16,11 +16,11 @@
 //!    depend on the driver. By comparing how late the two timers fire, we can tell a paused process
 //!    from a blocked driver.
 //! 5. There can be many waiters and holders, so they use [`LivenessCell::wait_loss_noticed`]
-//!    instead. That method has no timer and only wakes them when one of the tasks above or a reader
-//!    notices the loss.
-//! 6. [`LivenessCell::expiring`] sleeps until the deadline is expected to be near and then rechecks
-//!    the state, at least once per second. A renewal can only extend the deadline, so it doesn't
-//!    need to wake the task.
+//!    instead. That method has no timer. It only returns once the loss has been noticed, either by
+//!    one of the tasks above or by code that reads the state.
+//! 6. [`LivenessCell::expiring`] sleeps until shortly before the expected deadline, waking at least
+//!    once per second to recheck the state. Renewals don't need to wake the sleeping task, because
+//!    they can only extend the deadline.
 //! 7. When the engine abandons a live session, it always does so by ignoring the session's
 //!    renewals. That way, holders still get their early warning and keep their locks until the
 //!    deadline.
@@ -83,8 +83,8 @@ pub(crate) struct IgnoredRenewals {
 impl LivenessCell {
     /// Creates a cell for a live session.
     ///
-    /// `sent_at` is when the request that opened or last renewed the session was sent, and `ttl` is
-    /// the TTL that the service granted in reply.
+    /// `sent_at` is when you sent the request that opened or last renewed the session. `ttl` is the
+    /// TTL that the service granted in its reply.
     pub fn new(clock: Clock, sent_at: Timestamp, ttl: Duration) -> Self {
         let until = local_deadline(sent_at, ttl);
         let state = watch::Sender::new(Liveness::Live { until });
@@ -103,7 +103,7 @@ impl LivenessCell {
         }
     }
 
-    /// Declares that a healthy session may have as little as `remaining` left before its deadline.
+    /// Specifies how close a healthy session can get to its deadline.
     ///
     /// This caps the `margin` of [`LivenessCell::expiring`] at half of `remaining`. You only need
     /// to call this method if your backend lets the remaining time drop below half the TTL between
@@ -198,8 +198,8 @@ impl LivenessCell {
         self.reconnections.load(Ordering::Relaxed)
     }
 
-    /// Waits for the session to reconnect, unless it has already done so since the last call
-    /// returned. Only one task may call this.
+    /// Waits for the session to reconnect. Returns immediately if it has reconnected since the
+    /// previous call returned. Only one task may call this method.
     pub(crate) async fn wait_reconnected(&self) {
         self.reconnected.notified().await;
     }
@@ -219,8 +219,8 @@ impl LivenessCell {
         self.transition(|state| self.lose(state, LossReason::SessionEnded));
     }
 
-    /// Converts `reason` into a [`Loss`]. If the session was lost for that reason after its
-    /// renewals failed, the result also describes why they failed.
+    /// Converts `reason` into a [`Loss`]. If the session was lost after failed renewals and
+    /// `reason` matches that loss, the result also explains why the renewals failed.
     pub fn explain(&self, reason: LossReason) -> Loss {
         match self.explained.get() {
             Some(loss) if *loss == reason => loss.clone(),
@@ -228,8 +228,8 @@ impl LivenessCell {
         }
     }
 
-    /// Describes how the session will be lost if no renewal succeeds, or returns `None` if the
-    /// session is healthy. If it is already lost, the result describes what actually happened.
+    /// Returns the [`Loss`] that will occur unless a renewal succeeds, or `None` if the session is
+    /// healthy. If the session is already lost, the result describes what actually happened.
     pub fn impending_loss(&self) -> Option<Loss> {
         let until = match self.current() {
             Liveness::Lost(reason) => return Some(self.explain(reason)),
@@ -329,8 +329,8 @@ impl LivenessCell {
 
     /// Waits until the deadline is less than `margin` away or the session is lost.
     ///
-    /// The margin is capped at a quarter of the TTL so that a healthy session never gets that close
-    /// to its deadline.
+    /// The margin is capped at a quarter of the TTL so that this future never completes while the
+    /// session is healthy.
     ///
     /// # Panics
     /// Panics unless polled in a Tokio runtime with timers enabled.
@@ -403,10 +403,9 @@ impl LivenessCell {
     }
 }
 
-/// Computes the local deadline from the time a renewal was sent and the TTL that the service
-/// granted.
+/// Computes the local deadline from a renewal's send time and the granted TTL.
 ///
-/// A margin of 1 % of the TTL plus 10 ms covers clock drift and timer resolution.
+/// A margin (1% of the TTL plus 10 ms) is subtracted to allow for clock drift and timer resolution.
 #[doc(hidden)]
 pub fn local_deadline(sent_at: Timestamp, ttl: Duration) -> Timestamp {
     let margin = ttl / 100 + Duration::from_millis(10);

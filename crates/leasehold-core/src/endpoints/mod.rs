@@ -216,8 +216,8 @@ impl Endpoints {
     /// Resolves the host names again and returns a non-empty list of endpoints.
     ///
     /// Each address appears once. The endpoint that last worked comes first, followed by the rest
-    /// in the order in which their hosts were configured. If a lookup fails or is slow, that name's
-    /// previous addresses are used.
+    /// in the order in which their hosts were configured. If the lookup for a host fails or is
+    /// slow, the host keeps its previous addresses.
     ///
     /// # Errors
     /// Returns `Unavailable` if none of the hosts has an address.

@@ -16,8 +16,8 @@ impl Endpoints {
     /// describing the problem.
     ///
     /// A host name often has both IPv4 and IPv6 addresses even though the server listens on only
-    /// one of them. If the server reports its version over only one of the two protocols, the
-    /// results omit that host's addresses for the other protocol.
+    /// one of them. If a host reports its server version over IPv4 but not over IPv6, its IPv6
+    /// addresses are left out of the results, and vice versa.
     ///
     /// # Panics
     /// Panics if polled outside of a Tokio runtime.

@@ -46,8 +46,8 @@ pub fn driver_runtime() -> Result<Handle, Error> {
 ///
 /// Locks that have no session use this runtime to [enforce their
 /// deadline](crate::backend::LivenessCell::enforce_deadline). Because every holder in the process
-/// depends on this thread, tasks that you spawn on it must never block. Those tasks must also never
-/// use or drop a service client or any value that belongs to the application.
+/// depends on this thread, tasks that you spawn on it must never block. They must not use or drop
+/// service clients or application-owned values either.
 ///
 /// # Errors
 /// Returns [`ErrorKind::DriverGone`] if the thread can't be started.

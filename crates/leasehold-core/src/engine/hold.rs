@@ -122,7 +122,7 @@ pub trait Hold: Clone + fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// Waits for `future`, returning early if the task that runs under `held` should stop.
+/// Waits for `future`, returning early if `held` signals that your task should stop.
 ///
 /// This is useful when you implement your own [`Hold`]. It behaves like [`Hold::unless_stopped`],
 /// but doesn't require the future to be `Send`.

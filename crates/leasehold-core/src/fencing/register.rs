@@ -18,8 +18,8 @@ use crate::util::sync::Mutex;
 ///
 /// If your application serves data to clients, this type lets it turn away any client that has lost
 /// its lock. Each access is checked against a [`Fence`] and applied in one atomic step. Once the
-/// register has accepted one holder's token, it rejects conflicting accesses by earlier holders,
-/// whichever thread they call from. A rejected access has no effect.
+/// register has accepted one holder's token, it rejects conflicting accesses by earlier holders.
+/// This is true even across threads. A rejected access has no effect.
 ///
 /// There are a few limits to keep in mind:
 ///
@@ -30,8 +30,8 @@ use crate::util::sync::Mutex;
 ///   write an empty value.
 /// - As with any fence, a stale holder is accepted until the new holder [first accesses the
 ///   register](crate::fencing#from-first-touch).
-/// - A read and a subsequent write are separate accesses, and only the distributed lock keeps
-///   other clients from changing the value between them.
+/// - A read followed by a write is not atomic. Only the distributed lock keeps other clients from
+///   changing the value in between.
 ///
 /// ```
 /// # extern crate leasehold_core as leasehold;

@@ -52,8 +52,8 @@ pub struct Status {
     /// The number of items in this coordinator's partitions that have gone 15 s without being
     /// claimed by any member. This does not affect [`is_healthy`](Self::is_healthy).
     pub unclaimed_items: usize,
-    /// The number of this coordinator's partition members that have offered their items to other
-    /// members after repeated failures and have not recovered yet. This does not affect
+    /// The number of this coordinator's partition members that have failed repeatedly, offered
+    /// their items to other members and not yet recovered. This does not affect
     /// [`is_healthy`](Self::is_healthy).
     pub offering_members: usize,
     /// The latest problem: failing renewals, a lost or refused session, or a stalled loop.
@@ -113,8 +113,8 @@ pub(crate) fn set_state(status: &watch::Sender<Arc<Status>>, state: SessionState
     });
 }
 
-/// A failure in your own code while it was running as a leader, processing a partition item, or
-/// executing a scheduled or [`Once`](crate::Once) job.
+/// A failure that occurred while your code was acting as leader, processing a partition item, or
+/// running a scheduled job or a [`Once`](crate::Once) job.
 ///
 /// A run fails if it panics, or if it returns an error without having been asked to stop. A
 /// scheduled run also fails if it times out or loses its lock. The `Display` implementation writes
@@ -125,8 +125,9 @@ pub struct WorkFailure {
     /// The name of the lock. This is the election's or schedule's name, `GROUP/ITEM` for a
     /// partition item, or `JOB/OCCURRENCE` for a `Once` job.
     pub name: String,
-    /// The error and its causes, or the panic message. Because a `Once` job can return any error
-    /// type, its error message isn't included. That error goes only to the job's caller.
+    /// The error and its causes, or the panic message. If a `Once` job returns an error, the
+    /// message isn't included here, because the error can be of any type. Only the job's caller
+    /// receives that error.
     pub error: String,
     /// Whether the work panicked.
     pub is_panic: bool,

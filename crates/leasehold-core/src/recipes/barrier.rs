@@ -56,11 +56,11 @@ const LIFTED: &[u8] = b"lifted";
 ///
 /// # Guarantees and limits
 ///
-/// [`Barrier::wait`] returns if the barrier is in the lifted state at some point after you call it.
-/// Once a waiter has seen that the barrier is set, that waiter is released the next time the
-/// barrier is lifted. This is true even if someone sets the barrier again before the waiter
-/// notices. Reads are only as fresh as [`Register`](crate::Register) reads, which means that on
-/// ZooKeeper, `wait` can get past a barrier that another session has just set.
+/// [`Barrier::wait`] returns if the barrier is already lifted, or is lifted during the call. Once a
+/// waiter has seen that the barrier is set, that waiter is released the next time the barrier is
+/// lifted. This is true even if someone sets the barrier again before the waiter notices. Reads
+/// have the same consistency guarantees as [`Register`](crate::Register) reads. On ZooKeeper, this
+/// means that `wait` may return even though another session has just set the barrier.
 ///
 /// If a barrier disappears while you are waiting for it, the call fails with
 /// [`ErrorKind::Indeterminate`]. A waiter can't tell whether the barrier was lifted and then
@@ -160,7 +160,7 @@ impl Barrier {
         self.wait_until_lifted("wait_for", timeout.into()).await
     }
 
-    /// Deletes a lifted or corrupt barrier from the service.
+    /// Deletes the barrier from the service, provided that the barrier is lifted or corrupt.
     ///
     /// Returns `false` if there was nothing to delete. A deleted barrier counts as lifted and can
     /// be set again.

@@ -42,7 +42,7 @@ use crate::error::{Error, ErrorKind};
 ///
 /// **Increments are not fair.** On a busy counter, a client can starve if its latency to the
 /// service is just a few milliseconds higher than that of the other clients. If you are allocating
-/// IDs, reserve them in blocks, as with `add(1000)`, or have every writer take the same
+/// IDs, reserve them in blocks (for example, with `add(1000)`), or have every writer take the same
 /// [`Mutex`](crate::Mutex) first.
 #[doc(alias("DistributedAtomicLong", "DistributedAtomicInteger", "SharedCount"))]
 #[derive(Clone)]

@@ -23,8 +23,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 
 /// A fair distributed mutual-exclusion lock.
 ///
-/// Use a mutex to protect a critical section that spans processes or machines. You get one from
-/// [`Coordinator::mutex`], and handles with the same name and namespace refer to the same lock.
+/// Use a mutex to protect a critical section that spans processes or machines. Call
+/// [`Coordinator::mutex`] to get a handle. All handles with the same name and namespace refer to
+/// the same lock.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -85,11 +86,11 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// otherwise.
 ///
 /// A free place in the queue normally goes to the task that has waited longest. However, when calls
-/// with timeouts arrive faster than the lock can be granted, that task has too little time left to
-/// reach the front. Once 128 tasks from a backlog have joined the queue and then given up, the rule
-/// changes: if the oldest task gets a place and then gives up, the place goes to the *newest*
-/// waiting task. When that task finishes or gives up, the place goes back to the oldest task. This
-/// way, some calls succeed and older tasks still move forward.
+/// with timeouts arrive faster than the lock can be granted, that task has already used up most of
+/// its timeout and gives up before it reaches the front. Once 128 tasks from a backlog have joined
+/// the queue and then given up, the rule changes: if the oldest task gets a place and then gives
+/// up, the place goes to the *newest* waiting task. When that task finishes or gives up, the place
+/// goes back to the oldest task. This way, some calls succeed and older tasks still move forward.
 #[doc(alias("InterProcessMutex", "InterProcessSemaphoreMutex"))]
 #[derive(Clone)]
 pub struct Mutex {

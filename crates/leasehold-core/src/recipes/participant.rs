@@ -59,8 +59,8 @@ macro_rules! participant_methods {
             &self.participant.holder
         }
 
-        /// Returns the time at which this participant joined, according to the
-        /// [holder](Self::holder)'s wall clock.
+        /// Returns the time at which this participant joined, according to the wall clock of [its
+        /// own process](Self::holder).
         ///
         /// This is meant for display. Don't use it to compute deadlines.
         pub fn since(&self) -> std::time::SystemTime {

@@ -57,9 +57,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// While a write guard holds the lock, no other guard for the same name holds it. A guard stops
-/// counting as a holder once its local deadline has passed (see [`Held::is_held`]), and the
-/// guarantee is subject to the backend's [`Capabilities`](crate::backend::Capabilities). No
+/// For a given name, a write guard never holds the lock at the same time as another guard. A guard
+/// stops counting as a holder once its local deadline has passed (see [`Held::is_held`]). Mutual
+/// exclusion is subject to the backend's [`Capabilities`](crate::backend::Capabilities). No
 /// lease-based lock can guarantee that your *code* never runs concurrently, because a process may
 /// be paused right after checking its lock and resume after losing it. Only fencing tokens protect
 /// a resource from such a process.

@@ -313,8 +313,8 @@ impl ServiceUrl {
     /// Returns the hosts, adding the `default` port where missing.
     ///
     /// # Errors
-    /// Returns `InvalidConfig` if there is no host, or a host is not `host`, `host:port`, `[v6]` or
-    /// `[v6]:port`.
+    /// Returns `InvalidConfig` if there is no host, or if a host is not written as `host`,
+    /// `host:port`, `[v6]` or `[v6]:port`.
     pub fn hosts_with_port(&self, default: u16) -> Result<Vec<String>, BackendError> {
         if self.hosts.is_empty() {
             let scheme = &self.scheme;
@@ -371,8 +371,8 @@ impl ServiceUrl {
     /// namespace then comes from the `namespace` option.
     ///
     /// # Errors
-    /// Returns `InvalidConfig` if the URL doesn't specify a file, ends with `/`, includes a user,
-    /// or lists several hosts.
+    /// Returns `InvalidConfig` if the URL ends with `/`, includes a user, lists several hosts or
+    /// doesn't specify a file.
     pub fn take_file_path(&mut self) -> Result<String, BackendError> {
         let scheme = &self.scheme;
         if self.user.is_some() || self.password.is_some() {
@@ -430,8 +430,8 @@ impl ServiceUrl {
     /// Validates what is left of the URL once all known options have been removed.
     ///
     /// # Errors
-    /// Returns `InvalidConfig` if an option remains, or the remaining path is not a valid
-    /// namespace.
+    /// Returns `InvalidConfig` if any options are left over, or if the rest of the path is not a
+    /// valid namespace.
     pub fn finish(&self) -> Result<(), BackendError> {
         self.namespace()?;
 

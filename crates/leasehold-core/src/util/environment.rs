@@ -21,7 +21,7 @@ impl Timestamp {
     /// Returns the time since the clock's origin.
     ///
     /// For [`Clock::system`] on Unix, all processes on the host share the same origin unless a time
-    /// namespace shifts it. On Linux, the origin is the time of boot.
+    /// namespace shifts it. On Linux, the origin is the moment the system booted.
     pub fn since_origin(self) -> Duration {
         self.0
     }
@@ -77,7 +77,7 @@ impl Clock {
         Self(ClockSource::Tokio(tokio::time::Instant::now()))
     }
 
-    /// Returns a clock that tests advance manually.
+    /// Returns a clock that you advance manually, for use in tests.
     ///
     /// Advancing this clock doesn't advance Tokio's timers, so you can use it to simulate a machine
     /// that was suspended. The clock's wall time starts at the Unix epoch.
@@ -142,7 +142,7 @@ impl Clock {
     }
 }
 
-/// The handle that sets the wall time of a [`Clock::settable`].
+/// A handle for setting the wall time of a clock created with [`Clock::settable`].
 #[derive(Debug, Clone)]
 pub struct WallClock(Arc<WallClockShared>);
 
@@ -194,7 +194,7 @@ impl WallClock {
     }
 }
 
-/// The handle that advances a [`Clock::manual`].
+/// A handle for advancing a clock created with [`Clock::manual`].
 #[derive(Debug, Clone)]
 pub struct ManualClock(Arc<AtomicU64>);
 
@@ -295,8 +295,7 @@ impl Backoff {
     }
 }
 
-/// A coordinator's source of random numbers, which it uses to identify sessions and writes and to
-/// add jitter to delays.
+/// A coordinator's source of random numbers, used for session nonces, write nonces and jitter.
 ///
 /// Applications always use [`RandomSource::system`]. Only leasehold's simulation tests use a
 /// different source.
@@ -319,7 +318,7 @@ impl RandomSource {
         Self(Generator::System)
     }
 
-    /// Returns a deterministic source for tests. Clones share the sequence.
+    /// Returns a deterministic generator for tests. All clones draw from the same sequence.
     ///
     /// Coordinators on the same service need different seeds, or their attempt ids collide.
     #[doc(hidden)]

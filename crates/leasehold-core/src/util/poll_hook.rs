@@ -28,7 +28,7 @@ impl PollHook {
     /// Polls `future` only when the hook allows it.
     ///
     /// # Cancel safety
-    /// Dropping the returned future drops `future`, even while the hook blocks polls.
+    /// Dropping the returned future drops `future`, even if the hook is currently blocking it.
     pub async fn wrap<F: Future>(self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|context| {

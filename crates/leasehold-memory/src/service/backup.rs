@@ -59,10 +59,10 @@ impl MemoryService {
     ///
     /// - Queue entries created since the backup disappear, entries removed since then come back,
     ///   and registers revert to their old values.
-    /// - Every session in the backup stays alive for at least a full TTL from now. Even sessions
-    ///   that have since ended come back, although their owners won't resume them. Sessions opened
-    ///   after the backup are lost.
-    /// - Every connection breaks once, as in a [`restart`](Self::restart).
+    /// - Every session in the backup stays alive for at least a full TTL from now. This includes
+    ///   sessions that have ended since the backup, although their owners won't resume them.
+    ///   Sessions opened after the backup are lost.
+    /// - Each connection is interrupted once, just as with [`restart`](Self::restart).
     /// - Waiters are not woken, because a real server can't send events for writes that it has
     ///   forgotten.
     /// - **Entry sequence numbers and data versions go backwards**, as they would on a

@@ -83,8 +83,8 @@ impl MemoryService {
         Self::with_name_and_clock(String::new(), Clock::tokio())
     }
 
-    /// Creates an independent service [on Tokio's clock](Self::with_tokio_time) and
-    /// [connects](MemoryBackend::connect) a coordinator to it.
+    /// Creates an independent service that [uses Tokio's clock](Self::with_tokio_time), then
+    /// [connects](MemoryBackend::connect) a coordinator to the service.
     ///
     /// # Panics
     /// Panics unless it is called from a Tokio runtime with timers enabled.
@@ -116,8 +116,8 @@ impl MemoryService {
 
     /// Returns the wall-clock time that this service's coordinators see.
     ///
-    /// If the service uses [Tokio's clock](Self::with_tokio_time), the time starts at the Unix
-    /// epoch.
+    /// If the service uses [Tokio's clock](Self::with_tokio_time), the wall clock starts at the
+    /// Unix epoch.
     pub fn wall_time(&self) -> SystemTime {
         self.shared.wall_clock.now()
     }
@@ -172,8 +172,8 @@ impl MemoryService {
     /// Sets a hook that is called whenever a queue's entries change.
     ///
     /// The hook sees changes in order. A request that causes a change doesn't return until the hook
-    /// has run. The hook must not modify the service, even though no internal mutex is held during
-    /// the call.
+    /// has run. Although the hook runs without holding an internal mutex, it must not modify the
+    /// service.
     #[doc(hidden)]
     pub fn on_change(&self, hook: impl Fn(&EntryEvent) + Send + Sync + 'static) {
         self.shared.event_hook.set(Arc::new(hook));
@@ -215,8 +215,8 @@ impl MemoryService {
 
     /// Simulates a restart that loses all sessions, queues and registers.
     ///
-    /// Every connection breaks. Despite the data loss, fencing tokens, versions and entry sequence
-    /// numbers keep increasing.
+    /// The restart breaks all connections. Despite the data loss, fencing tokens, versions and
+    /// entry sequence numbers keep increasing.
     pub fn restart_without_data(&self) {
         self.shared.transact(|state, _| state.lose_data());
         self.shared.interrupt_networks();
@@ -224,8 +224,8 @@ impl MemoryService {
 
     /// Simulates a leader change in the service's own cluster, breaking every connection.
     ///
-    /// Because a new leader doesn't know when each session was last renewed, every session is
-    /// extended so that its remaining time is at least a full TTL plus `more`.
+    /// A new leader doesn't know when each session was last renewed, so every session is extended
+    /// to last at least `TTL + more` from now.
     pub fn change_leader(&self, more: Duration) {
         self.shared.transact(|state, now| state.extend_sessions(now, more));
         self.shared.interrupt_networks();
@@ -235,8 +235,8 @@ impl MemoryService {
     /// taking effect.
     ///
     /// Passing `false` deliberately violates the backend contract. It simulates a follower server
-    /// that keeps acknowledging renewals while cut off from its leader. A session then expires
-    /// while its owner believes that the locks are still held. This leaves fencing tokens as the
+    /// that keeps acknowledging renewals while cut off from its leader. As a result, sessions
+    /// expire while clients still believe they hold their locks. This leaves fencing tokens as the
     /// only protection for your data.
     #[doc(hidden)]
     pub fn relay_renewals(&self, relay: bool) {
@@ -268,8 +268,8 @@ impl MemoryService {
         self.shared.transact(|state, _| state.queues.get(path).map(QueueRecord::entries).unwrap_or_default())
     }
 
-    /// Removes an entry, as an administrator would, without ending its session. Returns `true` if
-    /// the entry existed.
+    /// Simulates an administrator removing an entry. The session that owns the entry stays open.
+    /// Returns `true` if the entry existed.
     #[doc(hidden)]
     pub fn remove_entry(&self, path: &KeyPath, attempt: AttemptId) -> bool {
         let path = Arc::new(path.clone());
@@ -278,8 +278,8 @@ impl MemoryService {
         owner.is_some()
     }
 
-    /// Removes a queue's entries and the tombstones of its withdrawn attempts, as an administrator
-    /// would.
+    /// Simulates an administrator clearing a queue. This removes both the entries and the
+    /// tombstones left by withdrawn attempts.
     #[doc(hidden)]
     pub fn remove_queue(&self, path: &KeyPath) {
         let path = Arc::new(path.clone());
@@ -294,7 +294,7 @@ impl MemoryService {
         })
     }
 
-    /// Returns the sorted keys that start with `prefix`. Keys have the form
+    /// Returns a sorted list of the keys that start with `prefix`. Keys have the form
     /// `<queue>/entries/<attempt>`, `<queue>/tombstones/<attempt>` or `<register>`.
     #[doc(hidden)]
     pub fn keys(&self, prefix: impl AsRef<str>) -> Vec<String> {

@@ -27,8 +27,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A Redis client for single-key locks that are compatible with redis-py.
 ///
 /// Use it when you need to share locks with Python programs. Otherwise, prefer a
-/// [`Coordinator`](leasehold_core::Coordinator), whose locks are fair, don't poll and provide
-/// fencing tokens.
+/// [`Coordinator`](leasehold_core::Coordinator), whose locks are fair, provide fencing tokens and
+/// don't rely on polling.
 ///
 /// The client is cheap to clone, and all of its clones and locks share a connection.
 ///

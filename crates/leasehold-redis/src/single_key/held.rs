@@ -76,10 +76,11 @@ impl SingleKeyHeld {
         self.liveness.impending_loss()
     }
 
-    /// Waits until the lock is within `margin` of being considered lost, or is no longer held.
+    /// Waits until the lock is about to expire or is no longer held.
     ///
-    /// Use this as an early warning that gives you time to stop your work. `margin` is capped at a
-    /// quarter of the TTL. The lock doesn't get that close to expiring unless renewals are failing.
+    /// Use this as an early warning that gives you time to stop your work. The warning comes when
+    /// at most `margin` remains before the lock is considered lost. `margin` is capped at a quarter
+    /// of the TTL. The lock doesn't get that close to expiring unless renewals are failing.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

@@ -19,13 +19,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A mutex stored in a single Redis key, compatible with redis-py's `Lock`.
 ///
-/// Use this lock to coordinate with Python programs, or with any client that locks with
+/// Use this lock to coordinate with Python programs, or with any client that acquires locks using
 /// `SET key token NX PX ttl`. The holder stores a random value in the key, and the key expires
 /// after the TTL. All clients must use exactly the same key and database, but each chooses its own
 /// TTL (`timeout` in redis-py).
 ///
-/// The lock also works with node-redlock and Go's redsync, but only if they use a single server.
-/// Otherwise, those libraries can acquire the lock on a majority of their servers even while you
+/// The lock is also compatible with node-redlock and Go's redsync, as long as they use a single
+/// server. With multiple servers, those libraries can acquire the lock on a majority even while you
 /// hold the key on your server.
 ///
 /// # Guarantees and limits
@@ -38,9 +38,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// The lock is **not fair**: the first request to arrive after a release wins. Waiters have to
 /// poll, because redis-py does not announce releases. The delay between polls starts at about 5 ms
-/// and doubles until it reaches the [poll interval](SingleKeyLock::poll_interval). Jitter shortens
-/// each delay by up to half, so by default the delay levels off at 50 to 100 ms. A waiter polls
-/// sooner if the key is about to expire.
+/// and doubles each time, up to the configured [poll interval](SingleKeyLock::poll_interval).
+/// Jitter shortens each delay by up to half, so by default the delay levels off at 50 to 100 ms. A
+/// waiter polls sooner if the key is about to expire.
 ///
 /// Tasks waiting on the same `SingleKeyLock` or its clones form a local FIFO queue. Only the first
 /// task in that queue polls, and it is woken immediately if the lock is released locally.
@@ -106,7 +106,8 @@ impl SingleKeyLock {
     /// Returns the same errors as [`SingleKeyLock::lock`] and [`SingleKeyGuard::with`].
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work` and cleans up as described for [`SingleKeyLock::lock`].
+    /// Dropping the future drops `work` and triggers the same cleanup as for
+    /// [`SingleKeyLock::lock`].
     pub async fn with<F, W>(&self, work: F) -> Result<W::Output, Error>
     where
         F: FnOnce(SingleKeyHeld) -> W,
@@ -127,9 +128,9 @@ impl SingleKeyLock {
     ///
     /// # Cancel safety
     /// Dropping the future gives up your place among the tasks waiting on this `SingleKeyLock`. If
-    /// the call has already set the key, or a request in flight goes on to set it, the key is
-    /// removed in the background within about one round trip. If it can't be removed, it expires
-    /// after the TTL.
+    /// the call has already set the key, the key is removed in the background within about one
+    /// round trip. The same applies if an in-flight request sets the key later. If the key can't be
+    /// removed, it expires after the TTL.
     pub async fn lock(&self) -> Result<SingleKeyGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
     }
@@ -146,7 +147,7 @@ impl SingleKeyLock {
     ///   confirmed that they had received the key.
     ///
     /// # Cancel safety
-    /// Dropping the future cleans up as described for [`SingleKeyLock::lock`].
+    /// Dropping the future triggers the same cleanup as for [`SingleKeyLock::lock`].
     pub async fn try_lock(&self) -> Result<SingleKeyGuard, Error> {
         self.acquire("try_lock", AcquireTimeout::Immediate).await
     }
@@ -161,7 +162,7 @@ impl SingleKeyLock {
     /// Returns the same errors as [`SingleKeyLock::try_lock`].
     ///
     /// # Cancel safety
-    /// Dropping the future cleans up as described for [`SingleKeyLock::lock`].
+    /// Dropping the future triggers the same cleanup as for [`SingleKeyLock::lock`].
     pub async fn try_lock_for(&self, timeout: Duration) -> Result<SingleKeyGuard, Error> {
         self.acquire("try_lock_for", AcquireTimeout::after(timeout)).await
     }

@@ -17,7 +17,7 @@ pub fn join(fields: &[&str]) -> String {
     whole.join("\t")
 }
 
-/// Appends the line to this process's file.
+/// Appends `line` to the current process's file in `dir`.
 ///
 /// # Panics
 /// Panics if the write fails, because an incomplete record is useless.

@@ -114,10 +114,10 @@ const CASES_PER_CORE_IN_MEMORY: usize = 25;
 
 const CASE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Runs the cases selected by the command line and returns the exit code for the process.
+/// Runs the cases selected on the command line and returns the process exit code.
 ///
 /// Each case runs on a new test service created by `make_service`. `backend` is only used for its
-/// name and capabilities, so it doesn't have to be able to reach a server.
+/// name and capabilities, so it doesn't need a reachable server.
 pub fn main<F>(backend: &dyn LockBackend, make_service: fn() -> F) -> ExitCode
 where
     F: Future<Output = Arc<dyn TestService>> + 'static,

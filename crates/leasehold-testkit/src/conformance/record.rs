@@ -82,8 +82,8 @@ impl CaseRun {
 
 /// Returns the directory where results are recorded.
 ///
-/// This is `conformance` in Cargo's target directory, unless you override it with
-/// [`RECORD_DIR_VAR`].
+/// Defaults to the `conformance` subdirectory of Cargo's target directory. You can override this
+/// with [`RECORD_DIR_VAR`].
 pub fn directory() -> PathBuf {
     if let Some(dir) = std::env::var_os(RECORD_DIR_VAR) {
         return dir.into();
@@ -102,7 +102,7 @@ pub fn read(dir: &Path) -> io::Result<Vec<CaseRun>> {
     lines::read(dir, CaseRun::parse)
 }
 
-/// Records the behaviours that your own test verifies on a backend.
+/// Records which behaviours the calling test verifies for `backend`.
 ///
 /// Start the test with a line like `let _cited = record_behaviours("etcd", &[66, 69]);`, using the
 /// numbers from the [list of behaviours](crate::conformance#behaviours). The test's outcome is

@@ -11,7 +11,7 @@ use leasehold_memory::{Backup, Fault, MemoryBackend, MemoryService, Operation};
 
 use super::{Access, TestService};
 
-/// A test service backed by its own in-memory service.
+/// An implementation of `TestService` backed by a dedicated `MemoryService`.
 pub struct MemoryTestService {
     service: MemoryService,
     backend: MemoryBackend,

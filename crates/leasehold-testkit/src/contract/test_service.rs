@@ -16,8 +16,8 @@ use super::Access;
 /// backends returned by one test service must connect to the same server, because the cases expect
 /// a read to see other sessions' changes.
 ///
-/// If your backend has a [skip reason](crate::conformance#skipped-cases) for every case that calls
-/// a method, that method can be a stub that panics.
+/// You can leave a method as a stub that panics if all the cases that call it are
+/// [skipped](crate::conformance#skipped-cases) for your backend.
 ///
 /// # Cancel safety
 /// The methods don't have to be cancel safe, because test cases run them to completion.

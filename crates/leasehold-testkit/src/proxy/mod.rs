@@ -142,16 +142,16 @@ impl Proxy {
         self.inject_fault(Fault::Cut);
     }
 
-    /// Like [`cut`](Self::cut), but the clients and the server see a reset.
+    /// Like [`cut`](Self::cut), but the clients and the server see a TCP reset.
     pub fn reset(&self) {
         self.inject_fault(Fault::Reset);
     }
 
     /// Silently stops all traffic in both directions.
     ///
-    /// Neither side receives any data or sees the other close the connection. New connections are
-    /// accepted but stay silent. Once you call [`heal`](Self::heal), everything arrives as if the
-    /// packets had been retransmitted.
+    /// Neither side receives any data, and if one side closes the connection, the other doesn't
+    /// notice. New connections are accepted but stay silent. Once you call [`heal`](Self::heal),
+    /// all the delayed traffic arrives, as if the packets had been retransmitted.
     pub fn black_hole(&self) {
         self.inject_fault(Fault::BlackHole);
     }
@@ -168,8 +168,8 @@ impl Proxy {
 
     /// Holds back replies on existing connections until you call [`heal`](Self::heal).
     ///
-    /// Requests and new connections are not affected. If the server dies in the meantime, only the
-    /// connections that have replies waiting stay open.
+    /// Requests and new connections are not affected. If the server dies in the meantime, a
+    /// connection stays open only if it has undelivered replies.
     pub fn hold_replies(&self) {
         self.inject_fault(Fault::HoldReplies);
     }
@@ -188,8 +188,8 @@ impl Proxy {
     /// Starts dropping all replies on existing connections, without affecting requests or new
     /// connections.
     ///
-    /// [`heal`](Self::heal) closes any connection that lost a reply or forwarded a request during
-    /// this fault, because such a connection cannot recover.
+    /// A connection cannot recover if it loses a reply or forwards a request while this fault is
+    /// active. [`heal`](Self::heal) closes those connections.
     pub fn drop_replies(&self) {
         self.inject_fault(Fault::DropReplies);
     }
@@ -219,7 +219,7 @@ impl Proxy {
         self.inject_fault(Fault::Throttle(bytes_per_second.max(1)));
     }
 
-    /// Cuts each new connection when the server sends more than `bytes` bytes.
+    /// Cuts each new connection once the server has sent more than the given number of bytes.
     ///
     /// Only the first `bytes` bytes are delivered. Use this to have the server execute a request
     /// without the client ever learning the result. The fault lasts until you call
@@ -234,7 +234,7 @@ impl Proxy {
         self.inject_fault(Fault::CutAfterReplyBytes { bytes, once: true });
     }
 
-    /// Cuts each new connection when the client sends more than `bytes` bytes.
+    /// Cuts each new connection once the client has sent more than the given number of bytes.
     ///
     /// Only the first `bytes` bytes are delivered. The fault lasts until you call
     /// [`heal`](Self::heal).

@@ -86,8 +86,8 @@ impl GuardTrial {
         }
     }
 
-    /// Lets the tasks finish, checks their outcomes and returns the reasons why any locks were
-    /// lost.
+    /// Lets the tasks finish and checks their outcomes. Returns a `LossReason` for each lock that
+    /// was lost.
     ///
     /// # Panics
     /// Panics if a task's outcome isn't the one expected for this `Disturbance`.
@@ -194,8 +194,8 @@ async fn every_guard_reports_an_unconfirmed_release(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-/// Calls `try_acquire` several times, asserting that each call succeeds right after the previous
-/// guard is dropped.
+/// Asserts that a lock can be reacquired immediately after its guard is dropped. This calls
+/// `try_acquire` several times, dropping the guard each time.
 ///
 /// # Panics
 /// Panics if an attempt fails or finds the lock busy.

@@ -137,14 +137,15 @@ impl Coordinator {
         self.inner.double_barrier(name, parties).into()
     }
 
-    /// Returns a handle that lets you list the holders and waiters in the namespace, and request or
-    /// force the release of a lock.
+    /// Returns an admin handle for the namespace. Use it to list holders and waiters, ask a holder
+    /// to release its lock, or force a release.
     pub fn admin(&self) -> Admin {
         self.inner.admin().into()
     }
 
-    /// Returns a builder for a separate session on the same backend, to pass to
-    /// [`Coordinator::connect`]. See [`Coordinator::to_builder`](crate::Coordinator::to_builder).
+    /// Returns a builder for a separate session on the same backend. To open that session, pass the
+    /// builder to [`Coordinator::connect`]. See
+    /// [`Coordinator::to_builder`](crate::Coordinator::to_builder).
     pub fn to_builder(&self) -> CoordinatorBuilder {
         self.inner.to_builder()
     }
@@ -174,8 +175,8 @@ impl Coordinator {
     /// Shuts down gracefully; see [`Coordinator::shutdown`](crate::Coordinator::shutdown).
     ///
     /// # Errors
-    /// Returns [`Unavailable`](crate::ErrorKind::Unavailable) if `grace` elapses while a lock is
-    /// still held, a release is unconfirmed or a request is pending.
+    /// Returns [`Unavailable`](crate::ErrorKind::Unavailable) if there are still held locks,
+    /// unconfirmed releases or pending requests when `grace` elapses.
     ///
     /// # Panics
     /// Panics if called from async code; see the [module docs](crate::blocking#panics).

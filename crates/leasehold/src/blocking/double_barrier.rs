@@ -59,8 +59,8 @@ impl DoubleBarrier {
 
 /// The blocking version of [`DoubleBarrierGuard`](crate::barrier::DoubleBarrierGuard).
 ///
-/// If you drop the guard without [leaving](DoubleBarrierGuard::leave), the round fails for all
-/// parties. Dropping the guard never blocks or panics.
+/// If you drop the guard without calling [`leave`](DoubleBarrierGuard::leave), the round fails for
+/// all parties. Dropping the guard never blocks or panics.
 #[derive(Debug)]
 #[must_use = "dropping the guard without leaving fails the round for all parties"]
 pub struct DoubleBarrierGuard {

@@ -59,8 +59,8 @@ impl Election {
         self.inner.is_leader()
     }
 
-    /// Returns a handle for observing this coordinator's leadership, or `None` if it isn't the
-    /// leader.
+    /// Returns a handle for observing this coordinator's leadership, or `None` if the coordinator
+    /// isn't the leader.
     ///
     /// This method never blocks.
     pub fn held(&self) -> Option<Held> {
@@ -114,8 +114,8 @@ impl Election {
     /// `shutdown` resolves or the coordinator shuts down.
     ///
     /// As with the async [`Election::lead`](crate::Election::lead), `work` is restarted whenever it
-    /// returns or panics. In this version, however, `work` is never interrupted and has no grace
-    /// period of its own, so you should call [`Held::check_stop`] between steps. After a stop
+    /// returns or panics. In the blocking version, however, `work` is never interrupted and has no
+    /// grace period of its own, so you should call [`Held::check_stop`] between steps. After a stop
     /// request, this candidate remains the leader until `work` returns. Likewise, if the candidate
     /// loses the leadership, it doesn't campaign again until `work` returns.
     ///

@@ -63,8 +63,9 @@ impl Group {
         members() => Vec<Member>
     }
 
-    /// Returns an iterator that yields the member list now and after each change; see
-    /// [`Group::watch`](crate::group::Group::watch). This call doesn't block, but iterating does.
+    /// Returns an iterator that yields the current member list, then a new list after each change;
+    /// see [`Group::watch`](crate::group::Group::watch). This call doesn't block, but iterating
+    /// does.
     ///
     /// # Errors
     /// Same as the async method.

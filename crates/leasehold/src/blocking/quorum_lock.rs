@@ -40,7 +40,7 @@ impl QuorumLock {
         self.inner.name()
     }
 
-    /// Returns the members' labels, in the order in which the lock waits for the members.
+    /// Returns the members' labels. The lock waits for its members in this order.
     pub fn labels(&self) -> impl ExactSizeIterator<Item = &str> {
         self.inner.labels()
     }

@@ -16,7 +16,8 @@ pub struct Register<T = Bytes> {
 
 #[cfg(feature = "serde")]
 impl Register {
-    /// Converts to a register of `T`, stored as JSON; see [`json`](crate::Register::json).
+    /// Converts this handle into one that stores values of type `T` as JSON; see
+    /// [`json`](crate::Register::json).
     pub fn json<T: serde::Serialize + serde::de::DeserializeOwned>(self) -> Register<T> {
         self.inner.json().into()
     }

@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-/// Blocks the current thread on one of this crate's futures and returns its output.
+/// Blocks the current thread until a future from this crate completes, and returns the future's
+/// output.
 ///
 /// ```
 /// use leasehold::blocking::{self, wait};

@@ -132,7 +132,8 @@ pub use source::{Change, Replica, ReplicaSource, Snapshot, WatchEvent};
 pub use subscriptions::{Subscriber, SubscriberEvent, Subscription, Subscriptions};
 pub use watch_pacer::{WatchPacer, WatchTurn};
 
-/// A table of waiters, indexed by topic. Keep it under the same lock as the watched state.
+/// A table of waiters, indexed by topic. Use the same lock to protect this table and the state
+/// being watched.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -176,7 +177,7 @@ pub struct Registration<K> {
     notify: Arc<Notify>,
 }
 
-/// The waiters to wake once you have released the lock that protects the [`Waiters`] table.
+/// A list of waiters that need to be woken. Unlock the [`Waiters`] table before waking them.
 #[derive(Debug, Default)]
 #[must_use]
 pub struct WakeList(Vec<Arc<Notify>>);

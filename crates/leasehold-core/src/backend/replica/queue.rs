@@ -162,8 +162,8 @@ impl QueueReplica {
         state.min_revision = state.min_revision.max(revision);
     }
 
-    /// Removes an entry that the service reported as missing. If the replica still contained the
-    /// entry, it may have missed other changes too, so it is reloaded.
+    /// Removes an entry that the service reported as missing. If the entry was still present
+    /// locally, the replica is reloaded in case it has missed other changes too.
     pub fn remove_entry(&self, attempt: AttemptId) {
         self.update_and_wake(|state, wake_list| {
             state.is_incomplete |= state.contenders.get(attempt).is_some();
@@ -282,9 +282,9 @@ impl QueueReplica {
 impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
     /// Like [`QueueReplica::changed`], but keeps the replica up to date while waiting.
     ///
-    /// If `target` includes an entry's version, opening the watch is not treated as
-    /// [urgent](super::WatchPacer), because only holders and observers wait for a version to
-    /// change.
+    /// If `target` includes an entry's version, the [pacer](super::WatchPacer) may delay opening
+    /// the watch. Such a call isn't urgent, because only holders and observers wait for a version
+    /// to change.
     ///
     /// # Errors
     /// Returns the same errors as [`QueueReplica::changed`].
@@ -299,9 +299,10 @@ impl<S: ReplicaSource<Replica = QueueReplica>> ReplicaTask<S> {
     /// Reports that an enqueue created the entry at `position`, bringing the queue to `len`
     /// entries.
     ///
-    /// If the replica saw a different length, it has missed an event and is reloaded. Call this
-    /// method before `enqueue` returns, and only for a replica of the whole queue. `len` may safely
-    /// include keys that aren't leasehold entries, at the cost of an extra reload.
+    /// If `len` doesn't match the length that the replica saw, an event was missed and the replica
+    /// is reloaded. Call this method before `enqueue` returns, and only for a replica of the whole
+    /// queue. `len` may safely include keys that aren't leasehold entries, at the cost of an extra
+    /// reload.
     pub fn require_len(&self, position: u64, len: usize) {
         if self.is_running() {
             self.replica().require_len(position, len);

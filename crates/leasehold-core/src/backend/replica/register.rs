@@ -22,7 +22,7 @@ pub struct RegisterReplica(watch::Sender<RegisterReplicaState>);
 pub struct RegisterState {
     /// The version, or 0 if the register is absent.
     pub version: u64,
-    /// This state includes all changes up to this revision.
+    /// The state's revision. All changes up to this revision are included.
     pub revision: u64,
 }
 

@@ -227,14 +227,15 @@ impl<S: ReplicaSource> ReplicaTask<S> {
         let _ = reloaded.await;
     }
 
-    /// Returns `true` if the replica is being updated.
+    /// Returns `true` if the task that updates the replica is running.
     pub fn is_running(&self) -> bool {
         self.usage.lock().running
     }
 
-    /// Waits until the replica stops being updated.
+    /// Waits for the task that updates the replica to stop.
     ///
-    /// This lets you use the replica without a handle for as long as other callers keep it running.
+    /// You can use the replica without a handle as long as other callers keep the task running.
+    /// This method tells you when that is no longer the case.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

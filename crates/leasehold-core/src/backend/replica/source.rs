@@ -16,10 +16,11 @@ use crate::contract::backend_error::BackendError;
 ///    that `Resync`. It may contain later changes too: the replica skips events up to the
 ///    snapshot's revision.
 /// 3. Revisions and versions come from a single sequence that increases with every change to the
-///    queue or register. Unless the service has lost data, a snapshot's revision is never lower
-///    than a revision that was already seen.
-/// 4. Snapshots and changes omit data that is not in the backend's format.
-/// 5. While the source [needs polling](ReplicaSource::needs_polling), the stream may omit changes.
+///    queue or register. Unless the service has lost data, a snapshot's revision is at least as
+///    high as any revision seen before.
+/// 4. Data that is not in the backend's format is left out of snapshots and change events.
+/// 5. The stream may omit changes while [`needs_polling`](ReplicaSource::needs_polling) returns
+///    `true`.
 pub trait ReplicaSource: Send + Sync + 'static {
     /// The replica type: [`QueueReplica`](super::QueueReplica) or
     /// [`RegisterReplica`](super::RegisterReplica).
@@ -80,7 +81,7 @@ pub enum WatchEvent<T> {
 }
 
 impl<T> WatchEvent<T> {
-    /// Converts the payload of a `Changed` event.
+    /// Applies a function to the payload of a `Changed` event, leaving other events untouched.
     pub fn map<U>(self, read: impl FnOnce(T) -> U) -> WatchEvent<U> {
         match self {
             Self::Resync => WatchEvent::Resync,

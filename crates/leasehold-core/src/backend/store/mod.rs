@@ -69,8 +69,8 @@ impl<T, F: Future<Output = Result<T, BackendError>> + Send> Request<T> for F {}
 /// `sweep` and the methods that load replicas must work whether or not the session still exists.
 ///
 /// # Cancel safety
-/// Any of these futures may be dropped. A dropped future must leave nothing behind except a request
-/// whose outcome is unknown.
+/// Any of these futures may be dropped. Dropping one can leave the outcome of its request unknown,
+/// but must not leave any other state behind.
 pub trait Store: Send + Sync + 'static {
     /// The product name to use in error messages, such as `Redis`.
     const NAME: &'static str;

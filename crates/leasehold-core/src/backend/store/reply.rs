@@ -41,7 +41,7 @@ pub enum EnqueueReply {
     Withdrawn,
 }
 
-/// An entry update or removal that the store has applied.
+/// The result of successfully updating or removing an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryRevision {
     /// The revision of the change.
@@ -66,7 +66,8 @@ pub enum UpdateReply {
 pub struct LoadedQueue {
     /// The entries in the scope.
     pub snapshot: QueueSnapshot,
-    /// How soon any session that has an entry in the queue could expire.
+    /// The time until the next possible session expiry. Only sessions with an entry in this queue
+    /// are considered.
     pub next_expiry: Option<Duration>,
     /// The number of entries ahead of this session's first entry, or 0 if unknown. This is only
     /// used for [polling](super::Store::needs_polling).

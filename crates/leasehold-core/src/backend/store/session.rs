@@ -52,7 +52,7 @@ pub struct NewSession {
     pub id: String,
     /// The TTL, in whole milliseconds.
     pub ttl: Duration,
-    /// Notify this to renew the session immediately, for example after a connection breaks.
+    /// Triggers an immediate session renewal when notified, for example after a connection failure.
     pub renew_now: Arc<Notify>,
 }
 
@@ -60,7 +60,7 @@ pub struct NewSession {
 ///
 /// `connect` should connect to the store and check its settings. It returns the [`Store`] together
 /// with a task that runs for the lifetime of the session. The task starts once [`Store::open`] has
-/// returned, and if the task exits, the session is no longer renewed.
+/// returned. If the task exits, the session stops being renewed.
 ///
 /// # Errors
 /// - `Unsupported` if the backend sets [`fresh_reads`](crate::backend::Capabilities::fresh_reads)

@@ -19,8 +19,8 @@ impl Held {
     /// to get the condition for the read lock.
     ///
     /// Restoring etcd from a backup brings back the queue entries of everyone who was holding or
-    /// waiting for the lock when the backup was taken. The condition for each restored entry is
-    /// then true until the session that owns the entry either removes it or expires.
+    /// waiting for the lock when the backup was taken. The condition for a restored entry is true
+    /// again until the owning session expires or removes the entry.
     ///
     /// # Errors
     /// - [`ErrorKind::Lost`] if the lock is no longer held.

@@ -28,8 +28,8 @@ pub(crate) use state::{HoldLimits, HoldState};
 /// runs under the lock.
 ///
 /// Unlike the guard, a `Held` doesn't stop the lock from being released. Once the guard is released
-/// or dropped, every clone of its `Held` reports that the lock is no longer held. A handle never
-/// goes back to reporting the lock as held, even if you acquire it again.
+/// or dropped, every clone of its `Held` reports that the lock is no longer held. This is
+/// permanent: acquiring the lock again doesn't revive an old handle.
 #[derive(Clone)]
 pub struct Held {
     state: Arc<HoldState>,
@@ -67,7 +67,8 @@ impl Held {
         self.state.attempt
     }
 
-    /// Returns the coordinator's lock file, for a [`JobRecord`](crate::backend::JobRecord).
+    /// Returns the path of the coordinator's lock file, for use with a
+    /// [`JobRecord`](crate::backend::JobRecord).
     #[doc(hidden)]
     pub fn recovery_file(&self) -> Option<std::path::PathBuf> {
         self.state.engine.upgrade()?.recovery.as_ref()?.own_file()
@@ -116,11 +117,12 @@ impl Held {
         async move { state.explain(state.wait_ended().await) }
     }
 
-    /// Describes what will cause the lock to be lost if the session isn't renewed in time.
+    /// Explains why the lock is at risk of being lost.
     ///
-    /// You can use this to explain an [early warning](Held::expiring), for example. It returns
-    /// `None` as long as renewals are succeeding. Once the lock is no longer held, it describes
-    /// what actually happened.
+    /// The result describes the loss that will occur unless the session is renewed in time. It is
+    /// useful after an [early warning](Held::expiring), for example. This method returns `None` as
+    /// long as renewals are succeeding. Once the lock is no longer held, the result describes what
+    /// actually happened.
     pub fn impending_loss(&self) -> Option<Loss> {
         match self.state.end_reason() {
             Some(reason) => Some(self.state.explain(reason)),
@@ -128,12 +130,12 @@ impl Held {
         }
     }
 
-    /// Waits until the lock is within `margin` of expiring because session renewals keep failing.
+    /// Waits until failed session renewals have left the lock within `margin` of expiring.
     ///
-    /// Use this as an early warning, and set `margin` to how long your task takes to stop. If the
-    /// task doesn't begin stopping until the lock is [lost](Held::lost), it can still be running
-    /// when the next holder starts. If a renewal succeeds after the warning but before the lock
-    /// expires, you keep the lock.
+    /// Use this as an early warning, and set `margin` to how long your task takes to stop. If you
+    /// only stop the task once the lock is [lost](Held::lost), the task may still be running when
+    /// the next holder starts. If a renewal succeeds after the warning but before the lock expires,
+    /// you keep the lock.
     ///
     /// The margin is capped at a quarter of the TTL so that a healthy session never triggers the
     /// warning. On ZooKeeper, the cap can be lower if the TTL is less than three times the server's
@@ -175,9 +177,10 @@ impl Held {
     /// never delivered during the first 50 ms or so after the lock is granted. If nobody asks, the
     /// future never completes.
     ///
-    /// Inside [`lead`](crate::Election::lead), a [partition](crate::group::Partition::run) or a
-    /// [schedule](crate::Schedule::run), the request also cancels the [cancellation
-    /// token](Held::cancellation_token). Anywhere else, you are free to ignore the request.
+    /// If your task is run by [`lead`](crate::Election::lead), a
+    /// [partition](crate::group::Partition::run) or a [schedule](crate::Schedule::run), a release
+    /// request also triggers the [cancellation token](Held::cancellation_token). Otherwise, you are
+    /// free to ignore the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

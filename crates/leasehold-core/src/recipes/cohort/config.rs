@@ -8,9 +8,9 @@ use crate::engine::held::HoldLimits;
 /// [`Mutex::cohort`](crate::Mutex::cohort).
 ///
 /// A *turn* is one task's use of the lock, from acquisition to release. By default
-/// ([`CohortConfig::new`]), the limit is 100 turns or 100 ms, whichever comes first. The process
-/// then lets the current turn finish and releases the lock. It also releases the lock as soon as no
-/// task holds or wants it.
+/// ([`CohortConfig::new`]), the limit is 100 turns or 100 ms, whichever comes first. When the limit
+/// is reached, the process releases the lock at the end of the current turn. The lock is also
+/// released as soon as no task is holding it or waiting for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "pass the settings to `Mutex::cohort`"]
 pub struct CohortConfig {
@@ -37,24 +37,25 @@ impl CohortConfig {
 
     /// Sets how long the process may keep starting new turns before it has to release the lock.
     ///
-    /// A turn in progress is not interrupted, so contenders outside the cohort may have to wait
-    /// this long plus the length of one turn. If `time` is zero, every acquisition fails with
-    /// [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
+    /// A turn in progress is not interrupted, so contenders outside the cohort may have to wait for
+    /// `time` to elapse and then for the last turn to finish. If `time` is zero, every acquisition
+    /// fails with [`InvalidArgument`](crate::ErrorKind::InvalidArgument).
     pub const fn max_time(mut self, time: Duration) -> Self {
         self.max_time = time;
         self
     }
 
-    /// Sets how long the process keeps the lock while no task holds or wants it.
+    /// Sets how long the process keeps the lock when none of its tasks are using the lock or
+    /// waiting for it.
     ///
     /// During this time, the process watches the queue and releases the lock as soon as someone
     /// outside the cohort starts waiting or [asks for it to be
     /// released](crate::admin::Admin::ask_to_release).
     ///
     /// If the lock becomes idle and stays that way for half of the remaining
-    /// [`max_time`](CohortConfig::max_time), the process checks once with the service to see
-    /// whether anyone else is waiting. This check costs one write. If there is no reply before
-    /// `max_time` runs out, the process releases the lock.
+    /// [`max_time`](CohortConfig::max_time), the process asks the service whether anyone else is
+    /// waiting. This one-off check costs a write. If there is no reply before `max_time`
+    /// runs out, the process releases the lock.
     pub const fn linger(mut self, time: Duration) -> Self {
         self.linger = time;
         self

@@ -11,9 +11,9 @@ use crate::error::Error;
 /// An owned guard for a locked [`CohortMutex`](crate::cohort::CohortMutex).
 ///
 /// The guard dereferences to [`Held`] and can be moved between tasks. When you drop the guard, the
-/// lock either passes to the next task in the cohort or goes back to the service. This does not
-/// block and works even outside a runtime, but it ignores any errors. To wait for confirmation when
-/// the lock goes back to the service, call [`CohortMutexGuard::release`].
+/// lock either passes to the next task in the cohort or goes back to the service. Dropping the
+/// guard never blocks, and it works even outside a runtime. Any errors are ignored. To wait for
+/// confirmation when the lock goes back to the service, call [`CohortMutexGuard::release`].
 #[must_use = "dropping the guard releases the lock immediately"]
 pub struct CohortMutexGuard {
     pub(super) inner: Turn,

@@ -119,9 +119,9 @@ pub use self::guard::CohortMutexGuard;
 /// Tasks within a cohort are served in FIFO order, as are the entries in the service's queue.
 /// Across processes, however, a task can overtake another that has waited longer. Contenders
 /// outside the cohort wait longer than they would with a plain [`Mutex`], up to the limits in
-/// [`CohortConfig`]. If they call [`try_lock`](Mutex::try_lock) while the cohort is keeping an idle
-/// lock, they get `Busy`. Because that call does not wait in the queue, it does not prompt the
-/// cohort to release the lock.
+/// [`CohortConfig`]. If they call [`try_lock`](Mutex::try_lock) while the cohort holds the lock,
+/// they get `Busy` even if no task is using the lock. Because that call does not wait in the queue,
+/// it does not prompt the cohort to release the lock.
 ///
 /// Spans, events and metrics record when the cohort as a whole acquires and releases the lock. They
 /// don't record each task's turn.
@@ -171,9 +171,9 @@ impl CohortMutex {
     ///
     /// A task that locks this mutex directly is not part of the cohort.
     ///
-    /// The mutex's [maximum hold time](Mutex::max_hold) applies to the combined length of all the
-    /// turns that the cohort takes before releasing the lock. That maximum must be longer than
-    /// [`max_time`](CohortConfig::max_time). Setting a minimum hold time is an error.
+    /// The mutex's [maximum hold time](Mutex::max_hold) applies to the cohort as a whole, so the
+    /// timer keeps running when one task hands the lock to the next. The maximum hold time must be
+    /// longer than [`max_time`](CohortConfig::max_time). Setting a minimum hold time is an error.
     pub fn mutex(&self) -> &Mutex {
         &self.shared.mutex
     }
@@ -184,7 +184,7 @@ impl CohortMutex {
     ///
     /// # Errors
     /// Returns the same errors as [`CohortMutex::lock`], plus [`Lost`](crate::ErrorKind::Lost) if
-    /// the lock was lost while `work` was running or before it could be released.
+    /// the lock was lost before it could be released, whether or not `work` had finished.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work` and either releases the lock or stops waiting, as described
@@ -205,8 +205,8 @@ impl CohortMutex {
     /// conflicts with the mutex's hold limits.
     ///
     /// # Cancel safety
-    /// If you drop the future, you lose your place in line, but other tasks keep theirs. If you
-    /// were the last waiter, the cohort's waiting entry is withdrawn too, as described for
+    /// If you drop the future, you lose your place in line, but other tasks keep theirs. If no
+    /// other task is waiting, the cohort also stops waiting in the lock's queue, as described for
     /// [`Mutex::lock`].
     pub async fn lock(&self) -> Result<CohortMutexGuard, Error> {
         self.acquire("lock", AcquireTimeout::Never).await
@@ -231,7 +231,7 @@ impl CohortMutex {
     /// If `timeout` is zero, this behaves like [`CohortMutex::try_lock`].
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout.
+    /// - [`Busy`](crate::ErrorKind::Busy) if the lock is still busy when the timeout expires.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the call had to contact the service and
     ///   got no reply within `timeout`.
     /// - Any error from [`CohortMutex::lock`].

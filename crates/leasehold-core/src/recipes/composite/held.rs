@@ -17,8 +17,8 @@ use crate::error::Error;
 /// [`QuorumLock`](crate::composite::QuorumLock) is still held.
 ///
 /// The handle is owned, `'static` and cheap to clone, but only the guard keeps the members locked.
-/// A multi-lock needs all of its members, while a quorum lock needs a majority. As soon as too few
-/// are held, the lock is lost for good.
+/// A multi-lock needs all of its members, while a quorum lock needs a majority. As soon as you hold
+/// fewer members than required, the lock is permanently lost.
 ///
 /// There is no fencing token for the lock as a whole. Instead, each member of a multi-lock has its
 /// own [token](CompositeHeld::member_fencing_token).
@@ -50,7 +50,8 @@ impl CompositeHeld {
 
     /// Returns the member with the given label and name.
     ///
-    /// Returns `None` if there is no such member, or if there are several in different namespaces.
+    /// Returns `None` if no member matches, or if there are matching members in more than one
+    /// namespace.
     pub fn member(&self, label: impl AsRef<str>, name: impl AsRef<str>) -> Option<CompositeMember> {
         let label = label.as_ref();
         let name = name.as_ref();
@@ -73,10 +74,10 @@ impl CompositeHeld {
         self.member(label, name)?.fencing_token()
     }
 
-    /// Returns `true` if you still hold enough members to keep the lock, based on their local
-    /// deadlines.
+    /// Returns `true` if you still hold enough members to keep the lock.
     ///
-    /// See [`Held::is_held`](crate::Held::is_held) for the limits of this check.
+    /// This check uses the members' local deadlines. See [`Held::is_held`](crate::Held::is_held)
+    /// for its limitations.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.state.check_members().is_none()
@@ -84,8 +85,8 @@ impl CompositeHeld {
 
     /// Returns how much longer the lock would stay held if none of its members were renewed again.
     ///
-    /// The result is based on the members' local deadlines, so renewals extend it. It is zero if
-    /// the lock is not held.
+    /// The result is based on the members' local deadlines, which move forward with each renewal.
+    /// Returns zero if the lock is not held.
     pub fn remaining(&self) -> Duration {
         if !self.is_held() {
             return Duration::ZERO;
@@ -101,9 +102,10 @@ impl CompositeHeld {
 
     /// Waits until the lock is no longer held and returns the reason.
     ///
-    /// The result describes the first lost member in lock order and is the same for all callers. If
-    /// the guard released the lock, the reason is [`Released`](crate::LossReason::Released). Use
-    /// [`CompositeHeld::members`] to find out what happened to each member.
+    /// If several members were lost, the result describes the one that comes first in the lock
+    /// order. All callers get the same result. If the guard released the lock, the reason is
+    /// [`Released`](crate::LossReason::Released). Use [`CompositeHeld::members`] to find out what
+    /// happened to each member.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -125,8 +127,8 @@ impl CompositeHeld {
 
     /// Returns a token that is cancelled when the lock is no longer held.
     ///
-    /// The token is also cancelled if some members' coordinators start to shut down and there
-    /// aren't enough other members to keep the lock held.
+    /// The token is also cancelled when a member's coordinator starts to shut down, unless enough
+    /// other members remain to keep the lock held.
     ///
     /// See [`Held::cancellation_token`](crate::Held::cancellation_token) for details.
     pub fn cancellation_token(&self) -> CancellationToken {
@@ -157,7 +159,7 @@ impl CompositeHeld {
         work_unless_stopped(self, future)
     }
 
-    /// Runs `work` while enough members are held, even after a stop request. See
+    /// Runs `work` while the lock is held, ignoring stop requests. See
     /// [`Held::run_ignoring_stop`](crate::Held::run_ignoring_stop).
     ///
     /// # Errors

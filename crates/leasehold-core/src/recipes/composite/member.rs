@@ -11,8 +11,8 @@ use crate::recipes::mutex::Mutex;
 
 /// One of the locks that make up a [`CompositeHeld`](crate::composite::CompositeHeld).
 ///
-/// When a `CompositeMember` is created, it is tied to the member's latest acquisition, and it
-/// doesn't track later ones. If a quorum lock loses the member and reacquires it, call
+/// A `CompositeMember` tracks a single acquisition of its lock: the most recent one at the time the
+/// value was created. If a quorum lock loses the member and reacquires it, call
 /// [`members`](crate::composite::CompositeHeld::members) again to get an up-to-date value.
 #[derive(Clone)]
 pub struct CompositeMember {
@@ -54,17 +54,17 @@ impl CompositeMember {
         self.hold.as_ref().is_some_and(Held::is_held)
     }
 
-    /// Returns why the member is no longer held, or `None` if it is still held or has not been
-    /// acquired yet.
+    /// Returns the reason why the member is no longer held, or `None` if it is still held or has
+    /// not been acquired yet.
     pub fn loss_reason(&self) -> Option<LossReason> {
         self.hold.as_ref()?.state().end_reason()
     }
 
-    /// Returns the [`Held`] for a member of a multi-lock, for example to use in a [guarded
-    /// write](crate::Register::write_held).
+    /// Returns the [`Held`] for a member of a multi-lock.
     ///
-    /// For a quorum lock, this returns `None`. Holding a single member does not protect anything,
-    /// because the next holder may reach a majority without it.
+    /// The handle is useful for operations such as [guarded writes](crate::Register::write_held).
+    /// For a quorum lock, this method returns `None`. Holding a single member does not protect
+    /// anything, because the next holder may reach a majority without it.
     pub fn held(&self) -> Option<Held> {
         if self.is_required { self.hold.clone() } else { None }
     }

@@ -158,15 +158,16 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// # Guarantees and limits
 ///
-/// Each round admits exactly the given number of parties, in the order in which they arrived. Any
-/// others wait for the next round, which begins once no party from the previous round remains.
+/// Each round admits exactly the given number of parties, in the order in which they arrived. Extra
+/// parties wait for the next round, which begins once all parties from the previous round are gone.
 ///
 /// A party breaks the round if it crashes, stops waiting, or drops its [`DoubleBarrierGuard`]
-/// without leaving. The other parties then get [`PeerLost`](ErrorKind::PeerLost), at the latest
-/// when that party's session ends. As soon as they have received the error, they can enter again.
+/// without leaving. The other parties then get [`PeerLost`](ErrorKind::PeerLost). In the worst
+/// case, the error is delayed until the missing party's session ends. The remaining parties can
+/// enter again as soon as they receive the error.
 ///
 /// The barrier cannot tell whether a party's *work* failed, so the parties have to communicate that
-/// themselves. Nor can the barrier stop a party that has lost its session from carrying on. Use
+/// themselves. If a party loses its session, the barrier cannot force that party to stop. Use
 /// [`Held::lost`] to detect a lost session.
 ///
 /// For each name, the service stores the state of the latest round in a small register until you
@@ -217,8 +218,8 @@ impl DoubleBarrier {
     /// - [`InvalidArgument`](ErrorKind::InvalidArgument) if the number of parties is zero.
     /// - [`InvalidName`](ErrorKind::InvalidName) if the name is invalid.
     /// - [`Closed`](ErrorKind::Closed) if the coordinator is shut down.
-    /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes each) exceeds the
-    ///   service's value limit.
+    /// - [`TooLarge`](ErrorKind::TooLarge) if the list of parties (33 bytes per party) exceeds the
+    ///   service's maximum value size.
     /// - Any permanent error from the service.
     ///
     /// If the service is unreachable, the call keeps waiting.
@@ -321,8 +322,8 @@ impl fmt::Debug for DoubleBarrier {
 
 /// The guard that each party receives once all parties have arrived at a [`DoubleBarrier`].
 ///
-/// The guard dereferences to [`Held`]. Dropping it without [leaving](DoubleBarrierGuard::leave)
-/// breaks the round, just as a crash would.
+/// The guard dereferences to [`Held`]. If you drop the guard without calling
+/// [`leave`](DoubleBarrierGuard::leave), you break the round, just as a crash would.
 #[must_use = "dropping the guard without leaving breaks the round for all parties"]
 pub struct DoubleBarrierGuard {
     barrier: DoubleBarrier,

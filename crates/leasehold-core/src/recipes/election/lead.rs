@@ -56,7 +56,7 @@ impl Election {
     /// chance to lead. The delay doubles each time, from 200 ms up to 30 s, and jitter shortens it
     /// by up to half. The longer `work` ran, the shorter the wait: the delay is halved for every
     /// 2 s of running time, not counting the first second. Once `work` has run for 30 s, the delay
-    /// is reset. The first restart after losing the leadership is not delayed.
+    /// is reset. If leadership is lost, the first restart happens without a delay.
     ///
     /// Each term runs a fresh clone of `work`, so **changes to variables moved into the closure do
     /// not survive a restart**. Keep long-lived state in a `tokio::sync::Mutex` or an atomic, and
@@ -73,12 +73,12 @@ impl Election {
     ///
     /// # Stopping
     ///
-    /// On shutdown or after a [release request](Held::asked_to_release), this method cancels the
-    /// [token](Held::cancellation_token) to ask `work` to stop. This process remains the leader
-    /// until `work` returns or the [grace period](Election::grace) runs out. In the latter case,
-    /// `work` is dropped and the leadership is [lost](crate::LossReason::GracePassed). The next
-    /// candidate then has to wait one TTL before taking over, because threads and tasks spawned by
-    /// `work` may still be running.
+    /// On shutdown or after a [release request](Held::asked_to_release), this method uses the
+    /// [cancellation token](Held::cancellation_token) to ask `work` to stop. This process remains
+    /// the leader until `work` returns or the [grace period](Election::grace) runs out. In the
+    /// latter case, `work` is dropped and the leadership is [lost](crate::LossReason::GracePassed).
+    /// The next candidate then has to wait one TTL before taking over, because threads and tasks
+    /// spawned by `work` may still be running.
     ///
     /// After a shutdown, this method returns `Ok` regardless of how `work` exited. After a release
     /// request, it campaigns again.
@@ -89,13 +89,13 @@ impl Election {
     /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid, or
     ///   [`TooLarge`](crate::ErrorKind::TooLarge) if the value is too large.
     /// - [`ReadOnly`](crate::ErrorKind::ReadOnly) if the coordinator is read-only.
-    /// - The service's error if it refuses to open the coordinator's first session.
+    /// - The underlying error if the service refuses to open the coordinator's first session.
     /// - [`DriverGone`](crate::ErrorKind::DriverGone) if you gave the coordinator your own runtime
     ///   and that runtime has shut down.
     ///
     /// # Cancel safety
-    /// Dropping the future drops `work`. The candidacy is withdrawn, or the leadership released, in
-    /// the background.
+    /// Dropping the future drops `work`. The coordinator then withdraws your candidacy or gives up
+    /// leadership in the background.
     #[doc(alias("takeLeadership", "autoRequeue"))]
     pub async fn lead<F, W>(&self, shutdown: impl Future, work: F) -> Result<(), Error>
     where
@@ -119,8 +119,8 @@ impl Election {
         self
     }
 
-    /// Returns the loop behind [`Election::lead`] and a token that shuts it down. This exists for
-    /// the blocking API, which polls its shutdown future on another thread.
+    /// Returns a future that runs the [`Election::lead`] loop, along with a token that stops the
+    /// loop. This exists for the blocking API, which polls its shutdown future on another thread.
     #[doc(hidden)]
     pub fn lead_with_token<F, W>(
         &self,

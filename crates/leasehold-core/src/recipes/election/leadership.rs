@@ -28,7 +28,7 @@ impl Leadership {
         Self { inner, _registration }
     }
 
-    /// Publishes a new value, keeping the leadership and its token.
+    /// Publishes a new value without giving up leadership or changing the fencing token.
     ///
     /// Concurrent calls publish their values in the order in which they were first polled. If the
     /// service is unreachable, the call waits for as long as you remain the leader.
@@ -39,7 +39,7 @@ impl Leadership {
     /// - [`TooLarge`](crate::ErrorKind::TooLarge) if the value exceeds the service's limit.
     /// - [`Unsupported`](crate::ErrorKind::Unsupported) if the election uses Curator's
     ///   [layout](crate::Coordinator::at).
-    /// - The service's error if it rejects the request for any other reason.
+    /// - The underlying error if the service rejects the request for any other reason.
     ///
     /// After any error other than `Lost`, you are still the leader and the old value stays in
     /// place.

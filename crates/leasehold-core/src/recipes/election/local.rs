@@ -9,15 +9,14 @@ impl Election {
     /// Returns `true` if this coordinator is the leader, without contacting the service.
     ///
     /// The coordinator counts as the leader from the moment one of its campaigns succeeds until the
-    /// leadership is released or lost. The campaign may have been started by
-    /// [`lead`](Election::lead), [`campaign`](Election::campaign) or one of its `try_` variants. It
-    /// doesn't have to use this handle: any `Election` with the same name will do, as long as it
-    /// was created from this coordinator or a clone of it. If the name is invalid, the result is
-    /// `false`.
+    /// leadership is released or lost. This applies to [`lead`](Election::lead),
+    /// [`campaign`](Election::campaign) and the `try_` variants of `campaign`. You can call those
+    /// methods on any `Election` handle with the same name, as long as the handle comes from this
+    /// coordinator or one of its clones. If the name is invalid, the result is `false`.
     ///
-    /// Every call compares the current time with the leadership's local deadline. If the process is
-    /// paused beyond that deadline, you get `false` as soon as it resumes, even if no other task
-    /// has run yet. See [`Held::is_held`] for the limits of this check.
+    /// Every call compares the current time with the leadership's local deadline. If that deadline
+    /// passes while the process is paused, you get `false` as soon as the process resumes, even if
+    /// no other task has run yet. See [`Held::is_held`] for the limitations of this check.
     ///
     /// ```
     /// # use leasehold_core::Coordinator;

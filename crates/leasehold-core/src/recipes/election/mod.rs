@@ -59,10 +59,10 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Ok(()) }
 /// ```
 ///
-/// Candidates queue up in the order in which the service received their requests, and the first one
-/// leads until it resigns or its session ends. Each candidate publishes a value, such as its
-/// address. Any client can read the leader's value with [`Election::leader`] or follow changes to
-/// it with [`Election::watch`].
+/// Candidates queue up in the order in which the service receives their requests. The first
+/// candidate is the leader until it resigns or its session ends. Each candidate publishes a value,
+/// such as its address. Any client can read the leader's value with [`Election::leader`] or follow
+/// changes to it with [`Election::watch`].
 ///
 /// [`Election::lead`] runs your closure while this process is the leader, and any task can check
 /// for leadership with [`Election::is_leader`].
@@ -71,7 +71,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// it is cheap. Because each campaign is a separate candidacy, two tasks in the same process
 /// compete for leadership just as two machines do.
 ///
-/// To lead for a single term instead of in a loop, use [`Election::campaign`]:
+/// To lead for just one term, use [`Election::campaign`]:
 ///
 /// ```
 /// # use leasehold_core::{Coordinator, Error};
@@ -121,7 +121,8 @@ impl Coordinator {
 impl ForeignPath {
     /// Returns the election at this path.
     ///
-    /// Each entry stores nothing but the candidate's value, which is what the other client expects.
+    /// For compatibility with the other client library, each entry stores only the candidate's
+    /// value.
     ///
     /// # Errors
     /// Same as [`ForeignPath::mutex`].
@@ -150,11 +151,11 @@ impl Election {
         self
     }
 
-    /// Campaigns with the handle's [value](Election::value) and waits as long as it takes to be
-    /// elected.
+    /// Campaigns for leadership, waiting as long as necessary.
     ///
-    /// While you wait, your value is visible in the list of [candidates](Election::candidates). A
-    /// *waiter* that loses its session rejoins at the back of the queue under a new session.
+    /// The call publishes this handle's [value](Election::value). While you wait, that value is
+    /// visible in the list of [candidates](Election::candidates). A *waiter* that loses its session
+    /// rejoins at the back of the queue under a new session.
     ///
     /// # Errors
     /// - [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
@@ -180,10 +181,11 @@ impl Election {
 
     /// Becomes the leader if there is currently no leader and no other candidate.
     ///
-    /// This method waits only for the service's reply, and for no longer than the request timeout.
+    /// This method waits only for the service's reply. It gives up when the request timeout
+    /// expires.
     ///
     /// # Errors
-    /// - [`Busy`](crate::ErrorKind::Busy) if there is a leader or candidate.
+    /// - [`Busy`](crate::ErrorKind::Busy) if there is already a leader or another candidate.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
     /// - Any error from [`Election::campaign`].

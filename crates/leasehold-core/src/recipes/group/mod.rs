@@ -137,7 +137,7 @@ impl Group {
     /// - [`Closed`](crate::ErrorKind::Closed) if the coordinator is shut down.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within the
     ///   request timeout.
-    /// - The service's error if it rejects the request.
+    /// - The underlying error if the service rejects the request.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -154,9 +154,9 @@ impl Group {
     /// The stream may skip intermediate states, but never the latest one. It keeps working if the
     /// connection or session is lost.
     ///
-    /// All the streams on a coordinator share one view of the group. Every member's value is read
-    /// whenever you open a stream or the coordinator reconnects. After that, each change costs one
-    /// notification from the service and at most one read.
+    /// All the streams on a coordinator share one view of the group. The coordinator reads every
+    /// member's value whenever you open a stream, and again after reconnecting. After that, each
+    /// change costs one notification from the service and at most one read.
     ///
     /// # Errors
     /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
@@ -169,10 +169,10 @@ impl Group {
     /// The stream starts with a [`Joined`](GroupEvent::Joined) event for each current member. After
     /// that, it reports the differences between successive member lists from [`Group::watch`].
     ///
-    /// It may take several events to get from one snapshot of the group to the next.
-    /// Once you have applied all of them, you have a member list that actually existed, and you
-    /// eventually catch up with the current list. A member that both joins and leaves between two
-    /// snapshots does not produce any events.
+    /// It may take several events to get from one snapshot of the group to the next. Once you have
+    /// applied all of those events, your member list matches a state that the group was actually
+    /// in. Your list eventually catches up with the current state. A member that both joins and
+    /// leaves between two snapshots does not produce any events.
     ///
     /// # Errors
     /// Returns [`InvalidName`](crate::ErrorKind::InvalidName) if the name is invalid.
@@ -227,7 +227,7 @@ impl Membership {
     /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// Once the future has been polled, the operation continues even if you drop it.
+    /// Once the future has been polled, the operation continues even if the future is dropped.
     pub async fn set_value(&self, value: impl IntoValue) -> Result<(), Error> {
         let change = EntryPatch { payload: Some(value.into_value()), ..EntryPatch::default() };
         self.inner.change("set_value", change).await

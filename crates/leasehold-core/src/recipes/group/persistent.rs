@@ -34,12 +34,12 @@ use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::into_value::IntoValue;
 
-/// A group membership that is re-established whenever it is lost, returned by
-/// [`Group::join_persistent`].
+/// A group membership that is re-established whenever it is lost.
 ///
-/// Each time the member rejoins, it gets a new [id](MemberId) and goes to the end of the member
-/// list. While it is rejoining, the rest of the group doesn't see it. When you drop the handle, the
-/// member is removed from the group in the background.
+/// This handle is returned by [`Group::join_persistent`]. Each time the member rejoins, it gets a
+/// new [id](MemberId) and goes to the end of the member list. While it is rejoining, the rest of
+/// the group doesn't see it. When you drop the handle, the member is removed from the group in the
+/// background.
 #[must_use = "dropping it leaves the group"]
 pub struct PersistentMembership {
     group: Group,
@@ -95,14 +95,14 @@ impl PersistentMembership {
         self.value.send_replace(value.into_value());
     }
 
-    /// Waits until the membership ends permanently and returns the cause.
+    /// Waits until the membership ends permanently, then returns an error that explains why.
     ///
     /// - [`ErrorKind::Lost`] with [`Released`](LossReason::Released) if you called `release` or
     ///   dropped the handle.
     /// - [`ErrorKind::Closed`] if the coordinator was shut down.
     /// - [`ErrorKind::TooLarge`] if the value was too large, or a similar error from the service.
-    ///   The membership does not end if authentication fails, permissions are missing, or the
-    ///   service or session is full.
+    ///   The membership does not end if authentication fails, permissions are missing, or there is
+    ///   no room for another entry in the service or session.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -136,10 +136,10 @@ impl PersistentMembership {
     /// ```
     ///
     /// # Errors
-    /// If the membership ends before `work` returns, this method fails with the cause from
-    /// [`PersistentMembership::ended`], and `work` is either dropped at its current await point or
-    /// never called. Once `work` has returned, it isn't an error if the request to leave isn't
-    /// confirmed in time or the membership has already been lost.
+    /// If the membership ends before `work` returns, this method fails with the error from
+    /// [`PersistentMembership::ended`]. In that case, `work` is either dropped at its current await
+    /// point or never called. After `work` returns, the member leaves the group. At that stage, a
+    /// timeout or a lost membership is not reported as an error.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work`, and the member is removed from the group in the
@@ -177,7 +177,7 @@ impl PersistentMembership {
     /// Same as [`Membership::release`].
     ///
     /// # Cancel safety
-    /// Once the future has been polled, the operation continues even if you drop it.
+    /// Once the future has been polled, the operation continues even if the future is dropped.
     pub async fn release(self) -> Result<(), Error> {
         let (reply, outcome) = oneshot::channel();
         let is_sent = self.leave.send(reply).is_ok();

@@ -51,8 +51,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// ```
 ///
 /// The first client to use a name sets the initial count, and any client that passes a different
-/// count gets [`ErrorKind::Mismatch`]. The latch and its progress outlive the processes that use
-/// it, because the service stores a small register for each name until you call
+/// count gets [`ErrorKind::Mismatch`]. The latch keeps its count even after all its clients have
+/// exited, because the service stores a small register for each name until you call
 /// [`CountDownLatch::delete`]. To reuse a name, call [`CountDownLatch::reset`].
 ///
 /// # Guarantees and limits
@@ -63,9 +63,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// If a participant crashes before counting down, the waiters stay blocked. If your participants
 /// might crash, use a lock or a group instead. Like a [`Register`](crate::Register), the latch is
-/// durable unless the service loses confirmed writes. If the service loses some of the `count_down`
-/// calls made since the latch was created or last reset, the count goes back up and the waiters
-/// keep waiting.
+/// durable unless the service loses confirmed writes. If the service loses some of the decrements
+/// made since the latch was created or last reset, the count goes back up and the waiters stay
+/// blocked.
 ///
 /// A latch can disappear because it was deleted, or because the service lost data in a restart,
 /// failover, restore or eviction. Its waiters then fail with [`ErrorKind::Indeterminate`], because
@@ -121,8 +121,8 @@ impl CountDownLatch {
     /// decremented the count. Any other error means that it did not.
     ///
     /// # Cancel safety
-    /// Once the future has been polled, it may decrement the count (at most once) even if you drop
-    /// it.
+    /// If you drop the future after it has been polled, the count may still be decremented (at most
+    /// once).
     pub async fn count_down(&self) -> Result<u32, Error> {
         const OPERATION: &str = "count_down";
         self.check_count(OPERATION)?;
@@ -146,13 +146,13 @@ impl CountDownLatch {
     /// The call keeps waiting through disconnections, service restarts and lost sessions.
     ///
     /// # Errors
-    /// Returns the same errors as [`Register::changed`](crate::Register::changed). If the initial
-    /// count is wrong, the call fails in the same way as [`CountDownLatch::count`]. If the latch is
-    /// deleted or lost while you are waiting, you get [`ErrorKind::Indeterminate`], because the
-    /// count may or may not have reached zero.
+    /// Returns the same errors as [`Register::changed`](crate::Register::changed). If this handle
+    /// was created with the wrong initial count, the call fails in the same way as
+    /// [`CountDownLatch::count`]. If the latch is deleted or lost while you are waiting, you get
+    /// [`ErrorKind::Indeterminate`], because the count may or may not have reached zero.
     ///
     /// # Cancel safety
-    /// Dropping the future has no effect, although the latch may already have been created.
+    /// You can safely drop the future, but the call may already have created the latch.
     pub async fn wait(&self) -> Result<(), Error> {
         self.wait_until_open("wait", AcquireTimeout::Never).await
     }
@@ -207,7 +207,8 @@ impl CountDownLatch {
         Ok(found == 0)
     }
 
-    /// Deletes the latch from the service if it has reached zero or is corrupt.
+    /// Deletes the latch from the service if the count has reached zero or the stored state is
+    /// corrupt.
     ///
     /// Returns `false` if there was nothing to delete. It does not matter what count this handle
     /// was created with.

@@ -83,8 +83,8 @@ use crate::util::acquire_timeout::{AcquireTimeout, Deadline};
 ///
 /// # Losing members
 ///
-/// If the multi-lock loses a member before it has acquired them all, it goes to the back of that
-/// member's queue. It also reacquires every member that comes later in the lock order.
+/// If a member is lost while others are still being acquired, the multi-lock goes to the back of
+/// that member's queue. It also reacquires every member that comes later in the lock order.
 ///
 /// Once you hold the multi-lock, losing any member means losing the whole lock.
 /// [`CompositeHeld::is_held`] returns `false`, and [`MultiLock::with`] cancels your closure and
@@ -137,8 +137,8 @@ impl MultiLock {
     /// use the same one for that service.
     ///
     /// The mutex's limits ([`Mutex::min_hold`], [`Mutex::max_hold`]) are measured from the moment
-    /// that particular mutex is granted. The minimum applies only once all members have been
-    /// acquired.
+    /// that particular mutex is granted. The minimum hold time does not apply until all members
+    /// have been acquired.
     pub fn member(mut self, label: impl AsRef<str>, mutex: Mutex) -> Self {
         self.members.push(Member { label: label.as_ref().into(), mutex });
         self
@@ -151,8 +151,8 @@ impl MultiLock {
     ///
     /// # Errors
     /// Returns the same errors as [`MultiLock::lock`], plus [`Lost`](ErrorKind::Lost) if a member
-    /// was lost while `work` was running or before it could be released. If the release is not
-    /// confirmed in time, it continues in the background and no error is returned.
+    /// was lost before it could be released, whether or not `work` had finished. If the release is
+    /// not confirmed in time, it continues in the background and no error is returned.
     ///
     /// # Cancel safety
     /// Dropping the future drops `work` and releases all members, as described for
@@ -172,8 +172,8 @@ impl MultiLock {
     ///   [`ErrorKind::InvalidName`] if a name is invalid. Both are reported before any request is
     ///   sent.
     /// - Any error from a member's [`Mutex::lock`], tagged with that member's label. Before
-    ///   returning, the call releases the members it has acquired and waits up to each member's
-    ///   request timeout for confirmation.
+    ///   returning, the call releases the members it has acquired. It waits until each release is
+    ///   confirmed or that member's request timeout expires.
     ///
     /// # Cancel safety
     /// If you drop the future, nothing is left locked. All entries are withdrawn in the background
@@ -185,8 +185,8 @@ impl MultiLock {
     /// Acquires all members if nobody is holding or waiting for any of them.
     ///
     /// If any member can't be acquired, nothing is left locked. This method contacts the services
-    /// one at a time and waits only for their replies, never for a busy member. If several callers
-    /// try to lock the same members concurrently, one of them succeeds.
+    /// one at a time. It waits for each reply, but never waits for a member to become available. If
+    /// several callers try to lock the same members concurrently, one of them succeeds.
     ///
     /// # Errors
     /// Returns the same errors as [`MultiLock::lock`], plus:

@@ -125,8 +125,8 @@ impl Once {
     ///
     /// # Errors
     /// - [`ErrorKind::InUse`] if the occurrence is running.
-    /// - [`ErrorKind::Indeterminate`] if the service didn't reply to the deletion. It is safe to
-    ///   retry.
+    /// - [`ErrorKind::Indeterminate`] if the service didn't reply to the delete request. It is safe
+    ///   to retry.
     /// - Any error from [`Admin::contenders`](crate::admin::Admin::contenders).
     ///
     /// # Cancel safety

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::recipes::into_value::IntoValue;
 
-/// A type that a [`Once`](crate::Once) job can return: any [value](IntoValue), or `()` for an empty
-/// result.
+/// A type that a [`Once`](crate::Once) job can return: anything that implements [`IntoValue`], or
+/// `()` for an empty result.
 #[diagnostic::on_unimplemented(note = "a job returns `()`, text or bytes inside `Ok`")]
 pub trait JobResult {
     /// Returns the bytes for [`Completion::result`](crate::once::Completion::result).

@@ -132,13 +132,13 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// Each completed occurrence has its own record, which takes about 100 bytes plus the name and the
 /// result. You can list records with [`Once::history`] and remove one with [`Once::delete`].
 ///
-/// By default, **a job's most recent record never expires**, and each earlier record expires 7 days
-/// after the completion that followed it. If a runner dies or shuts down right after completing the
+/// By default, **a job's most recent record never expires**. An older record expires 7 days after
+/// it is superseded by the next one. If a runner dies or shuts down right after completing the
 /// job, the record that it wrote is kept until you delete it.
 ///
 /// Set a [retention period](Once::retention) if you backfill or run occurrences in parallel. By
-/// default, only the most recently written record is kept indefinitely, and it may not belong to
-/// the current occurrence.
+/// default, only the occurrence that finished last keeps its record indefinitely, and that might
+/// not be the current occurrence.
 ///
 /// With a retention period, even the most recent record expires. A caller whose wall clock is past
 /// the expiry time ignores the record and runs the occurrence again, so the period must be **longer
@@ -160,8 +160,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///   whether to remove another host's record. Some other host must also have completed a job around
 ///   or after the record's expiry time. Containers with different host names count as different
 ///   hosts, even if they share a clock.
-/// - If a clock shows that more than an hour has passed since a job last completed, the clock may
-///   have jumped. It isn't trusted until 10 completed runs have confirmed the new time.
+/// - If a runner's clock is more than an hour ahead of the last completion time recorded for the
+///   namespace, the runner suspects a clock jump. It doesn't use the new time to remove records
+///   until 10 completed runs have confirmed that time.
 ///
 /// The timestamps for both checks are stored in the `<namespace>/!times` register.
 #[derive(Clone)]
@@ -195,7 +196,8 @@ impl Once {
     /// The maximum size of a result, in bytes.
     pub const MAX_RESULT_BYTES: usize = 4096;
 
-    /// The default retention period. A record expires 7 days after the job next completes.
+    /// The default retention period. A record is kept until the job completes again, and then for 7
+    /// more days.
     pub const DEFAULT_RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
     /// Returns a handle to one occurrence of the job, such as the one for a given date.
@@ -230,15 +232,15 @@ impl Once {
         self.key.name()
     }
 
-    /// Runs `work` unless the job has already completed, and returns the completion record, even if
-    /// another node ran the job.
+    /// Runs `work` unless the job has already completed. Returns the completion record regardless
+    /// of which node ran the job.
     ///
     /// If another caller is running the job, this method waits for that run to finish and takes
     /// over if it fails.
     ///
-    /// `work` receives the [`Held`] for the job's lock. When `work` succeeds, every caller gets its
-    /// result, which can be up to [`Once::MAX_RESULT_BYTES`] long. The runner then spends up to one
-    /// request timeout removing [expired records](Once#records) before it returns.
+    /// `work` receives the [`Held`] for the job's lock. When `work` succeeds, all callers get the
+    /// same result, which can be up to [`Once::MAX_RESULT_BYTES`] long. The runner then spends up
+    /// to one request timeout removing [expired records](Once#records) before it returns.
     ///
     /// If `work` fails or panics, nothing is recorded: the error or panic propagates to you, and
     /// the next waiter runs the job. If the lock is lost, `work` is dropped at its current await
@@ -261,8 +263,8 @@ impl Once {
     /// - [`ErrorKind::Lost`] if the lock was lost before the completion was recorded, for example
     ///   because the service was unreachable or the shutdown grace period expired.
     /// - [`ErrorKind::TooLarge`] if the result is too large.
-    /// - [`ErrorKind::Corrupt`] or a rejection from the service, if the error occurs while the
-    ///   completion is being recorded.
+    /// - [`ErrorKind::Corrupt`] or the service's own error if the completion couldn't be recorded
+    ///   because of damaged data or a rejected request.
     ///
     /// [`ErrorKind::Indeterminate`] means that `work` ran, but its completion may or may not have
     /// been recorded.

@@ -101,22 +101,23 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 ///   list and that member's session has room for another lock.
 /// - One member can briefly own every item, for example at a cold start or after an outage, so
 ///   don't assume an even share when you size a process.
-/// - If all members are healthy and have the same list, their shares converge to within one item of
-///   each other. After that, no items move and the partition writes nothing to the service.
+/// - If all members are healthy and have the same item list, they rebalance until their shares
+///   differ by at most one item. After that, no items move and the partition writes nothing to the
+///   service.
 /// - A new member takes items from other members only after its
 ///   [settling time](Partition::settling_time) has passed.
-/// - If your closure fails or panics three times in a row for most of a member's items, that member
-///   *offers* its items to the others. It keeps working on the items until healthy members take
-///   over. After backing off for 1 to 32 minutes, the member tests whether it has recovered by
-///   taking a single item.
+/// - An item counts as failing when your closure fails or panics on it three times in a row. If
+///   most of a member's items are failing, that member *offers* its items to the other members. It
+///   keeps working on the items until healthy members take over. After backing off for 1 to 32
+///   minutes, the failing member takes a single item to see whether the closure works again.
 /// - Being stopped or losing the lock doesn't count as a failure. An item's failure count is reset
-///   when your closure returns `Ok` or runs for 70 s. However, a closure that keeps failing after
-///   the same length of time is probably hitting a timeout, so it has to run for five minutes to
-///   reset the count.
+///   when your closure returns `Ok` or runs for 70 s. However, if each attempt takes the same
+///   amount of time to fail, the closure is probably hitting a timeout. In that case, the count is
+///   reset after five minutes of running instead of 70 s.
 /// - If your closure keeps failing on all members, every item still has an owner, and items
 ///   eventually stop moving between members. If there are more members than items, however, each
-///   idle member periodically tests whether it has recovered by taking over an item. The interval
-///   between these attempts grows to 32 minutes.
+///   idle member periodically takes over an item to see whether the closure works again. The
+///   interval between these attempts grows to 32 minutes.
 ///
 /// A task that hangs doesn't count as failed, so put a timeout on each operation that your closure
 /// waits for. A member that is stuck or has lost its permissions keeps its items until its session
@@ -182,8 +183,8 @@ impl Partition {
     ///
     /// The default is 30 s. During this period, the member only takes unclaimed items, so a process
     /// that crashes before the period is over doesn't interrupt items that are running elsewhere. A
-    /// rolling deploy moves each item just once, provided that every old process stops no more than
-    /// one settling time after its replacement starts.
+    /// rolling deploy moves each item just once, provided that each old process stops before its
+    /// replacement's settling time is up.
     ///
     /// A member has *settled* once its settling time has passed. If no member has settled yet, the
     /// items are divided immediately. If a member leaves before it has settled, the settled members
@@ -231,9 +232,10 @@ impl Partition {
     ///
     /// # Errors
     /// Same as [`Election::lead`](crate::Election::lead), plus [`ErrorKind::InvalidConfig`] if
-    /// called outside a Tokio runtime. If the session has no room for another item's lock, that
-    /// item is left to other members instead of causing a [`TooLarge`](ErrorKind::TooLarge) error.
-    /// By the time an error is returned, every item's task has stopped.
+    /// called outside a Tokio runtime. If the session has no room for another item's lock, this
+    /// method leaves the item to other members instead of returning
+    /// [`TooLarge`](ErrorKind::TooLarge). By the time an error is returned, every item's task has
+    /// stopped.
     ///
     /// # Cancel safety
     /// Dropping the future aborts every item's task, and the member is removed from the group in

@@ -104,10 +104,10 @@ const MIN_MEMBERS: usize = 3;
 /// # Guarantees and limits
 ///
 /// At most one guard holds the lock at any time, **provided that every member upholds its own
-/// guarantees**. That condition matters because two majorities may have just one member in common,
-/// in which case that member is all that keeps a second caller out. Whether a guard still holds the
-/// lock is determined by its members' local deadlines (see [`CompositeHeld::is_held`]).
-/// [`QuorumLock::capabilities`] returns the combined guarantees.
+/// guarantees**. Two majorities may have just one member in common, so mutual exclusion can depend
+/// on that member alone. Whether a guard still holds the lock is determined by its members' local
+/// deadlines (see [`CompositeHeld::is_held`]). [`QuorumLock::capabilities`] returns the combined
+/// guarantees.
 ///
 /// Some services cannot guarantee that a lock lasts until the holder's local deadline. Redis, for
 /// example, bases lock expiry on its wall clock, which can jump forward. If the holder has a bare
@@ -323,10 +323,10 @@ impl QuorumLock {
 
     /// Acquires the lock if a majority of its members are free.
     ///
-    /// This method waits only until enough members have replied to decide the outcome, and no
-    /// longer than the [member timeout](QuorumLock::member_timeout). If the attempt fails, the
-    /// method may wait for up to another member timeout while it releases any members it acquired.
-    /// When several callers try at the same time, they may all fail.
+    /// This method stops waiting as soon as it has enough replies to know the outcome, or when the
+    /// [member timeout](QuorumLock::member_timeout) expires. If the attempt fails, the method may
+    /// wait for up to another member timeout while it releases any members it acquired. When
+    /// several callers try at the same time, they may all fail.
     ///
     /// # Errors
     /// - [`ErrorKind::Busy`] if too many members are busy.

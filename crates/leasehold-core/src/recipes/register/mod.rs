@@ -70,9 +70,9 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// [`Capabilities::max_value_bytes`](crate::backend::Capabilities::max_value_bytes), minus about
 /// 700 bytes for a header that leasehold stores with each value.
 ///
-/// A conditional write to a register with no value takes an extra request to reserve the name. If
-/// the write is interrupted, [`Admin::stored`](crate::admin::Admin::stored) may list the name even
-/// though it has no value. You can remove the name with [`Register::delete`].
+/// If the register has no value, a conditional write sends an extra request to reserve the
+/// register's name. If the write is interrupted, [`Admin::stored`](crate::admin::Admin::stored) may
+/// list the name even though it has no value. You can remove the name with [`Register::delete`].
 ///
 /// A write that was applied, or might still be applied, is never reported as having definitely
 /// failed. Each write has a unique ID, and the IDs of the last 16 writes are stored in a header
@@ -82,21 +82,22 @@ use crate::util::acquire_timeout::AcquireTimeout;
 ///
 /// If you have several writers, prefer [`Register::update`]. It reads the register before writing,
 /// so it can preserve the IDs in the header. Other writers rely on those IDs when a reply is lost.
-/// [`Register::write`] and deletions erase those IDs. After [`Register::compare_and_set`], the
-/// header shows only which write replaced the version that you passed.
+/// [`Register::write`] and deletions erase those IDs. [`Register::compare_and_set`] erases them
+/// too, leaving only its own ID and the version that it replaced.
 ///
 /// A read reflects every change that any client had completed or observed before the read began.
 /// The exception is ZooKeeper, where a read can miss a write that another session has just
 /// completed. A ZooKeeper server that is no longer the ensemble's leader also serves stale values
 /// until it notices that it has been replaced. Even on ZooKeeper, a lock holder sees everything
 /// that the lock's earlier holders wrote. A stale read never determines whether a conditional write
-/// succeeds. Nor will a call skip an update or deletion and return `Ok` because of a stale read.
+/// succeeds. It also can't cause an update or deletion to be silently skipped.
 ///
 /// These guarantees rely on two conditions:
 ///
-/// - You never delete the register with the service's own tools, which may reset its version.
-/// - The service doesn't lose acknowledged writes. Redis can lose them in a failover, after which
-///   it may return an older version and accept a conditional write against it.
+/// - You never delete the register with the service's own tools. Doing so may reset the register's
+///   version.
+/// - The service doesn't lose acknowledged writes. Redis can lose them in a failover. It may then
+///   return an older version of the register and accept a conditional write based on that version.
 #[doc(alias("SharedValue", "DistributedAtomicValue"))]
 pub struct Register<T = Bytes> {
     key: KeyHandle,
@@ -237,8 +238,8 @@ impl<T> Register<T> {
     /// lock in the same transaction as the write. No matter how long this process was paused, the
     /// write is rejected if another client could have acquired a conflicting lock in the meantime.
     ///
-    /// A write that begins under a write lock is never applied after a
-    /// [downgrade](crate::RwLockWriteGuard::downgrade).
+    /// If you call this while holding a write lock, the value is never written after that lock has
+    /// been [downgraded](crate::RwLockWriteGuard::downgrade).
     ///
     /// # Errors
     /// Same as [`Register::write`], plus:
@@ -259,9 +260,9 @@ impl<T> Register<T> {
     ///
     /// # Errors
     /// - [`ErrorKind::Conflict`] if the version differs. Nothing was written.
-    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the outcome can't be checked,
-    ///   either because the service is still unreachable or because later writes or a deletion
-    ///   erased this write's ID from the register's header.
+    /// - [`ErrorKind::Indeterminate`] if the reply was lost and the outcome can't be checked.
+    ///   Either the service is still unreachable, or the ID that this write would have left in the
+    ///   register's header has been erased by later writes or a deletion.
     /// - Any error from [`Register::write`].
     ///
     /// # Cancel safety
@@ -373,8 +374,8 @@ impl<T> Register<T> {
 
     /// Deletes the register if it is still at `version`.
     ///
-    /// Only the call that actually deleted the register can succeed, so there is at most one
-    /// success per version. Version 0 never matches.
+    /// If several calls try to delete the same version, only the one that actually deletes it can
+    /// return `Ok`. Version 0 never matches.
     ///
     /// # Errors
     /// - [`ErrorKind::Conflict`] if the version differs, or the register has no value.
@@ -402,7 +403,7 @@ impl<T> Register<T> {
     /// # Errors
     /// - [`ErrorKind::InvalidName`] or [`ErrorKind::Corrupt`], as for [`Register::read`].
     /// - [`ErrorKind::Closed`] if the coordinator shuts down before or during the call.
-    /// - The service's error if it permanently rejects the request.
+    /// - An error from the service if the request is permanently rejected.
     ///
     /// While the service is unreachable, the call keeps waiting.
     ///
@@ -432,8 +433,7 @@ impl<T> Register<T> {
     /// status keeps reporting that error until you poll again.
     ///
     /// # Cancel safety
-    /// Dropping the stream has no side effects, and you can drop the future for its next item
-    /// without losing that item.
+    /// Dropping the stream has no side effects. If you cancel a call to `next`, no item is lost.
     #[doc(alias = "NodeCache")]
     pub fn watch(&self) -> Result<RegisterStream<T>, Error>
     where

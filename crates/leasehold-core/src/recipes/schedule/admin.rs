@@ -49,8 +49,8 @@ impl Admin {
         Ok(schedules.into_iter().flatten().collect())
     }
 
-    /// Describes the schedule `name`, or returns `None` if it has never had a leader or has been
-    /// deleted.
+    /// Returns information about the named schedule, or `None` if it has never had a leader or has
+    /// been deleted.
     ///
     /// # Errors
     /// Same as [`Admin::schedules`].
@@ -84,7 +84,7 @@ impl Admin {
         }
     }
 
-    /// Triggers a run of the schedule `name` without waiting for the run to happen.
+    /// Requests a run of the named schedule and returns without waiting for the run to start.
     ///
     /// The leader starts an extra occurrence immediately, even if the schedule is paused. If an
     /// occurrence is waiting to be retried, the leader starts that retry instead. Any run that is
@@ -146,7 +146,7 @@ impl Admin {
         .await
     }
 
-    /// Cancels the pending runs of the schedule `name` and resumes it if it is paused.
+    /// Cancels the named schedule's pending runs and resumes the schedule if it is paused.
     ///
     /// This discards the occurrences that are already due according to this process's clock, along
     /// with any pending retry or [`Admin::run_now`] request. It returns the range of due times that

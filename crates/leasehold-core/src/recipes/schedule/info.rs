@@ -18,8 +18,8 @@ pub struct ScheduleInfo {
     pub name: String,
     /// What the job is currently doing.
     pub state: ScheduleState,
-    /// The most recent leader's [timetable](crate::Timetable) as text, or an empty string if the
-    /// state is unreadable.
+    /// The [timetable](crate::Timetable) used by the most recent leader, as text. This is empty if
+    /// the stored state is unreadable.
     pub timetable: String,
     /// Any timetables on other replicas that differ from the leader's
     /// [`timetable`](Self::timetable). These are not in effect.

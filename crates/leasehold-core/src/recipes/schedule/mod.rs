@@ -129,8 +129,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 ///   [skipped](Schedule::on_skip).** An outage or a change of leader merely delays a run.
 /// - **An occurrence that has been recorded as finished never starts again**, provided that the
 ///   replicas' wall clocks agree to within [five minutes](Schedule::CLOCK_TOLERANCE) and the
-///   service doesn't lose writes. Otherwise, the schedule follows the leader's clock: it may repeat
-///   occurrences, but it never stops for good.
+///   service doesn't lose writes. If either assumption fails, the schedule follows the leader's
+///   clock. Occurrences may then be repeated, but the schedule never stalls permanently.
 /// - **An attempt is counted before it starts.** If the runner dies before recording its success,
 ///   the next attempt repeats the work. If you allow only one attempt, an occurrence starts at most
 ///   once.
@@ -205,8 +205,8 @@ impl Schedule {
     /// or loses the lock. The retry goes to another replica if one is available. A run that stops
     /// early because of a shutdown or a release request is restarted without using up an attempt.
     ///
-    /// **If you set this to 1, an occurrence starts at most once**, even if it is stopped. Choose
-    /// this when you would rather miss a run than repeat it.
+    /// **If you set this to 1, an occurrence starts at most once**, even if its run is stopped
+    /// early. Choose this when you would rather miss a run than repeat it.
     pub fn attempts(mut self, attempts: u32) -> Self {
         self.policy.attempts = attempts;
         self
@@ -225,8 +225,8 @@ impl Schedule {
     /// There is no limit by default, which means that **a hung run blocks all later occurrences**.
     /// When that happens, the job is listed as [overdue](ScheduleState::Overdue).
     ///
-    /// A run that times out is asked to stop, and uses up its attempt unless it returns `Ok`
-    /// anyway. It has until the end of the [grace period](Schedule::grace) to return, or 20 s if
+    /// A run that times out is asked to stop. This uses up the attempt unless the run still returns
+    /// `Ok`. The run has until the end of the [grace period](Schedule::grace) to return, or 20 s if
     /// the grace period is unlimited. If it doesn't return in time, it is dropped and the next run
     /// starts at least one TTL later.
     pub fn timeout(mut self, timeout: Duration) -> Self {
@@ -247,13 +247,13 @@ impl Schedule {
     /// Sets how many missed occurrences to run after an outage, a pause or a job that overran. The
     /// default is 1.
     ///
-    /// The most recent `count` occurrences run, oldest first, and anything older is skipped. An
-    /// occurrence that is waiting to be retried counts towards this limit. With the default of 1,
-    /// this means that a failed occurrence is no longer retried once the next one is due. If you
-    /// don't want late occurrences to run at all, set [`Schedule::max_delay`].
+    /// The leader runs the last `count` occurrences in chronological order and skips any earlier
+    /// ones. An occurrence that is waiting to be retried counts towards this limit. With the
+    /// default of 1, this means that a failed occurrence is no longer retried once the next one is
+    /// due. If you don't want late occurrences to run at all, set [`Schedule::max_delay`].
     ///
     /// Pass [`u32::MAX`] to run every occurrence. With any other value, the leader scans up to
-    /// `count` due times before each catch-up run, so keep `count` in the thousands at most.
+    /// `count` due times before each catch-up run, so don't set `count` above several thousand.
     pub fn catch_up(mut self, count: u32) -> Self {
         self.policy.catch_up = count;
         self
@@ -263,8 +263,8 @@ impl Schedule {
     /// default.
     ///
     /// An occurrence that can't start in time is skipped. Allow at least several seconds, because
-    /// every run starts slightly late and replacing a crashed leader takes one TTL. The limit also
-    /// applies to retries, so leave room for the retry delays too.
+    /// every run starts slightly late, and it takes one TTL to replace a crashed leader. The limit
+    /// also applies to retries, so leave room for the retry delays.
     pub fn max_delay(mut self, delay: Duration) -> Self {
         self.policy.max_delay = delay;
         self
@@ -308,9 +308,9 @@ impl Schedule {
     /// run's [timeout](Schedule::timeout) expires.
     ///
     /// A failure in `work` never causes this method to return. Like
-    /// [`Election::lead`](crate::Election::lead), it keeps retrying when the service fails. If
-    /// the stored state is damaged or in a newer format, this method waits for an operator to
-    /// [delete](crate::admin::Admin::delete_schedule) the state. The coordinator's
+    /// [`Election::lead`](crate::Election::lead), this method keeps retrying when the service
+    /// fails. If the stored state is damaged or in a newer format, the method waits for an operator
+    /// to [delete](crate::admin::Admin::delete_schedule) the state. The coordinator's
     /// [status](crate::observability::Status::stalled_loops) is unhealthy in the meantime.
     ///
     /// # Errors
@@ -319,7 +319,7 @@ impl Schedule {
     /// - [`ErrorKind::InvalidName`] if the name is invalid.
     /// - [`ErrorKind::InvalidArgument`] if `attempts`, `catch_up`, `timeout` or `max_delay` is 0.
     /// - [`ErrorKind::ReadOnly`] if the coordinator is read-only.
-    /// - The service's error if it refuses to open the coordinator's first session.
+    /// - An error from the service, if the service refuses to open the coordinator's first session.
     /// - [`ErrorKind::DriverGone`] if you gave the coordinator your own runtime and that runtime
     ///   has shut down.
     ///

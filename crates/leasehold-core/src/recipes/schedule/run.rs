@@ -50,8 +50,8 @@ impl Run {
         &self.held
     }
 
-    /// Ensures that returning an error uses up the attempt, even after a stop request. This is for
-    /// the CLI, which knows whether the request actually reached its job.
+    /// Marks the run as failed: if it returns an error, it uses up its attempt even if it was asked
+    /// to stop. This is for the CLI, which knows whether the stop request actually reached its job.
     #[doc(hidden)]
     pub fn mark_failed(&self) {
         self.has_failed.store(true, Ordering::SeqCst);

@@ -88,17 +88,17 @@ impl Timetable {
     ///
     /// - A numeric weekday, because 1 means Sunday in Quartz but Monday in crontab. Use the day's
     ///   name instead.
-    /// - A day of the month together with a weekday, because Spring requires both to match while
-    ///   crontab requires only one. Write `SAT#1` for the first Saturday of the month, or `+SAT` to
-    ///   require both fields to match.
+    /// - A day of the month together with a weekday, because Spring requires both to match, whereas
+    ///   crontab accepts a match on either. Write `SAT#1` for the first Saturday of the month, or
+    ///   `+SAT` to require both fields to match.
     ///
     /// # Summer time
     ///
-    /// Daylight saving time is handled as in cron(8). A job with no `*` or `0/n` in its time
-    /// fields, such as `30 2-23/12 * * *`, is neither skipped nor repeated when the clocks change.
-    /// If its time falls in a skipped hour, it runs right after that hour. If its time falls in a
-    /// repeated hour, it runs only the first time round. All other jobs run whenever the local time
-    /// matches, so an hourly job runs 23 or 25 times on the day the clocks change.
+    /// Daylight saving time is handled as in cron(8). If the time-of-day fields contain no `*` or
+    /// `0/n` (as in `30 2-23/12 * * *`), the job is neither skipped nor repeated when the clocks
+    /// change. If its time falls in a skipped hour, it runs right after that hour. If its time
+    /// falls in a repeated hour, it runs only the first time round. All other jobs run whenever the
+    /// local time matches, so an hourly job runs 23 or 25 times on the day the clocks change.
     ///
     /// The time zone's rules are read from the system database once, when you call this function.
     ///
@@ -115,9 +115,9 @@ impl Timetable {
 
     /// Returns `true` if this is a six-field cron expression, whose first field is seconds.
     ///
-    /// Because the sixth field could be a typo, a schedule with a six-field expression logs a
-    /// message on startup. One stray `*` shifts the meaning of every field and can turn a daily job
-    /// into an hourly one.
+    /// A schedule with a six-field expression logs a message on startup, in case the extra field is
+    /// a typo. One stray `*` shifts the meaning of every field and can turn a daily job into an
+    /// hourly one.
     pub fn counts_seconds(&self) -> bool {
         match &self.0 {
             Rule::Every { .. } => false,

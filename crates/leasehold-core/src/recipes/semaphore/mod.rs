@@ -53,13 +53,13 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// # Guarantees and limits
 ///
 /// The number of permits held under a name never exceeds any holder's `limit`. A permit counts as
-/// held until its local deadline ([`Held::is_held`]), and the guarantee is subject to the backend's
+/// held until its local deadline ([`Held::is_held`]). The guarantee is subject to the backend's
 /// [`Capabilities`](crate::backend::Capabilities). When permits are released, every waiter that can
 /// now be served gets its permits within about one round trip (two on ZooKeeper).
 ///
-/// No lease-based lock can enforce the limit on your *code*, because a process may be paused right
-/// after checking its permit and resume after losing it. See [`SemaphorePermit`] for what you can
-/// do with a permit's token.
+/// No lease-based lock can guarantee that your *code* stays within the limit, because a process may
+/// be paused right after checking its permit and resume after losing it. See [`SemaphorePermit`]
+/// for what you can do with a permit's token.
 ///
 /// # Changing the limit
 ///
@@ -193,9 +193,10 @@ impl Semaphore {
     /// If the service is unreachable, the call keeps waiting.
     ///
     /// # Cancel safety
-    /// If you drop the future, you lose your place in the queue and no permit is leaked. Your queue
-    /// entry is removed in the background within about one round trip, or at the latest when the
-    /// session ends. The entry is removed even if the request that creates it is still in flight.
+    /// If you drop the future, you lose your place in the queue, but no permit is leaked. Your
+    /// queue entry is removed in the background within about one round trip, or at the latest when
+    /// the session ends. The entry is removed even if the request that creates it is still in
+    /// flight.
     pub async fn acquire(&self) -> Result<SemaphorePermit, Error> {
         self.acquire_within("acquire", 1, AcquireTimeout::Never).await
     }
@@ -326,7 +327,7 @@ impl fmt::Debug for Semaphore {
 /// An owned guard for one or more permits from a [`Semaphore`].
 ///
 /// The guard dereferences to [`Held`] and can be moved between tasks. Dropping it releases the
-/// permits in the background, even if you drop it outside a runtime, and any errors are ignored. To
+/// permits in the background, even if you drop it outside a runtime. Any errors are ignored. To
 /// wait for the release and see whether it succeeded, call [`SemaphorePermit::release`]. In both
 /// cases, if the release never reaches the service, the permits are freed when the session expires.
 ///

@@ -120,8 +120,8 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 /// # Guarantees and limits
 ///
 /// - A cache hit doesn't contact the service, so it works even when the service is down. If new
-///   callers keep missing the cache while a load is running, each coordinator checks that the
-///   service is still reachable, using up to ten reads per second.
+///   callers keep missing the cache while a load is running, each coordinator sends up to ten reads
+///   per second to check that the service is still reachable.
 /// - A load runs while holding the [`Mutex`](crate::Mutex) of the same name, so the mutex's
 ///   guarantees apply. Instead of queueing for the lock, the other callers wait for the load to
 ///   finish and then read the cache again. A coordinator waits on behalf of all its handles, so the
@@ -132,7 +132,7 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 ///   hold the lock delays only that caller. If a waiting caller's future stops being polled, the
 ///   others are delayed by about half a second.
 /// - After loading, the call waits up to 250 ms for the lock to be released. If the service is slow
-///   or down, it returns the value anyway and the release continues in the background.
+///   or down, the call returns the value anyway and the release continues in the background.
 /// - After waiting for 3 s, a caller shows up in the mutex's queue. From then on, it is
 ///   [reported as waiting](crate::observability#spans-and-events) and can [recover the
 ///   lock](crate::CoordinatorBuilder::recovery_dir) from a dead holder, like any other waiter.
@@ -145,28 +145,27 @@ const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
 /// # Callers that give up
 ///
 /// A request handler may time out and be cancelled just after it gets the lock. The load then
-/// carries on in a task on your runtime, without the caller's task-local values or span. **The load
-/// gets as much time as the caller spent in the call**, counted from when the lock was acquired. If
-/// the load exceeds that limit, it is dropped. A load that takes less time than your timeout
-/// therefore still fills the cache. If the first caller's load hangs, it keeps the lock for the
-/// length of your timeout.
+/// carries on in a task on your runtime, without the caller's task-local values or span. **The
+/// load's time limit equals the time the caller spent in the call**, and the countdown starts when
+/// the lock is acquired. If the load exceeds that limit, it is dropped. This means that a load
+/// still fills the cache as long as it fits within your handler's timeout. If the first caller's
+/// load hangs, the lock stays held for the duration of that timeout.
 ///
-/// The coordinator may have waited longer than the cancelled caller, if earlier callers were
-/// already waiting for the lock. In that case, the load's time limit is raised to the time that the
+/// If other callers were already waiting for the lock, the coordinator may have waited longer than
+/// the cancelled caller did. In that case, the load's time limit is raised to the time that the
 /// coordinator waited, up to one TTL. Without this extension, many processes with short timeouts
 /// could take turns at the lock without ever filling the cache. If a load takes longer than both
 /// the TTL and your usual timeout, run it from a caller that has no timeout.
 ///
 /// A dropped call can't continue in the background if its runtime isn't running. A current-thread
 /// runtime, for example, stops running when `block_on` returns. The dropped call then blocks other
-/// loads of the same name until leasehold discards it. That takes
+/// loads of the same name until leasehold discards it. This happens after
 /// `max(TTL, time the caller spent in the call)` plus twice the coordinator's request timeout.
 ///
 /// # Failed loads
 ///
-/// If a load doesn't produce a value, one waiter takes over with its own `load` closure. It makes
-/// no difference whether the load failed, panicked, was dropped or lost the lock, or whether its
-/// process died.
+/// If a load doesn't produce a value, one waiter takes over with its own `load` closure. This
+/// happens if the load fails, panics, loses the lock or is dropped, or if its process dies.
 ///
 /// If a load fails or panics, only the caller that ran it sees the error or panic. A waiter gives
 /// up with [`ErrorKind::LoadFailed`] once two loads on its coordinator have returned an error or
@@ -218,11 +217,11 @@ impl SingleFlight {
     /// - [`ErrorKind::InvalidName`] if the name is invalid, even when the value is cached.
     /// - [`ErrorKind::LoadFailed`] after [two failed loads](SingleFlight#failed-loads).
     /// - [`ErrorKind::Unavailable`] if the service did not reply within the request timeout. A call
-    ///   doesn't check for an outage itself if it is already waiting, or if the service replied in
-    ///   the 100 ms before its cache miss. Instead, the waiting call fails when a later call misses
-    ///   the cache and discovers the outage. If that never happens, the waiting call fails once the
-    ///   session is lost and a new one can't be opened. This takes about one TTL plus the connect
-    ///   timeout.
+    ///   may not notice an outage straight away: it doesn't probe the service if it is already
+    ///   waiting, or if the service replied in the 100 ms before the cache miss. Such a call fails
+    ///   when a later call misses the cache and discovers the outage. If that never happens, the
+    ///   waiting call fails once the session is lost and a new one can't be opened. This takes
+    ///   about one TTL plus the connect timeout.
     /// - [`ErrorKind::Closed`] if the coordinator shuts down before the call starts waiting or
     ///   while it waits. A load that is already running has until the end of the grace period to
     ///   finish.
@@ -252,8 +251,8 @@ impl SingleFlight {
     ///
     /// The timeout never interrupts this call's `lookup` or `load`. To fall back on a stale value,
     /// use a short but nonzero timeout. With a zero timeout, the call doesn't wait for another
-    /// caller's load, but it does wait for the service, so during an outage each miss can take the
-    /// whole request timeout (5 s by default).
+    /// caller's load, but it does wait for the service. During an outage, each miss can then take
+    /// the whole request timeout (5 s by default).
     ///
     /// To turn `Busy` into `None`, use `.optional()?.transpose()?`. On its own, `.optional()?;`
     /// silently discards an error from `lookup` or `load`.
@@ -329,7 +328,7 @@ impl SingleFlight {
     }
 
     /// Like [`SingleFlight::try_get_or_load_for`], but the closures are dropped with the future and
-    /// can therefore borrow local variables. This is for the blocking API, which never drops a
+    /// can therefore borrow local variables. This is for the blocking API, which never cancels a
     /// call.
     #[doc(hidden)]
     pub async fn get_or_load_in_place<T, E, L, R, F, W>(
