@@ -27,7 +27,7 @@ async fn bad_sets_are_refused() {
 
     let bad = [
         (QuorumLock::new([("a", a.clone()), ("b", b.clone())], "x"), "at least 3"),
-        (QuorumLock::new(Vec::<(&str, Coordinator)>::new(), "x"), "0 members"),
+        (QuorumLock::new(Vec::<(&str, Coordinator)>::new(), "x"), "members, but got 0"),
         (set(["a", "b", "a"], [a, b, c]), "two members have the label \"a\""),
         (set(["a", "b", "c"], [a, b, a]), "members \"a\" and \"c\" use the same service"),
         (set(["a", "b", "c"], [a, b, &sibling]), "members \"a\" and \"c\" use the same service"),
