@@ -95,14 +95,13 @@ mod connect;
 mod connector;
 pub mod guide;
 
-pub use connect::{builder, connect, connect_lazy};
+pub use connect::{builder, connect_lazy};
 pub use connector::Connector;
 #[cfg(feature = "signal")]
 pub use leasehold_core::shutdown_signal;
 pub use leasehold_core::{
-    BoxError, Coordinator, CoordinatorBuilder, Election, Error, ErrorKind, FencingToken, Guard, Held, Hold,
-    IntoValue, Leadership, Lock, Loss, LossCause, LossReason, Mutex, MutexGuard, Once, OptionalExt, Register,
-    RwLock, RwLockReadGuard, RwLockWriteGuard, Schedule, Semaphore, SemaphorePermit, SharedGuard,
+    BoxError, Error, ErrorKind, FencingToken, Guard, Held, Hold, IntoValue, Loss, LossCause, LossReason,
+    MutexGuard, Once, OptionalExt, RwLockReadGuard, RwLockWriteGuard, Schedule, SemaphorePermit, SharedGuard,
     SingleFlight, Timetable,
 };
 #[doc(no_inline)]
@@ -112,6 +111,28 @@ pub use leasehold_core::{
     admin, backend, barrier, cohort, composite, config, election, fencing, group, interop, observability,
     once, register, schedule,
 };
+
+// rustdoc's search ignores the aliases of a re-exported item unless the re-export repeats them.
+#[doc(alias("CuratorFrameworkFactory", "newClient"))]
+pub use connect::connect;
+#[doc(alias("CuratorFramework", "NewSession"))]
+pub use leasehold_core::Coordinator;
+#[doc(alias = "CuratorFrameworkFactory")]
+pub use leasehold_core::CoordinatorBuilder;
+#[doc(alias("LeaderLatch", "LeaderSelector"))]
+pub use leasehold_core::Election;
+#[doc(alias = "Resign")]
+pub use leasehold_core::Leadership;
+#[doc(alias = "InterProcessLock")]
+pub use leasehold_core::Lock;
+#[doc(alias("InterProcessMutex", "InterProcessSemaphoreMutex"))]
+pub use leasehold_core::Mutex;
+#[doc(alias("SharedValue", "DistributedAtomicValue"))]
+pub use leasehold_core::Register;
+#[doc(alias("InterProcessReadWriteLock", "RWMutex"))]
+pub use leasehold_core::RwLock;
+#[doc(alias = "InterProcessSemaphoreV2")]
+pub use leasehold_core::Semaphore;
 
 /// TLS settings shared by the backends. You can also configure TLS through [URL
 /// options](guide::urls#tls-options).
