@@ -131,7 +131,7 @@ impl Secret {
         }
     }
 
-    /// Authenticates a backend by calling `attempt` with the current password in plain text.
+    /// Authenticates with the service by passing the current password to `attempt`.
     ///
     /// If the service rejects the current password, `attempt` is retried with the last password
     /// that worked, unless the two are the same. As a last resort, this method asks the secret's

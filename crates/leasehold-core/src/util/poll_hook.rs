@@ -19,8 +19,8 @@ pub struct PollHook(Arc<HookFn>);
 type HookFn = dyn Fn(&mut Context<'_>) -> Poll<()> + Send + Sync;
 
 impl PollHook {
-    /// Creates a hook that allows a poll when `open` returns `Ready`. If `open` returns `Pending`,
-    /// it must arrange to wake the task later.
+    /// Creates a hook that lets a future be polled only when `open` returns `Ready`. If `open`
+    /// returns `Pending`, it must arrange to wake the task later.
     pub fn new(open: impl Fn(&mut Context<'_>) -> Poll<()> + Send + Sync + 'static) -> Self {
         Self(Arc::new(open))
     }
