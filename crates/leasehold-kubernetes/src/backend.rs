@@ -44,8 +44,8 @@ const MAX_NAMESPACE_BYTES: usize = 63;
 ///
 /// # Proxies
 ///
-/// If the backend receives an error page, a redirect or any other reply that isn't JSON from the
-/// Kubernetes API, it treats the cluster as unavailable. The resulting error includes the HTTP
+/// If a reply is anything other than a Kubernetes JSON response, such as an error page or a
+/// redirect, the backend treats the cluster as unavailable. The resulting error includes the HTTP
 /// status. If the request was a write, it may have been applied despite the error.
 ///
 /// There is one exception: opening the backend's first session fails with `Unauthenticated` if the

@@ -39,8 +39,8 @@ pub enum ConnectLimit {
     /// A limit that includes the time spent on DNS lookups. Use this when the user has chosen the
     /// limit.
     Total(Duration),
-    /// A limit that doesn't start counting down until DNS has answered for each unresolved name.
-    /// Use this when the user hasn't chosen a limit.
+    /// A limit that doesn't start counting down until the DNS lookups of all unresolved names have
+    /// completed. Use this when the user hasn't chosen a limit.
     ///
     /// Because a client library may repeat the lookups, the limit is also extended by however long
     /// they took, up to a total of twice its original length. Each lookup times out after 30 s.

@@ -39,8 +39,8 @@
 //! 1. The proxy has its own thread and runtime, so a test that blocks its runtime does not block
 //!    the network. All state lives on this thread.
 //! 2. A control task owns the listener and the connections. It applies commands in order and
-//!    acknowledges each one once it has taken effect. The caller blocks until then, which takes
-//!    well under a millisecond.
+//!    acknowledges each one once it has taken effect. The caller blocks until its command is
+//!    acknowledged, which takes well under a millisecond.
 //! 3. Each connection has a relay task (see `relay`), which reads its policy from a `watch`
 //!    channel.
 //! 4. Dropping the [`Proxy`] stops the thread and closes the connections.

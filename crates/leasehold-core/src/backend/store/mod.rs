@@ -91,8 +91,8 @@ pub trait Store: Send + Sync + 'static {
     /// sweep.
     fn sweep(&self, is_awaited: bool) -> impl Request<Option<Duration>>;
 
-    /// Waits for the store to reconnect. Any reconnection since the previous call returned counts.
-    /// Only one task calls this method.
+    /// Waits for the store to reconnect. Completes immediately if the store has reconnected since
+    /// the previous call returned. Only one task calls this method.
     fn wait_reconnected(&self) -> impl Future<Output = ()> + Send;
 
     /// Returns any risks in the setup that the store detected while connecting.

@@ -53,10 +53,11 @@ impl Election {
     /// | is dropped at its current await point because leadership was lost | the loss |
     ///
     /// Before campaigning again, this method waits outside the queue to give another candidate a
-    /// chance to lead. The delay doubles each time, from 200 ms up to 30 s, and jitter shortens it
-    /// by up to half. The longer `work` ran, the shorter the wait: the delay is halved for every
-    /// 2 s of running time, not counting the first second. Once `work` has run for 30 s, the delay
-    /// is reset. If leadership is lost, the first restart happens without a delay.
+    /// chance to lead. The delay starts at 200 ms and doubles each time, to a maximum of 30 s. Each
+    /// wait is randomly shortened by up to half. The longer `work` ran, the shorter the wait: the
+    /// delay is halved for every 2 s of running time, not counting the first second. Once `work`
+    /// has run for 30 s, the delay is reset. If leadership is lost, the first restart happens
+    /// without a delay.
     ///
     /// Each term runs a fresh clone of `work`, so **changes to variables moved into the closure do
     /// not survive a restart**. Keep long-lived state in a `tokio::sync::Mutex` or an atomic, and

@@ -90,7 +90,7 @@ use crate::util::acquire_timeout::AcquireTimeout;
 /// completed. A ZooKeeper server that is no longer the ensemble's leader also serves stale values
 /// until it notices that it has been replaced. Even on ZooKeeper, a lock holder sees everything
 /// that the lock's earlier holders wrote. A stale read never determines whether a conditional write
-/// succeeds. It also can't cause an update or deletion to be silently skipped.
+/// succeeds. Updates and deletions are never silently skipped because of a stale read, either.
 ///
 /// These guarantees rely on two conditions:
 ///
