@@ -20,6 +20,7 @@ use crate::engine::held::Held;
 use crate::engine::hold::work_ignoring_stop;
 use crate::error::Error;
 use crate::observability::WorkFailure;
+use crate::util::panic::panic_message;
 
 /// The maximum number of causes to report for an error, since the chain may contain a cycle.
 const MAX_CAUSES: usize = 16;
@@ -62,12 +63,6 @@ pub(crate) fn report_panic(engine: &Engine, held: &Held, panic: &(dyn Any + Send
     let message = panic_message(panic).to_owned();
     let failure = WorkFailure::new(held.name(), message, engine.options.clock.wall_time());
     report_failure(engine, held, WorkFailure { is_panic: true, ..failure });
-}
-
-pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let literal = panic.downcast_ref::<&str>().copied();
-    let formatted = panic.downcast_ref::<String>().map(String::as_str);
-    literal.or(formatted).unwrap_or("a panic without a message")
 }
 
 fn report_failure(engine: &Engine, held: &Held, failure: WorkFailure) {

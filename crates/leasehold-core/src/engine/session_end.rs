@@ -10,11 +10,14 @@
 //!    once and a late timer never overwrites the status of a newer session.
 //! 3. The timer ends the holds either way, because the driver can block at any point.
 //! 4. The task does not keep the status open, so a receiver sees when the coordinator is gone.
+//! 5. If the driver is gone, the state is already `Closed` by the time the session expires. Nobody
+//!    asked for a shutdown, so the loss is still reported, but it doesn't change the state.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::contract::loss::{Loss, LossReason};
 use crate::contract::session::Session;
@@ -32,6 +35,7 @@ pub(super) struct SessionEnd {
     alerts: Arc<AlertSink>,
     status: Weak<watch::Sender<Arc<Status>>>,
     holds: Arc<OpenHolds>,
+    draining: CancellationToken,
     is_published: AtomicBool,
 }
 
@@ -45,6 +49,7 @@ impl SessionEnd {
             alerts: engine.alerts.clone(),
             status: Arc::downgrade(&engine.status),
             holds: engine.holds.clone(),
+            draining: engine.draining.clone(),
             is_published: AtomicBool::new(false),
         });
 
@@ -61,6 +66,10 @@ impl SessionEnd {
     /// Records the loss in the status and reports it. Does nothing if called a second time or
     /// during a shutdown.
     pub(super) fn publish(&self, reason: LossReason) {
+        if self.draining.is_cancelled() {
+            return;
+        }
+
         let Some(status) = self.status.upgrade() else { return };
         let loss = self.liveness.explain(reason);
 
@@ -73,12 +82,14 @@ impl SessionEnd {
     /// Returns `true` if the status has changed.
     fn record(&self, status: &mut Arc<Status>, loss: &Loss) -> bool {
         let was_published = self.is_published.swap(true, Ordering::Relaxed);
-        if was_published || status.is_shutting_down() {
+        if was_published {
             return false;
         }
 
         let status = Arc::make_mut(status);
-        status.state = SessionState::Connecting;
+        if status.can_enter(SessionState::Connecting) {
+            status.state = SessionState::Connecting;
+        }
         status.session = None;
         status.last_error = Some(loss.to_string());
         status.last_loss = Some(loss.clone());

@@ -15,18 +15,24 @@
 //!    - on a shutdown command, after draining and closing the session;
 //!    - when the last coordinator handle and guard are dropped, which closes the command channel.
 //!      This acts as a shutdown in which only withdrawals can be pending.
-//! 5. The task is only dropped with its runtime. That closes `current_session`, which tells waiters
-//!    that there won't be another session, and also completes the [shutdown](super::shutdown).
+//! 5. The task is only dropped with its runtime, or if it panics. That sets the state to `Closed`
+//!    and closes `current_session`, which tells waiters that there won't be another session. It
+//!    also completes the [shutdown](super::shutdown).
 //! 6. Because the process may exit after a failed `connect` or a shutdown, the task first waits
 //!    briefly for the queued [reports](crate::observability#delivery).
+//! 7. Client crates can panic, for example when they call a logger whose disk is full. A panic
+//!    while opening a session counts as a failed attempt, and whatever the attempt created expires
+//!    with its TTL. Lost sessions are closed in separate tasks, where a panic does no harm.
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_channel::mpsc;
-use futures_util::future::OptionFuture;
+use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::StreamExt;
 use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -48,6 +54,7 @@ use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
 use crate::util::environment::Backoff;
+use crate::util::panic::panic_message;
 
 /// A shutdown command.
 pub(crate) struct ShutdownCommand {
@@ -113,7 +120,7 @@ impl SessionManager {
 
             if let Some(expired) = expired.take() {
                 tokio::select! {
-                    _ = timeout(self.engine.request_timeout, expired.session.close()) => {}
+                    _ = self.spawn_close(expired) => {}
                     command = self.commands.next() => return self.shut_down(command, Some(live)).await,
                 }
             }
@@ -129,7 +136,9 @@ impl SessionManager {
                     if reason == LossReason::DeadlinePassed {
                         expired = Some(live.clone());
                     }
-                    self.discard(live);
+
+                    self.current_session.send_replace(CurrentSession::default());
+                    self.spawn_close(live);
                 }
                 StopReason::Command(command) => return self.shut_down(command, Some(live)).await,
             }
@@ -258,11 +267,11 @@ impl SessionManager {
     }
 
     /// Closes a lost session. If the service still has the session, this frees its locks sooner.
-    fn discard(&self, live: Arc<LiveSession>) {
-        self.current_session.send_replace(CurrentSession::default());
-
+    fn spawn_close(&self, lost: Arc<LiveSession>) -> JoinHandle<()> {
         let bound = self.engine.request_timeout;
-        self.engine.driver.spawn(async move { timeout(bound, live.session.close()).await });
+        self.engine.driver.spawn(async move {
+            let _ = timeout(bound, lost.session.close()).await;
+        })
     }
 
     /// Drains, closes the session, and sets the result of the shutdown.
@@ -334,6 +343,8 @@ impl SessionManager {
 
 impl Drop for SessionManager {
     fn drop(&mut self) {
+        self.engine.set_state(SessionState::Closed);
+
         // If the runtime is gone, so are all tasks.
         let _ = self.engine.shutdown_result.set(0);
     }
@@ -341,7 +352,7 @@ impl Drop for SessionManager {
 
 /// Opens a session. With a `limit`, retries after transient errors.
 async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSession>, BackendError> {
-    let try_once = |timeout| try_open(engine, timeout);
+    let try_once = |timeout| try_open_catching_panics(engine, timeout);
     let timeout = engine.options.connect_timeout;
 
     let Some(limit) = limit else {
@@ -349,6 +360,20 @@ async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSe
         return names.observe(try_once(timeout)).await.map_err(|error| names.explain(error));
     };
     retry_connect(&engine.backend.endpoint(), limit, timeout, engine.random_source.clone(), try_once).await
+}
+
+async fn try_open_catching_panics(
+    engine: &Engine,
+    connect_timeout: Duration,
+) -> Result<Arc<LiveSession>, BackendError> {
+    let outcome = AssertUnwindSafe(try_open(engine, connect_timeout)).catch_unwind().await;
+
+    outcome.unwrap_or_else(|panic| {
+        let kind = BackendErrorKind::Unavailable;
+        let message = format!("opening a session panicked: {}", panic_message(&*panic));
+        let remedy = "check that your logger can write its output; otherwise, this is a bug in the backend";
+        Err(BackendError::new(kind, message).with_remedy(kind, remedy))
+    })
 }
 
 async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<LiveSession>, BackendError> {

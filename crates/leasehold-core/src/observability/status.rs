@@ -25,7 +25,8 @@ pub enum SessionState {
     /// The coordinator is shutting down: it rejects new acquisitions and waits for held locks to be
     /// released.
     Draining,
-    /// The coordinator is shut down.
+    /// The coordinator will never open another session, because it was shut down or its [driver is
+    /// gone](ErrorKind::DriverGone).
     Closed,
 }
 
@@ -73,13 +74,15 @@ impl Status {
     /// [`stalled_loops`](Self::stalled_loops) is zero.
     ///
     /// Failures in your own code don't make the coordinator unhealthy. Such failures often hit
-    /// every replica at once, for example during a database outage. If they affected the result, a
-    /// liveness probe based on this method would restart all of your replicas.
+    /// every replica at once, for example during a database outage.
+    ///
+    /// This method is meant for readiness probes. Don't use it for a liveness probe, because an
+    /// outage of the service would restart all of your replicas. See `leasehold::guide::pods`.
     pub fn is_healthy(&self) -> bool {
         self.state == SessionState::Live && self.stalled_loops == 0
     }
 
-    pub(crate) fn is_shutting_down(&self) -> bool {
+    fn is_shutting_down(&self) -> bool {
         matches!(self.state, SessionState::Draining | SessionState::Closed)
     }
 

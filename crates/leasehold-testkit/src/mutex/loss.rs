@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use leasehold_core::backend::EnqueueStatus;
+use leasehold_core::observability::SessionState;
 use leasehold_core::{ErrorKind, LossReason};
 use tokio::time::sleep;
 
@@ -194,6 +195,10 @@ pub(super) async fn a_dead_holder_frees_its_lock(fixture: MutexFixture) {
     assert_eq!(soon("the loss is reported", guard.lost()).await, LossReason::DriverGone);
     assert!(!guard.is_held());
     assert_fails(killable.coordinator.mutex("two").lock().await, ErrorKind::DriverGone);
+    let mut status = killable.coordinator.status();
+    let closed = status.wait_for(|status| status.state == SessionState::Closed);
+    soon("the coordinator reports that it is closed", closed).await.expect("the coordinator exists");
+
     let node = fixture.node().await;
     let next = soon("the service frees the lock", node.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token());

@@ -4,6 +4,7 @@
 mod backlog;
 mod costs;
 mod double_barrier;
+mod driver_failures;
 mod edges;
 mod election;
 mod fixture;

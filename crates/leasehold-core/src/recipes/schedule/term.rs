@@ -18,7 +18,7 @@ use super::timers::{LateTimer, Timeout, sleep_until};
 use super::wall_time::{LATE, WallTime};
 use super::{OPERATION, Schedule};
 use crate::client::register::write::Update;
-use crate::client::work::{Ending, describe_chain, panic_message, report_error, report_panic, run_work};
+use crate::client::work::{Ending, describe_chain, report_error, report_panic, run_work};
 use crate::contract::loss::LossReason;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
@@ -27,6 +27,7 @@ use crate::engine::register_view::Freshness;
 use crate::engine::stall::Stall;
 use crate::error::{BoxError, Error, ErrorKind};
 use crate::observability::ScheduleEvent;
+use crate::util::panic::panic_message;
 
 pub(super) struct Term<'a> {
     schedule: &'a Schedule,
