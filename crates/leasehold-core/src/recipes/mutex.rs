@@ -236,6 +236,8 @@ impl Mutex {
     /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
     /// behaves like [`Mutex::try_lock`].
     ///
+    /// If leasehold's driver thread is overloaded, the call can take up to twice its timeout.
+    ///
     /// ```
     /// # extern crate leasehold_core as leasehold;
     /// # use leasehold::{Coordinator, Error};
@@ -255,7 +257,7 @@ impl Mutex {
     /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout, even if an
     ///   outage began while you were waiting.
     /// - [`Unavailable`](crate::ErrorKind::Unavailable) if the service did not reply within
-    ///   `timeout`.
+    ///   `timeout`, or if the driver was too busy to start the call in that time.
     /// - Any error from [`Mutex::lock`].
     ///
     /// # Cancel safety

@@ -310,7 +310,8 @@ impl Pool {
             head.headers.insert(AUTHORIZATION, value);
         }
 
-        let mut response = self.client.send(Request::from_parts(head, body)).await.map_err(failed)?;
+        let sending = self.client.send(Request::from_parts(head, body));
+        let mut response = error::catch_panic(sending).await.map_err(failed)?;
         if request.uri() != READINESS_PATH {
             response = error_page::reject(response, request.method()).await?;
         }

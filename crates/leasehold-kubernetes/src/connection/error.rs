@@ -2,7 +2,9 @@
 
 use std::error::Error;
 use std::fmt::Display;
+use std::panic::AssertUnwindSafe;
 
+use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use leasehold_core::backend::BackendErrorKind::{
     Indeterminate, InvalidConfig, PermissionDenied, TooLarge, Unauthenticated, Unavailable, Untrusted,
@@ -45,6 +47,15 @@ pub(super) fn from_setup(error: kube::Error) -> BackendError {
         kube::Error::Auth(_) => from_transport(&error, &Method::GET),
         error => invalid_config(error),
     }
+}
+
+/// Treats a panic in `call` like a broken connection.
+///
+/// kube logs an error whenever a request or a response body fails. If the application's logger
+/// panics, as it can on a full disk, the panic must not kill the task that renews the session.
+pub(super) async fn catch_panic<T>(call: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+    let outcome = AssertUnwindSafe(call).catch_unwind().await;
+    outcome.unwrap_or_else(|_| Err(kube::Error::Service("the client or its logger panicked".into())))
 }
 
 pub(super) fn from_transport(error: &kube::Error, method: &Method) -> BackendError {

@@ -14,7 +14,7 @@ use leasehold_core::backend::BackendErrorKind::{InvalidConfig, Unauthenticated};
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 use serde_json::Value;
 
-use super::error::no_reply_kind;
+use super::error::{catch_panic, no_reply_kind};
 use crate::Result;
 
 const REMEDY: &str = "check that the address points to an API server, and check any proxy in between";
@@ -63,7 +63,7 @@ pub(super) async fn reject(response: Response<Body>, method: &Method) -> Result<
     }
 
     let (head, body) = response.into_parts();
-    let body = body.collect_bytes().await.unwrap_or_default();
+    let body = catch_panic(body.collect_bytes()).await.unwrap_or_default();
     if !is_refusal_of_server(code, &body) {
         return Err(ErrorPage(code).to_error(method));
     }

@@ -301,7 +301,8 @@ impl Call<'_> {
     }
 
     async fn read_body(&self, method: &Method, response: Response<Body>) -> Result<Bytes> {
-        let read = timeout_at(self.deadline(), response.into_body().collect_bytes()).await;
+        let reading = error::catch_panic(response.into_body().collect_bytes());
+        let read = timeout_at(self.deadline(), reading).await;
         match read {
             Ok(Ok(body)) => Ok(body),
             _ => Err(self.error(no_reply_kind(method), "the reply is incomplete")),

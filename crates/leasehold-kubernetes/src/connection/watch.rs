@@ -1,9 +1,11 @@
 //! Watch events, which arrive as one line of JSON each.
 
+use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use kube::client::Body;
 use serde::Deserialize;
 
+use super::error::catch_panic;
 use crate::lease::Object;
 
 #[derive(Deserialize)]
@@ -32,7 +34,8 @@ impl Watch {
     /// No event is lost if the future is dropped.
     pub(crate) async fn next(&mut self) -> Option<Vec<Event>> {
         loop {
-            let frame = self.body.frame().await?.ok()?;
+            let reading = self.body.frame().map(Option::transpose);
+            let Ok(Some(frame)) = catch_panic(reading).await else { return None };
             let data = frame.into_data().ok()?;
             let Some(end) = data.iter().rposition(|byte| *byte == b'\n') else {
                 self.received.extend_from_slice(&data);

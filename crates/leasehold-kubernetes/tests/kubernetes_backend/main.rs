@@ -7,6 +7,7 @@ mod costs;
 mod deployment;
 mod edits;
 mod expiry;
+mod failing_log;
 mod guarded_writes;
 mod refusals;
 mod reverse_proxy;

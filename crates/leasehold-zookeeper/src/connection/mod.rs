@@ -21,6 +21,7 @@ pub(crate) mod acl;
 mod catch_up;
 mod continuity;
 pub(crate) mod ensemble;
+mod mute;
 pub(crate) mod spawner;
 pub(crate) mod survey;
 #[cfg(feature = "tls")]

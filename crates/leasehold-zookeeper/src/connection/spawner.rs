@@ -11,9 +11,12 @@ use std::pin::pin;
 use spawns_core::{Spawn, Task};
 use zookeeper_client::{Client, Connector, Error};
 
-/// Connects like [`Connector::connect`], with the session's task on the current Tokio runtime.
+use super::mute::muted;
+
+/// Connects like [`Connector::connect`], with the session's task on the current Tokio runtime. The
+/// client's logs are [muted](super::mute).
 pub(crate) async fn connect_on_tokio(connector: Connector, connect_string: &str) -> Result<Client, Error> {
-    let mut connecting = pin!(connector.connect(connect_string));
+    let mut connecting = pin!(muted(connector.connect(connect_string)));
 
     poll_fn(|context| {
         // The scope is thread-local, so it must not outlive this poll.
@@ -27,6 +30,6 @@ struct TokioSpawner;
 
 impl Spawn for TokioSpawner {
     fn spawn(&self, task: Task) {
-        tokio::spawn(Box::into_pin(task.future));
+        tokio::spawn(muted(Box::into_pin(task.future)));
     }
 }

@@ -2,6 +2,7 @@
 
 mod applications;
 mod data_loss;
+mod failing_log;
 mod fencing_sql;
 mod foreign_guards;
 mod format_version;
