@@ -327,6 +327,14 @@ impl Endpoints {
         }
     }
 
+    /// Returns the first address in the latest lookup of `host`. A client that resolves the name
+    /// itself tries this address first.
+    #[doc(hidden)]
+    pub fn first_address(&self, host: &Host) -> Option<SocketAddr> {
+        let row = self.hosts.iter().position(|own| own == host)?;
+        self.table.borrow().rows[row].addresses.first().copied()
+    }
+
     fn start_lookups(&self) {
         let observer = AwaitedNames::current();
         for (row, host) in self.hosts.iter().enumerate() {

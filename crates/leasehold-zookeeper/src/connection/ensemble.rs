@@ -2,7 +2,7 @@
 //!
 //! The client reconnects automatically and treats each entry in its connect string as one server.
 //!
-//! 1. If a name has several addresses, we list the addresses instead, so that the client can move
+//! 1. If several servers share a name, we list their addresses instead, so that the client can move
 //!    away from a frozen server. They stay fixed for the life of the session.
 //! 2. Any other name is passed as it is, so that the client can follow a server to a new address.
 //!    However, the client resolves the name for every connection and gives up after its silence
@@ -14,6 +14,11 @@
 //!    use up the connect timeout. To avoid this, a new session races additional clients, starting
 //!    them in quick succession if another entry is known to be better, and slowly otherwise. The
 //!    losers are dropped, and their sessions, which own no nodes, are closed or expire.
+//! 5. A name with one IPv4 and one IPv6 address follows rule 2, but surveys still probe each
+//!    address, since nothing proves that they lead to the same server. The client tries a name's
+//!    addresses in order and never gets past one that drops packets. If the IPv6 address comes
+//!    first, we therefore list the name *instead of* that address. Listing both would double the
+//!    time that the client wastes on a network with broken IPv6.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -72,8 +77,23 @@ pub(crate) enum Server {
     Address(SocketAddr),
     /// A name whose address may change.
     Name(Host),
+    /// One of the two addresses of a dual-stack name. The address may change.
+    DualStack(Host, Family),
     /// A name that the client must look up and verify.
     TlsName(Host),
+}
+
+/// An address family.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Family {
+    Ipv4,
+    Ipv6,
+}
+
+impl Family {
+    fn of(address: SocketAddr) -> Self {
+        if address.is_ipv4() { Self::Ipv4 } else { Self::Ipv6 }
+    }
 }
 
 /// The settings that all clients of a session share.
@@ -193,10 +213,13 @@ impl Ensemble {
         let mut servers = Vec::new();
         for host in hosts {
             let own = resolved.iter().filter(|endpoint| endpoint.host() == host);
-            if own.clone().count() <= 1 && self.config.resolver.is_system() {
-                servers.push(Server::Name(host.clone()));
-            } else {
+            if count_servers(own.clone()) > 1 || !self.config.resolver.is_system() {
                 servers.extend(own.map(|endpoint| Server::Address(endpoint.address())));
+            } else if own.count() > 1 {
+                servers.push(Server::DualStack(host.clone(), Family::Ipv4));
+                servers.push(Server::DualStack(host.clone(), Family::Ipv6));
+            } else {
+                servers.push(Server::Name(host.clone()));
             }
         }
         servers
@@ -289,6 +312,8 @@ impl fmt::Display for Server {
         match self {
             Server::Address(address) => address.fmt(f),
             Server::Name(host) | Server::TlsName(host) => host.fmt(f),
+            Server::DualStack(host, Family::Ipv4) => write!(f, "{host} (IPv4)"),
+            Server::DualStack(host, Family::Ipv6) => write!(f, "{host} (IPv6)"),
         }
     }
 }
@@ -299,13 +324,24 @@ impl ClientSettings {
         let mut entries = Vec::new();
         for server in &self.servers {
             let direct = self.direct_entries(server);
-            if matches!(server, Server::Name(_)) && !direct.contains(&server.to_string()) {
-                entries.push(server.to_string());
+            match server {
+                // See rule 5.
+                Server::DualStack(host, Family::Ipv6) if self.prefers_ipv6(host) => continue,
+                Server::Name(host) | Server::DualStack(host, Family::Ipv4)
+                    if !direct.contains(&host.to_string()) =>
+                {
+                    entries.push(host.to_string());
+                }
+                _ => {}
             }
             entries.extend(direct);
         }
 
         self.connect_string(&entries)
+    }
+
+    fn prefers_ipv6(&self, host: &Host) -> bool {
+        self.endpoints.first_address(host).is_some_and(|address| address.is_ipv6())
     }
 
     /// Calls `connect` with the latest connect string for each server until one succeeds. An
@@ -355,18 +391,24 @@ impl ClientSettings {
         match server {
             Server::Address(address) => vec![address.to_string()],
             Server::TlsName(host) => vec![format!("{TLS_PREFIX}{host}")],
-            Server::Name(host) => {
-                let own = self.endpoints.known().into_iter().filter(|endpoint| endpoint.host() == host);
-                let addresses: Vec<_> = own.map(|endpoint| endpoint.address().to_string()).collect();
-                if addresses.is_empty() { vec![host.to_string()] } else { addresses }
-            }
+            Server::Name(host) => self.known_entries(host, &[Family::Ipv4, Family::Ipv6]),
+            Server::DualStack(host, family) => self.known_entries(host, &[*family]),
         }
+    }
+
+    /// Returns the latest addresses of `host` in these families, or its name if there are none.
+    fn known_entries(&self, host: &Host, families: &[Family]) -> Vec<String> {
+        let own = self.endpoints.known().into_iter().filter(|endpoint| endpoint.host() == host);
+        let wanted = own.filter(|endpoint| families.contains(&Family::of(endpoint.address())));
+
+        let addresses: Vec<_> = wanted.map(|endpoint| endpoint.address().to_string()).collect();
+        if addresses.is_empty() { vec![host.to_string()] } else { addresses }
     }
 
     /// Resolves the names again, waiting only briefly for the results. Until they arrive, each name
     /// keeps its previous address.
     pub(crate) async fn refresh_addresses(&self) {
-        if self.servers.iter().any(|server| matches!(server, Server::Name(_))) {
+        if self.servers.iter().any(|server| matches!(server, Server::Name(_) | Server::DualStack(..))) {
             // Cannot fail, because the session was opened with an address.
             let _ = self.endpoints.resolve().await;
         }
@@ -379,7 +421,7 @@ impl ClientSettings {
     pub(crate) fn check_lookup_time(&self, ttl: Duration) -> Result<(), BackendError> {
         let lookup_time = |server: &Server| match server {
             Server::TlsName(host) => self.endpoints.lookup_time(host),
-            Server::Address(_) | Server::Name(_) => Duration::ZERO,
+            Server::Address(_) | Server::Name(_) | Server::DualStack(..) => Duration::ZERO,
         };
         let fastest = self.servers.iter().map(lookup_time).min().unwrap_or_default();
 
@@ -469,6 +511,29 @@ mod tests {
         };
         assert_eq!(settings.connect_to_any(&refuse).await.err(), Some(Error::SessionExpired));
         assert_eq!(tried.take(), ["10.0.0.3:1", "10.0.0.4:2"]);
+    }
+
+    #[tokio::test]
+    async fn a_dual_stack_name_replaces_a_leading_ipv6_address_but_surveys_use_both_addresses() {
+        for (addresses, expected) in [
+            (["[fd00::1]:1", "10.0.0.1:1"], "a:1,10.0.0.1:1,10.0.0.2:2"),
+            (["10.0.0.1:1", "[fd00::1]:1"], "a:1,10.0.0.1:1,[fd00::1]:1,10.0.0.2:2"),
+        ] {
+            let addresses = addresses.map(|address| address.parse().unwrap());
+            let resolver = Resolver::new(move |_| async move { Ok(addresses.to_vec()) });
+            let mut ensemble = Ensemble::new(ZooKeeperConfig::new(["a:1", "10.0.0.2:2"])).unwrap();
+            ensemble.endpoints = Endpoints::new(ensemble.endpoints.hosts().to_vec(), resolver);
+
+            // The client doesn't know which address worked for us last time.
+            for last_good in ensemble.endpoints.resolve_all().await.unwrap() {
+                ensemble.endpoints.mark_good(&last_good);
+                let settings = ensemble.client_settings(String::new()).await.unwrap();
+                let surveyed = settings.servers.iter().map(|server| settings.connect_string_of(server));
+
+                assert_eq!(settings.lasting_connect_string(), expected);
+                assert_eq!(Vec::from_iter(surveyed), ["10.0.0.1:1", "[fd00::1]:1", "10.0.0.2:2"]);
+            }
+        }
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ mod access;
 mod clock_jumps;
 mod costs;
 mod defaults;
+mod dual_stack;
 mod entries;
 mod evidence;
 mod faults;
