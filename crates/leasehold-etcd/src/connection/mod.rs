@@ -342,11 +342,12 @@ impl Connection {
             // `fail_over` needs.
             let Some(failed) = failed else { continue };
             tries += 1;
-            let endpoints = self.source.known_endpoints().len();
+            // Even a single endpoint gets a second try. Its host name may resolve to a new address,
+            // or it may be a proxy that picks a different member for each request.
+            let max_tries = self.source.known_endpoints().len().max(2);
             let may_be_repeated = match failed.class {
-                // The host name may resolve to a new address.
                 ErrorClass::NotSent | ErrorClass::WrongServer | ErrorClass::Overloaded
-                    if tries < endpoints.max(2) =>
+                    if tries < max_tries =>
                 {
                     Box::pin(self.fail_over_after(&active, failed.class)).await
                 }
@@ -354,7 +355,7 @@ impl Connection {
                     // The caller needs the error even if the check takes a long time.
                     let check = Box::pin(self.fail_over_after(&active, failed.class));
                     let _ = timeout(self.request_timeout() / 4, check).await;
-                    tries < endpoints && idempotency == Idempotency::ReadOnly
+                    tries < max_tries && idempotency == Idempotency::ReadOnly
                 }
                 _ => false,
             };

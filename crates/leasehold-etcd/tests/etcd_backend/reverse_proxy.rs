@@ -4,15 +4,19 @@ use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, GetOptions};
 use futures::future::join_all;
+use leasehold_core::backend::BackendErrorKind;
 use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::EtcdBackend;
+use leasehold_fixtures::contract::{register, retry_transient, write};
 use leasehold_fixtures::proxy_outage::{Outage, check_loops, check_requests};
-use leasehold_fixtures::servers::{Answer, EtcdServer, NginxServer, ServerOptions};
+use leasehold_fixtures::servers::{
+    Answer, EtcdCluster, EtcdServer, HaProxyServer, NginxServer, ServerOptions,
+};
 use leasehold_fixtures::{patient_builder, until};
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 use tokio::time::{Instant, sleep};
 
-use crate::fixture::{TTL, admin, backend, coordinator};
+use crate::fixture::{TTL, admin, backend, coordinator, open};
 
 const ANSWERS: [Answer; 10] = [
     Answer::Grpc(12),
@@ -209,4 +213,53 @@ async fn a_first_session_fails_at_once_if_a_proxy_rejects_its_credentials() {
 
         assert_eq!(error.kind(), kind, "{error}");
     }
+}
+
+/// Every third request fails, and opening a session takes more than two.
+#[tokio::test]
+#[ignore = "needs HAProxy"]
+async fn sessions_open_through_a_round_robin_proxy_while_a_member_is_dead() {
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let proxy = HaProxyServer::round_robin(&cluster.endpoints()).await;
+    let leader = cluster.leader().await;
+    let lock_in_new_sessions = async |login: &str| {
+        for _ in 0..3 {
+            let builder = leasehold::builder(format!("etcd://{login}{}/prod", proxy.endpoint())).unwrap();
+            let node = builder.connect_timeout(Duration::from_secs(30)).connect().await.unwrap();
+            drop(soon(node.mutex("a").lock()).await.unwrap());
+            node.shutdown(TEST_TIMEOUT).await.unwrap();
+        }
+    };
+
+    cluster.node((leader + 1) % 3).kill().await;
+    lock_in_new_sessions("").await;
+
+    cluster.node(leader).require_users("prod/", "pw").await;
+    lock_in_new_sessions("app:pw@").await;
+}
+
+#[tokio::test]
+#[ignore = "needs HAProxy"]
+async fn a_read_that_a_proxy_sends_to_a_dead_member_is_repeated_but_a_write_is_not() {
+    let cluster = EtcdCluster::start(ServerOptions::default()).await;
+    let proxy = HaProxyServer::round_robin(&cluster.endpoints()).await;
+    // The long TTL keeps renewals from changing whose turn it is.
+    let session = open(&proxy.endpoint(), Duration::from_secs(600)).await;
+    let path = register("r");
+    let follower = (cluster.leader().await + 1) % 3;
+
+    cluster.node(follower).kill().await;
+
+    until(async || match session.write(&path, write("a")).await {
+        Ok(_) => false,
+        Err(error) => error.kind() == BackendErrorKind::Indeterminate,
+    })
+    .await;
+    // The session may still be reopening its watch, which also takes turns.
+    let read_three_times = async || {
+        session.read(&path).await?;
+        session.read(&path).await?;
+        session.read(&path).await
+    };
+    soon(retry_transient(read_three_times)).await;
 }
