@@ -218,6 +218,8 @@ impl RwLock {
     /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
     /// behaves like [`RwLock::try_read`].
     ///
+    /// If leasehold's driver thread is overloaded, the call can take up to twice its timeout.
+    ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if there is still a writer ahead of you when the timeout
     ///   expires.
@@ -264,6 +266,8 @@ impl RwLock {
     ///
     /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
     /// behaves like [`RwLock::try_write`].
+    ///
+    /// If leasehold's driver thread is overloaded, the call can take up to twice its timeout.
     ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if the lock stayed busy until the timeout.

@@ -65,6 +65,19 @@ async fn wait_time_is_traced_and_measured() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn wait_time_counts_from_the_call_even_if_the_driver_starts_late() {
+    let test_service = TestService::new();
+    let mutex = test_service.node().await.mutex("a");
+
+    let delay = tokio::time::advance(Duration::from_secs(2));
+    let (locked, ()) = tokio::join!(biased; mutex.try_lock_for(Duration::from_secs(3)), delay);
+
+    locked.unwrap().release().await.unwrap();
+    let (waited, count) = test_service.metrics.get(&format!("leasehold_wait_seconds{{{LABELS}}}"));
+    assert!(count == 1 && (2.0..2.1).contains(&waited), "{waited} s");
+}
+
+#[tokio::test(start_paused = true)]
 async fn busy_timed_out_and_cancelled() {
     let test_service = TestService::new();
     let node = test_service.node().await;

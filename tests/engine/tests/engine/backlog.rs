@@ -9,7 +9,7 @@ use leasehold::memory::{Fault, Operation};
 use leasehold::{Coordinator, Error, ErrorKind, FencingToken, Mutex};
 use leasehold_testkit::{is_busy, soon};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, advance, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -145,20 +145,6 @@ async fn a_local_timeout_behind_unanswered_enqueues_is_unavailable() {
     let waiters = spawn_waiters(&node, TASKS, secs(1)).await;
 
     assert_all_fail(waiters, ErrorKind::Unavailable).await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_timeout_counts_from_the_call_even_if_the_driver_starts_late() {
-    let (_service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one");
-    let _guard = mutex.lock().await.unwrap();
-
-    // The clock jumps after the call has spawned its task, but before that task first runs.
-    let start = Instant::now();
-    let (outcome, ()) = tokio::join!(biased; mutex.try_lock_for(secs(2)), advance(secs(1)));
-
-    assert!(is_busy(outcome));
-    assert_about(start.elapsed(), secs(2));
 }
 
 /// The later tasks get their places too late for the reply to their enqueues.

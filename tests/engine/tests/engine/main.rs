@@ -12,6 +12,7 @@ mod gated_semaphore;
 mod holds;
 mod negative_controls;
 mod once_records;
+mod overload;
 mod partition;
 mod quorum_lock;
 mod races;

@@ -104,14 +104,16 @@ enum Stop {
 impl<'a> Caller<'a> {
     pub(super) fn new(acquisition: &'a Acquisition, reply: oneshot::Sender<AcquireResult>) -> Self {
         let options = acquisition.options();
-        let start = acquisition.called_at.unwrap_or_else(Instant::now);
+        let started_at = Instant::now();
+        let called_at = acquisition.called_at.unwrap_or(started_at);
+        let request_timeout = acquisition.engine.request_timeout;
         let stall =
             if options.is_persistent { Some(Box::new(Stall::new(&acquisition.engine))) } else { None };
 
         Self {
             acquisition,
-            since: options.waiting_since.unwrap_or(start),
-            deadline: CallerDeadline::new(start, options.timeout, acquisition.engine.request_timeout),
+            since: options.waiting_since.unwrap_or(called_at),
+            deadline: CallerDeadline::new(called_at, started_at, options.timeout, request_timeout),
             reply: Some(reply),
             phase: Phase::Enqueuing,
             place: None,
@@ -222,6 +224,7 @@ impl<'a> Caller<'a> {
                 biased;
                 stop = self.wait_stopped() => self.respond_to_stop(stop),
                 session = acquisition.engine.live_session() => match session {
+                    Ok(_) if self.deadline.has_passed() => self.respond_to_stop(Stop::TimedOut),
                     Ok(session) => return Some(session),
                     Err(NoSession::Refused(error)) => self.refuse(error),
                     Err(NoSession::Closed) => self.respond(Err(acquisition.closed_error())),

@@ -2,13 +2,16 @@
 //!
 //! # Implementation
 //!
-//! 1. The deadline is measured from the call and covers all attempts. If it were measured from the
-//!    start of the task, an overloaded driver would keep working on calls that are long overdue.
-//! 2. **[`AcquireTimeout::Immediate`] has no duration of its own**, so it uses the request timeout.
+//! 1. **The deadline is measured from the start of the task** and covers all attempts. If it were
+//!    measured from the call, an overloaded driver would reach each call just before its deadline
+//!    and waste its time on requests that can't finish.
+//! 2. **A call that is already overdue when its task starts gets no more time**, and fails without
+//!    a request. This sheds the excess load and limits every other call to twice its timeout.
+//! 3. **[`AcquireTimeout::Immediate`] has no duration of its own**, so it uses the request timeout.
 //!    That deadline is *suspended* during the first requests, which are bounded by the
 //!    [window](crate::engine::window) and the backend. It resumes after an error, before waiting
 //!    for contenders or their removal, and when the attempt ends.
-//! 3. **A [pending expiry](super::dead_entries)** also suspends the deadline, and then extends it
+//! 4. **A [pending expiry](super::dead_entries)** also suspends the deadline, and then extends it
 //!    by the time spent waiting.
 
 use std::time::Duration;
@@ -28,12 +31,22 @@ pub(super) enum CallerDeadline {
 }
 
 impl CallerDeadline {
-    pub(super) fn new(since: Instant, timeout: AcquireTimeout, request_timeout: Duration) -> Self {
+    /// Returns the deadline for a call whose task runs for the first time at `started_at`.
+    pub(super) fn new(
+        called_at: Instant,
+        started_at: Instant,
+        timeout: AcquireTimeout,
+        request_timeout: Duration,
+    ) -> Self {
         match timeout {
             // A non-blocking attempt doesn't wait for contenders, but still needs the service's
             // reply.
-            AcquireTimeout::Immediate => Self::after(since, request_timeout),
-            AcquireTimeout::After(timeout) => Self::after(since, timeout),
+            AcquireTimeout::Immediate => Self::after(started_at, request_timeout),
+            AcquireTimeout::After(timeout) => {
+                let is_overdue = started_at.duration_since(called_at) >= timeout;
+                let start = if is_overdue { called_at } else { started_at };
+                Self::after(start, timeout)
+            }
             AcquireTimeout::Never => Self::Never,
         }
     }
@@ -63,6 +76,12 @@ impl CallerDeadline {
         if let Self::Suspended(time) = *self {
             *self = Self::after(time, delay);
         }
+    }
+
+    /// Returns `true` if a running deadline has passed. On a busy runtime, this can happen well
+    /// before [`wait_passed`](Self::wait_passed) completes.
+    pub(super) fn has_passed(self) -> bool {
+        matches!(self, Self::Running(time) if time <= Instant::now())
     }
 
     /// Waits until a running deadline has passed. Never completes in any other state.

@@ -202,6 +202,8 @@ impl Election {
     /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
     /// behaves like [`Election::try_campaign`].
     ///
+    /// If leasehold's driver thread is overloaded, the call can take up to twice its timeout.
+    ///
     /// # Errors
     /// - [`Busy`](crate::ErrorKind::Busy) if there is still a candidate ahead of you when the
     ///   timeout expires.

@@ -204,6 +204,8 @@ impl MultiLock {
 
     /// Acquires all members, waiting at most `timeout` in total.
     ///
+    /// If leasehold's driver thread is overloaded, the call can take up to twice its timeout.
+    ///
     /// If the timeout expires, any members already acquired are released in the background. If
     /// `timeout` is zero, this behaves like [`MultiLock::try_lock`].
     ///

@@ -248,6 +248,8 @@ impl Semaphore {
     /// The timeout includes the time spent on requests to the service. If `timeout` is zero, this
     /// behaves like [`Semaphore::try_acquire`].
     ///
+    /// If leasehold's driver thread is overloaded, the call can take up to twice its timeout.
+    ///
     /// # Errors
     /// - [`ErrorKind::Busy`] if too few permits became free in time.
     /// - [`ErrorKind::Unavailable`] if the service did not reply within `timeout`.

@@ -1,0 +1,87 @@
+//! Calls with a timeout on a driver that has more work than it can handle.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::thread;
+use std::time::Duration;
+
+use futures::FutureExt;
+use leasehold::ErrorKind;
+use leasehold::memory::{Fault, Operation};
+use leasehold_testkit::is_busy;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, advance, sleep};
+
+use crate::fixture::*;
+
+/// Moves the clock forward without letting any task or timer run.
+fn occupy_driver(time: Duration) {
+    advance(time).now_or_never();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_the_driver_reaches_in_time_gets_its_full_timeout() {
+    let (_service, [node]) = service_with_nodes().await;
+    let mutex = node.mutex("one");
+    let _guard = mutex.lock().await.unwrap();
+
+    // The clock jumps after the call has spawned its task, but before that task first runs.
+    let start = Instant::now();
+    let (outcome, ()) = tokio::join!(biased; mutex.try_lock_for(secs(2)), advance(millis(1_900)));
+
+    assert!(is_busy(outcome));
+    assert_about(start.elapsed(), millis(3_900));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overdue_call_fails_without_a_request() {
+    let (service, [node]) = service_with_nodes().await;
+    let mutex = node.mutex("one");
+    let enqueues = inject(&service, Operation::Enqueue, Fault::None);
+
+    let start = Instant::now();
+    let (outcome, ()) = tokio::join!(biased; mutex.try_lock_for(secs(2)), async { occupy_driver(secs(2)) });
+
+    assert_eq!(outcome.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_about(start.elapsed(), secs(2));
+    wait_until_idle().await;
+    assert_eq!(enqueues.load(SeqCst), 0);
+}
+
+/// The driver can serve 100 reads per second, but gets 200.
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_driver_keeps_granting_locks() {
+    let (service, [node]) = service_with_nodes().await;
+    let lock = node.rw_lock("one");
+    service.on_call(|call| {
+        if matches!(call.operation, Operation::Enqueue | Operation::Withdraw) {
+            occupy_driver(millis(5));
+        }
+        Fault::Delay(millis(1))
+    });
+
+    let start = Instant::now();
+    let read = || {
+        let lock = lock.clone();
+        async move { lock.try_read_for(secs(2)).await.map(|_guard| start.elapsed()) }.boxed()
+    };
+    let mut reads = JoinSet::new();
+    while start.elapsed() < secs(20) {
+        let due = start.elapsed().as_millis() as usize / 5;
+        let mut batch: Vec<_> = (reads.len()..due).map(|_| read()).collect();
+
+        // Start the calls on another thread, as in production, because Tokio queues such tasks
+        // separately from the driver's own.
+        thread::scope(|scope| {
+            scope.spawn(|| batch.iter_mut().for_each(|call| assert!(call.now_or_never().is_none())));
+        });
+        for call in batch {
+            reads.spawn(call);
+        }
+        sleep(millis(50)).await;
+    }
+
+    let grant_times = reads.join_all().await.into_iter().flatten();
+    let grants = grant_times.filter(|time| (secs(10)..secs(20)).contains(time)).count();
+    // The count varies around 800, because `select!` is random. A thrashing driver manages 150.
+    assert!(grants >= 500, "{grants} grants in the last 10 s, out of a possible 1,000");
+}
