@@ -31,7 +31,8 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, GetResponse, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse,
 };
 use leasehold_core::backend::{
-    AttemptId, BackendError, BackendErrorKind, Backoff, Contender, Contenders, EnqueueOutcome, Mode, NewEntry,
+    AttemptId, BackendError, BackendErrorKind, Backoff, Contender, Contenders, EnqueueOutcome, KeyKind, Mode,
+    NewEntry,
 };
 use tokio::time::sleep;
 
@@ -182,7 +183,14 @@ async fn enqueue_to_wait(
         queue.chooser.record_keys(keys);
     } else if let EnqueueOutcome::Placed { order, .. } = enqueued {
         // The entry exists even if these requests fail.
-        let should_register = if is_new { update_is_long(queue, keys).await.unwrap_or(false) } else { true };
+        let should_register = if is_new {
+            update_is_long(queue, keys).await.unwrap_or(false)
+        } else {
+            // The request whose reply was lost may have asked for a notification, except in a
+            // read/write lock, which never uses them.
+            !queue.path.native_kind().is_some_and(KeyKind::has_readers)
+        };
+
         let mut is_registered = false;
         if should_register {
             is_registered = register_waiter(queue, entry.attempt, order).await.is_ok();

@@ -64,7 +64,7 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
 }
 
 #[tokio::test]
-async fn a_writer_behind_many_readers_does_not_ask_for_a_notification() {
+async fn a_writer_behind_many_readers_does_not_ask_for_a_notification_even_on_a_retry() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let for_readers = coordinator(&server.endpoint()).await.rw_lock("a");
     let _readers = try_join_all((0..50).map(|_| for_readers.read())).await.unwrap();
@@ -72,7 +72,9 @@ async fn a_writer_behind_many_readers_does_not_ask_for_a_notification() {
     let path = KeyPath::new(&Namespace::default(), KeyKind::RwLock, "a").unwrap();
     let queue = session.queue(&path);
 
-    enqueue(&*queue, &AttemptIds::new().unwrap()).await;
+    let attempt = enqueue(&*queue, &AttemptIds::new().unwrap()).await;
+    // If the reply is lost, the retry finds the entry before its handle has chosen how to wait.
+    try_enqueue(&*session.queue(&path), attempt).await.unwrap();
 
     // With this flag, each reader's release would cost a listing of the whole queue.
     let flag = admin(&server).await.get(format!("{path}!notify"), None).await.unwrap();
