@@ -6,14 +6,17 @@
 
 #![cfg(target_os = "linux")]
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures::future::try_join_all;
 use leasehold::admin::Recipe;
+use leasehold::{ErrorKind, RwLock};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
-use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{is_busy, soon};
 use tokio::task::JoinSet;
 
 /// Spawns 1,000 waiters on the same coordinator, which acquire the lock in turn.
@@ -116,7 +119,31 @@ async fn a_task_per_item_costs_a_bounded_traffic_and_fills_no_session_on_zookeep
     check_a_task_per_item("zookeeper", &server.endpoint()).await;
 }
 
-/// Starts 4,000 short reads behind a writer on each of `names`, and checks that they all succeed.
+/// Takes and releases a read lock. `holders` counts the readers whose release hasn't completed.
+///
+/// Only waiters are limited, so holders can fill the session if they get the lock faster than the
+/// server processes their releases. That is the only excuse for a failure.
+async fn read_unless_holders_fill_the_session(lock: RwLock, holders: Arc<AtomicUsize>) {
+    // Even with the longest name, the waiters leave room for about 300 other entries.
+    const MIN_ROOM_FOR_HOLDERS: usize = 250;
+
+    match lock.read().await {
+        Ok(guard) => {
+            holders.fetch_add(1, SeqCst);
+            guard.release().await.unwrap();
+            holders.fetch_sub(1, SeqCst);
+        }
+        Err(error) => {
+            let holders = holders.load(SeqCst);
+            println!("with {holders} holders: {error}");
+            assert_eq!(error.kind(), ErrorKind::TooLarge);
+            assert!(holders >= MIN_ROOM_FOR_HOLDERS);
+        }
+    }
+}
+
+/// Starts 4,000 short reads behind a writer on each of `names`. Checks that they leave room in the
+/// session while they wait, and that they all finish.
 async fn check_a_backlog_of_reads(url: &str, names: &[&str], other_locks: usize) {
     const READS: usize = 4_000;
     const PLACES: usize = 128;
@@ -127,17 +154,30 @@ async fn check_a_backlog_of_reads(url: &str, names: &[&str], other_locks: usize)
     let locks: Vec<_> = names.iter().map(|name| coordinator.rw_lock(name)).collect();
     let writers = try_join_all(locks.iter().map(|lock| lock.write())).await.unwrap();
 
+    let holders = Arc::new(AtomicUsize::new(0));
     let mut readers = JoinSet::new();
     for lock in locks.into_iter().cycle().take(READS) {
-        readers.spawn(async move { lock.with_read(async |_held| ()).await.unwrap() });
+        readers.spawn(read_unless_holders_fill_the_session(lock, holders.clone()));
     }
-    for name in names {
-        until(async || admin.contenders(Recipe::RwLock, name).await.unwrap().len() > 1 + PLACES).await;
-    }
+
+    // Every lock has its own places, but the first locks may take all the extra ones.
+    let mut previous_lengths = Vec::new();
+    until(async || {
+        let listings = names.iter().map(|name| admin.contenders(Recipe::RwLock, name));
+        let lengths: Vec<_> = try_join_all(listings).await.unwrap().iter().map(Vec::len).collect();
+        let uses_own_places = lengths.iter().all(|length| *length > PLACES);
+        let uses_extra_places = lengths.iter().any(|length| *length > 1 + PLACES);
+        let has_settled = lengths == previous_lengths;
+
+        previous_lengths = lengths;
+        uses_own_places && uses_extra_places && has_settled
+    })
+    .await;
+    assert!(readers.try_join_next().is_none(), "a reader stopped waiting");
     assert!(!is_busy(coordinator.mutex("unrelated").try_lock().await));
 
     drop(writers);
-    readers.join_all().await;
+    soon(readers.join_all()).await;
 }
 
 #[tokio::test]
