@@ -117,7 +117,8 @@ const DEFAULT_SETTLING_TIME: Duration = Duration::from_secs(30);
 /// - If your closure keeps failing on all members, every item still has an owner, and items
 ///   eventually stop moving between members. If there are more members than items, however, each
 ///   idle member periodically takes over an item to see whether the closure works again. The
-///   interval between these attempts grows to 32 minutes.
+///   interval between these attempts grows to 32 minutes, and is reset once there are as many
+///   healthy members as items.
 ///
 /// A task that hangs doesn't count as failed, so put a timeout on each operation that your closure
 /// waits for. A member that is stuck or has lost its permissions keeps its items until its session
