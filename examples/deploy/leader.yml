@@ -1,5 +1,6 @@
 # Only the leader runs /app/serve. If it loses leadership, the container exits with 74, restarts and
-# campaigns again. Remove `command` if your program calls `Election::lead` itself.
+# campaigns again, waiting for the service if it is down.
+# Remove `command` if your program calls `Election::lead` itself.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: worker }

@@ -19,6 +19,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::exit::{CliError, OS};
+use crate::status_line;
 
 /// How long to wait for blocked output before exiting.
 pub(crate) const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -81,8 +82,13 @@ pub(crate) async fn line_aside(text: String) -> Result<(), CliError> {
 pub(crate) fn note(text: &str) {
     // A single write keeps the line from being interleaved with the command's output.
     let line = format!("leasehold: {text}\n");
-    // If writing to stderr fails, there is nowhere to report it.
-    let print = move || drop(io::stderr().write_all(line.as_bytes()));
+    let print = move || {
+        let mut stderr = io::stderr().lock();
+        status_line::erase();
+
+        // If writing to stderr fails, there is nowhere to report it.
+        let _ = stderr.write_all(line.as_bytes());
+    };
 
     match NOTES.get() {
         Some(notes) => drop(notes.send(Box::new(print))),

@@ -1,20 +1,21 @@
 //! A terminal line that is updated in place.
 
-use std::cell::Cell;
 use std::io::{self, IsTerminal, Write, stderr};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
 use crate::supervise::own_group;
 
+/// Whether stderr currently ends with a status line.
+static IS_SHOWN: AtomicBool = AtomicBool::new(false);
+
 /// A status line on stderr, shown only on a terminal. Cleared on drop.
-pub(crate) struct StatusLine {
-    shown: Cell<bool>,
-}
+pub(crate) struct StatusLine(());
 
 impl StatusLine {
     pub(crate) fn new() -> Self {
-        Self { shown: Cell::new(false) }
+        Self(())
     }
 
     pub(crate) fn is_visible(&self) -> bool {
@@ -30,22 +31,30 @@ impl StatusLine {
         let columns = tcgetwinsize(stderr()).map_or(0, |size| size.ws_col);
         let text = truncate_to_width(text, columns);
 
+        // Don't let a note slip in before the line is marked as shown.
+        let _stderr = stderr().lock();
+
         // Go to the left margin, write the text, and clear the rest of the line.
         let _ = write_now(&format!("\r{text}\x1b[K"));
-        self.shown.set(true);
+        IS_SHOWN.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn clear(&self) {
-        let was_shown = self.shown.take();
-        if was_shown {
-            let _ = write_now("\r\x1b[K");
-        }
+        erase();
     }
 }
 
 impl Drop for StatusLine {
     fn drop(&mut self) {
         self.clear();
+    }
+}
+
+/// Erases the status line, if one is shown, to make way for other output.
+pub(crate) fn erase() {
+    let was_shown = IS_SHOWN.swap(false, Ordering::Relaxed);
+    if was_shown {
+        let _ = write_now("\r\x1b[K");
     }
 }
 

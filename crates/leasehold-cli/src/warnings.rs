@@ -1,15 +1,18 @@
 //! Warnings about how the service is set up.
 
+use std::time::Duration;
+
 use humantime::format_duration;
 use leasehold::Coordinator;
 use leasehold::backend::{Finding, Severity};
-use leasehold::observability::SessionState;
+use leasehold::observability::{SessionState, Status};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
 use crate::output;
 
 /// Returns a warning if the service has granted less than the requested TTL.
-pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
-    let status = coordinator.status().borrow();
+pub(crate) fn shortened_ttl(status: &Status) -> Option<Finding> {
     let granted = format_duration(status.shortened_ttl()?);
     let requested = format_duration(status.requested_ttl);
     let what = format!("the service grants a TTL of only {granted} instead of the requested {requested}");
@@ -25,8 +28,8 @@ pub(crate) fn shortened_ttl(coordinator: &Coordinator) -> Option<Finding> {
 /// Prints the current warnings to stderr, and later ones as they arrive.
 pub(crate) fn print(coordinator: &Coordinator) {
     let mut printed = Vec::new();
-    let mut print_new = move |warnings: &[Finding]| {
-        for warning in warnings {
+    let mut print_new = move |status: &Status| {
+        for warning in shortened_ttl(status).iter().chain(&status.warnings) {
             if !printed.contains(warning) {
                 output::note(&format!("warning: {}; {}", warning.description, warning.remedy));
                 printed.push(warning.clone());
@@ -35,19 +38,18 @@ pub(crate) fn print(coordinator: &Coordinator) {
     };
 
     let mut status = coordinator.status();
-    print_new(shortened_ttl(coordinator).as_slice());
-    print_new(&status.borrow().warnings);
+    print_new(&status.borrow());
 
     tokio::spawn(async move {
         while status.changed().await.is_ok() {
-            print_new(&status.borrow().warnings);
+            print_new(&status.borrow());
         }
     });
 }
 
 /// Reports when a problem with the service appears and when it clears. This is for processes that
-/// keep retrying.
-pub(crate) fn print_problems(coordinator: &Coordinator) {
+/// keep retrying. Each warning is printed after `delay`, unless the task is aborted first.
+pub(crate) fn print_problems(coordinator: &Coordinator, delay: Duration) -> JoinHandle<()> {
     let mut status = coordinator.status();
     tokio::spawn(async move {
         let mut printed = None;
@@ -65,11 +67,12 @@ pub(crate) fn print_problems(coordinator: &Coordinator) {
             } else if let Some(error) = &current.last_error
                 && printed != current.last_error
             {
+                sleep(delay).await;
                 output::note(&format!("warning: {error}; still trying"));
                 printed = Some(error.clone());
             }
 
             let Ok(()) = status.changed().await else { return };
         }
-    });
+    })
 }

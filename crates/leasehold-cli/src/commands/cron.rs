@@ -136,7 +136,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     let builder = connection.builder(arguments.ttl, Some(&purpose))?;
     let coordinator = builder.alerts(print_alerts(timetable.clone())).connect_lazy()?;
     warnings::print(&coordinator);
-    warnings::print_problems(&coordinator);
+    warnings::print_problems(&coordinator, Duration::ZERO);
 
     let schedule = arguments.schedule(&coordinator, timetable);
     report_start(&schedule, &arguments);

@@ -21,6 +21,11 @@ use crate::lock::target::LockTarget;
 use crate::output::{FLUSH_TIMEOUT, Format, line_aside};
 use crate::progress::{WaitOutcome, acquire_with_progress};
 use crate::supervise::{self, Hold, Limits, Signals};
+use crate::warnings;
+
+/// How long to hold back a warning. If the error is permanent, the campaign fails in the meantime,
+/// so we don't claim to be still trying.
+const PROBLEM_DELAY: Duration = Duration::from_millis(500);
 
 /// Campaign in an election and act as its leader
 ///
@@ -28,6 +33,9 @@ use crate::supervise::{self, Hold, Limits, Signals};
 /// leasehold leader. If you specify a command, leasehold runs it as the leader, then steps down and
 /// exits with the command's status. Otherwise, it remains the leader until it receives a signal,
 /// and prints a line when it wins, loses or releases leadership.
+///
+/// If the service is down, leasehold prints a warning and keeps trying. A malformed URL or a
+/// rejected login makes it exit immediately.
 ///
 /// The command is supervised in the same way as with leasehold run. If leadership is lost, the
 /// command is terminated and the exit status is 74. To campaign again, rerun leasehold elect.
@@ -59,16 +67,20 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
 
     let mut signals = Signals::listen()?;
     let purpose = purpose_of(&arguments.command);
-    let connect = Service::connect(connection, lock_target, arguments.ttl, &purpose, AcquireTimeout::Never);
-    let service = tokio::select! {
-        connected = connect => connected?,
-        signal = signals.next_terminating(|| ()) => return Ok(Exit::Signal(signal)),
-    };
+
+    // Exiting during an outage would put a supervised process into a crash loop.
+    let coordinator = connection.builder(arguments.ttl, Some(&purpose))?.connect_lazy()?;
+    warnings::print(&coordinator);
+    let problems = warnings::print_problems(&coordinator, PROBLEM_DELAY);
+    let service = Service::Queues(coordinator);
 
     let quiet = false;
     let waited =
         acquire_with_progress(&service, lock_target, &request, AcquireTimeout::Never, quiet, &mut signals)
             .await;
+    // From here on, we exit instead of retrying if the session is lost.
+    problems.abort();
+
     let outcome = match waited {
         Ok(WaitOutcome::Acquired(leadership)) if arguments.command.is_empty() => {
             lead(name, leadership, arguments.format, &mut signals).await

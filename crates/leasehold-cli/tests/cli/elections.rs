@@ -1,9 +1,15 @@
 //! `leasehold elect` and `leasehold leader`, over etcd and ZooKeeper.
 
+use std::os::unix::process::ExitStatusExt;
+
+use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::soon;
+use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{json_output, spawn_cli, status, wait_for_exit_code};
+use crate::support::{check, json_output, spawn_cli, status, wait_for_exit_code};
 
 /// Leaders without a command print their events: the first as text, the second as JSON.
 async fn check_elections(url: &str) {
@@ -65,4 +71,60 @@ async fn leaders_over_etcd() {
 async fn leaders_over_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_elections(&format!("zookeeper://{}/elections", server.endpoint())).await;
+}
+
+async fn expect_still_trying(candidate: &mut Worker) {
+    let warning = candidate.expect("leasehold: warning: ").await;
+    assert!(warning.ends_with("still trying"), "{warning}");
+}
+
+async fn check_campaign_during_an_outage(scheme: &str, endpoint: &str) {
+    let link = Proxy::start(endpoint).await;
+    let url = &format!("{scheme}://{}/elections", link.endpoint());
+    link.cut();
+
+    let mut candidate = spawn_cli(url, &["elect", "boss", "--value", "a"]);
+    let mut terminated = spawn_cli(url, &["elect", "boss", "--value", "b"]);
+    expect_still_trying(&mut candidate).await;
+    expect_still_trying(&mut terminated).await;
+
+    // These commands start later, so the candidates have outlasted the connect timeout too.
+    tokio::join!(check(url, "run a -- true", 69), check(url, "once a -- true", 69));
+    terminated.terminate();
+    assert_eq!(soon(terminated.wait()).await.signal(), Some(Signal::TERM.as_raw()));
+
+    link.heal();
+    candidate.expect("leading \"boss\"").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn elect_keeps_trying_while_etcd_is_down() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    check_campaign_during_an_outage("etcd", &server.endpoint()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn elect_keeps_trying_while_zookeeper_is_down() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    check_campaign_during_an_outage("zookeeper", &server.endpoint()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn elect_does_not_retry_a_malformed_url_or_a_rejected_login() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    server.require_users("prod/", "pw").await;
+    let endpoint = server.endpoint();
+
+    check(&format!("etcd://{endpoint}/prod?ttl=soon"), "elect boss --value a", 64).await;
+    check(&format!("etcd://app:wrong@{endpoint}/prod"), "elect boss --value a", 77).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn elect_warns_about_a_shortened_ttl() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let url = format!("zookeeper://{}/elections", server.endpoint());
+
+    let mut leader = spawn_cli(&url, &["elect", "boss", "--value", "a", "--ttl", "24h"]);
+
+    leader.expect("leasehold: warning: the service grants a TTL of only").await;
 }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 use crate::job::{send, start_redis};
 use crate::support::{
-    is_running, json_output, output, spawn_holder, text, wait_for_exit_code, wait_until_exited,
+    is_running, json_output, output, spawn_cli, spawn_holder, text, wait_for_exit_code, wait_until_exited,
     wait_until_queued,
 };
 use crate::tty::{CTRL_C, CTRL_Z, Shell};
@@ -297,6 +297,22 @@ async fn waiting_is_shown_and_can_be_stopped_and_ended() {
     assert!(!before.contains("waiting for"), "{before}");
     first.terminate();
     wait_for_exit_code(&mut first).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warning_replaces_the_progress_line() {
+    let (server, url) = start_redis().await;
+    let mut leader = spawn_cli(&url, &["elect", "boss", "--value", "a"]);
+    leader.expect("leading").await;
+    let mut shell = Shell::start(&url);
+    shell.type_line("leasehold elect boss --value b");
+    shell.expect("waiting for");
+
+    server.kill().await;
+
+    let before = shell.expect("leasehold: warning:");
+    assert!(before.ends_with("\r\x1b[K"), "{before:?}");
+    shell.interrupt();
 }
 
 async fn host(url: &str, name: &str) -> String {

@@ -217,7 +217,7 @@ fn report_capabilities(coordinator: &Coordinator, findings: &mut Findings) -> Re
 }
 
 fn report_ttl(coordinator: &Coordinator, findings: &mut Findings) -> Result<(), CliError> {
-    if let Some(finding) = warnings::shortened_ttl(coordinator) {
+    if let Some(finding) = warnings::shortened_ttl(&coordinator.status().borrow()) {
         return findings.report("ttl", &finding);
     }
 
