@@ -31,7 +31,7 @@ impl ForeignPath {
     pub(crate) fn key(&self, recipe: Recipe, limit: Option<u32>) -> Result<KeyHandle, Error> {
         let Self { coordinator, layout, path } = self;
         if !coordinator.capabilities().supports_layout(*layout, recipe) {
-            let detail = format!("the {layout} layout has no {recipe} on {}", coordinator.backend_name());
+            let detail = format!("this backend has no {recipe} in the {layout} layout");
             let error = Error::new(ErrorKind::Unsupported, OPERATION, detail);
             return Err(error.with_name(path.clone()).with_backend(coordinator.backend_name()));
         }
@@ -115,7 +115,7 @@ mod tests {
 
         let refused = at(ClientLayout::EtcdV3, "/app/lock").rw_lock().unwrap_err();
         assert_eq!(refused.kind(), ErrorKind::Unsupported);
-        let line = r#"at "/app/lock" on fake: the etcd-v3 layout has no read/write lock on fake"#;
+        let line = r#"at "/app/lock" on fake: this backend has no read/write lock in the etcd-v3 layout"#;
         assert_eq!(refused.to_string(), line);
 
         let refused = at(ClientLayout::Kazoo, "/a").mutex().unwrap_err();
