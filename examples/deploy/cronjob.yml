@@ -16,7 +16,8 @@ spec:
           containers:
             - name: job
               image: your-image:1
-              command: [leasehold, once, nightly, --occurrence, "$(JOB)", --, /app/job]
+              # Without --wait, an outage would fail each pod within seconds and use up the retries.
+              command: [leasehold, once, nightly, --occurrence, "$(JOB)", --wait, 6h, --, /app/job]
               env:
                 - name: LEASEHOLD_URL
                   valueFrom: { secretKeyRef: { name: coordination, key: url } }

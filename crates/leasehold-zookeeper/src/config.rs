@@ -99,7 +99,10 @@ impl ZooKeeperConfig {
         self
     }
 
-    /// Authenticates with the digest scheme and makes new nodes private to this user.
+    /// Authenticates with the digest scheme.
+    ///
+    /// New nodes in the namespace are restricted to this user and anyone named in the inherited
+    /// ACL.
     ///
     /// ZooKeeper doesn't keep a list of digest users. If you change the password, ZooKeeper treats
     /// you as a different user, and you lose access to nodes created with the old password. For
@@ -116,7 +119,10 @@ impl ZooKeeperConfig {
         Self { login: Some(Login { method, user, password }), ..self }
     }
 
-    /// Authenticates with SASL DIGEST-MD5 and makes new nodes private to this user.
+    /// Authenticates with SASL DIGEST-MD5.
+    ///
+    /// New nodes in the namespace are restricted to this user and anyone named in the inherited
+    /// ACL.
     ///
     /// Users are defined in the servers' JAAS file, and the password is never sent over the
     /// network. A session keeps the password it started with, but each new session rereads the

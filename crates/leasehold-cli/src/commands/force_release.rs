@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
     /// Do not prompt for confirmation
     #[arg(long)]
     yes: bool,
-    /// How long the holder has to finish its work. With 0s, the holder is not asked first
+    /// How long the holder has to stop after being asked. With 0s, the holder is not asked first
     #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "10s")]
     grace: Duration,
     #[command(flatten)]
