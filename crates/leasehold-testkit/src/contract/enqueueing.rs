@@ -259,4 +259,8 @@ pub(super) async fn a_value_that_is_too_large_is_refused(fixture: Fixture) {
 
     let largest = write(too_large.slice(1..), None);
     client.session.write(&register, largest).await.expect("the largest value fits");
+
+    let stored =
+        client.session.read(&register).await.expect("the read succeeds").expect("the register exists");
+    assert_eq!(stored.value.len(), too_large.len() - 1, "the largest value was truncated");
 }

@@ -109,6 +109,11 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     other.wait_for_attempts("both entries are visible", &[first, second]).await;
     client.session.write(&register, write("kept", None)).await.expect("written");
 
+    // The highest order belongs to a removed entry, so it can't be recovered from the stored ones.
+    let removed = new_attempt();
+    let highest_order = client.enqueue_exclusive(removed).await;
+    client.withdraw(removed).await;
+
     let waits = soon("the entry is deleted", async {
         while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
             // `wait` may fail while the service is down.
@@ -126,7 +131,7 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     });
 
     let later = fixture.client().await;
-    assert!(later.enqueue_exclusive(new_attempt()).await > order, "orders grow over a restart");
+    assert!(later.enqueue_exclusive(new_attempt()).await > highest_order, "orders grow over a restart");
 }
 
 pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
@@ -298,6 +303,33 @@ pub(super) async fn other_changes_on_a_broken_connection_are_indeterminate(fixtu
     let version = apply(&session, &register, write("value", None)).await;
     let is_deleted = async || read_confirmed(&observer.session, &register).await.is_none();
     assert_not_denied(&fixture, session.delete(&register, version), is_deleted).await;
+}
+
+/// Unlike an entry, a register outlives the session, so `SessionLost` would invite a second write.
+pub(super) async fn a_write_in_flight_when_its_session_closes_is_indeterminate(fixture: Fixture) {
+    let fixture = fixture.without_faults();
+    let session = fixture.session().await;
+    let observer = fixture.direct_session().await;
+    let register = fixture.register("r");
+    let before = apply(&session, &register, write("before", None)).await;
+
+    let interfering = async {
+        wait_for_new_version(&observer, &register, before).await;
+
+        // `close` won't get a reply either, but it ends the session locally.
+        let _ = timeout(QUIET_PERIOD, session.close()).await;
+        break_connections(&fixture).await;
+    };
+
+    fixture.service.cut_replies().await;
+    let writing = soon("a write ends", session.write(&register, write("once", None)));
+    let (reply, ()) = futures::join!(writing, interfering);
+
+    let is_truthful = match &reply {
+        Ok(outcome) => matches!(outcome, RegisterWriteOutcome::Written { .. }),
+        Err(error) => error.kind() == BackendErrorKind::Indeterminate,
+    };
+    assert!(is_truthful, "the write was applied, but the backend reported {reply:?}");
 }
 
 pub(super) async fn an_outage_is_not_mistaken_for_missing_data(fixture: Fixture) {

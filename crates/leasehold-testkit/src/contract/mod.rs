@@ -5,8 +5,8 @@
 //! to run them.
 //!
 //! When a case depends on another session's write, it waits for that write instead of relying on
-//! timing. Cases sleep for only two reasons: to check that something does *not* happen, or to avoid
-//! acting at the same moment as a session renewal.
+//! timing. Cases sleep only to check that something does *not* happen, or to time an action
+//! relative to a session's renewals.
 //!
 //! Wherever the contract promises that operations are atomic or ordered, the `races` cases run
 //! those operations concurrently. With `LEASEHOLD_NIGHTLY=1`, these cases run up to ten times as
@@ -29,6 +29,8 @@
 //! * **The session's exact local deadline** (Session 2). The deadline must be measured from a time
 //!   before the renewal request was sent. If your backend declares `safe_deadline`, the deadline
 //!   must remain valid even if the server's clock jumps.
+//! * **Queues with more than 1,200 entries** (Queue 3 and 9). If your backend reads larger pages
+//!   than that, test a queue that spans several of them and changes between two pages.
 //! * **Reads from a lagging replica or a deposed leader** (Session 5 and 10).
 //! * **Durability** (Queue 10 and 11). The cases kill the server, but they neither promote a
 //!   replica nor lose unflushed data.
@@ -50,6 +52,7 @@ mod enqueueing;
 mod entry_updates;
 mod fault_injection;
 mod guarded_writes;
+mod long_queue;
 mod memory_test_service;
 mod model_based;
 mod naming;
@@ -94,9 +97,13 @@ macro_rules! table {
 }
 
 table! {
+    // These two take the longest, so they start first.
+    sessions::a_session_expires_one_ttl_after_its_last_renewal "Session 1, Session 2"
+    long_queue::no_entry_of_a_long_queue_is_overlooked "Queue 2, Queue 3, Queue 9, Session 7"
     races::no_entry_appears_ahead_of_a_placed_entry "Queue 1, Queue 3, Queue 10"
     races::a_stalled_enqueue_does_not_overtake "Queue 1"
     races::enqueue_if_free_never_lands_behind_a_conflicting_entry "Queue 2"
+    races::a_reload_does_not_hide_a_concurrent_change "Queue 3, Queue 9"
     races::a_waiter_is_only_first_if_it_reached_the_head "Queue 3, Queue 4"
     races::a_withdrawal_cancels_a_concurrent_enqueue "Queue 5"
     races::an_update_does_not_revive_a_withdrawn_entry "Queue 5, Queue 6"
@@ -163,6 +170,7 @@ table! {
     fault_injection::a_lost_reply_of_a_withdrawal_can_be_repeated "Queue 5, LockBackend 3"
     fault_injection::a_write_is_never_repeated "Session 6, LockBackend 3"
     fault_injection::a_write_on_a_broken_connection_is_indeterminate "Session 6, LockBackend 3"
+    fault_injection::a_write_in_flight_when_its_session_closes_is_indeterminate "Session 6, LockBackend 3"
     fault_injection::an_enqueue_on_a_broken_connection_is_indeterminate "Queue 1, LockBackend 3"
     fault_injection::reads_and_reloads_need_no_notifications "Queue 9"
     fault_injection::other_changes_on_a_broken_connection_are_indeterminate "LockBackend 3"

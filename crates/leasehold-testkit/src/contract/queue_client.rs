@@ -64,7 +64,11 @@ impl Fixture {
 
     /// Like `client`, for a session that is meant to expire. No request times out earlier.
     pub(super) async fn expiring_client(&self) -> QueueClient {
-        let short_ttl = |options| SessionOptions { ttl: self.service.ttl() * 2, ..options };
+        // The fraction exposes a backend that rounds the TTL down without reporting it.
+        let whole_seconds = (self.service.ttl() * 2).as_secs();
+        let ttl = Duration::from_secs(whole_seconds) + Duration::from_millis(900);
+
+        let short_ttl = |options| SessionOptions { ttl, ..options };
         QueueClient::new(self.session_over(self.service.backend(), short_ttl).await, &self.path("q"))
     }
 
@@ -269,6 +273,10 @@ impl QueueClient {
 
 pub(super) fn entry(attempt: AttemptId, mode: Mode) -> NewEntry {
     NewEntry { attempt, mode, value: Bytes::from_static(b"value"), only_if_free: false }
+}
+
+pub(super) fn attempts_of(contenders: &Contenders) -> Vec<AttemptId> {
+    contenders.iter().map(|contender| contender.attempt).collect()
 }
 
 pub(super) fn order_of(placed: &EnqueueOutcome) -> u64 {

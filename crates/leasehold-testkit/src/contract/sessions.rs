@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold_core::LossReason;
 use leasehold_core::backend::{
-    BackendError, BackendErrorKind, Contenders, EnqueueStatus, KeyKind, Liveness, Mode, OwnEntry, QueueScope,
-    Session, SessionOptions, UpdateEntry, WatchTarget,
+    AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueStatus, KeyKind, Liveness, LivenessCell,
+    Mode, OwnEntry, QueueScope, Session, SessionOptions, UpdateEntry, WatchTarget,
 };
 use tokio::time::{Instant, sleep};
 
@@ -140,15 +140,55 @@ pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
     let ttl = client.session.ttl();
     let QueueClient { session, queue } = client;
     let liveness = session.liveness().clone();
-    drop(session);
+
     // A queue handle does not keep the session alive.
-    let dropped = Instant::now();
-    other.wait_until_deleted(attempt).await;
-    assert!(!liveness.is_alive(), "the lock is free while its holder's session is still alive");
+    drop(session);
+    assert_expires_on_time(&other, attempt, &liveness, ttl).await;
+    drop(queue);
+}
+
+pub(super) async fn a_session_expires_one_ttl_after_its_last_renewal(fixture: Fixture) {
+    let observer = fixture.direct_client().await;
+    let client = fixture.expiring_client().await;
+    let attempt = client.enqueue_new().await;
+    let ttl = client.session.ttl();
+    observer.wait_for_attempts("the entry exists", &[attempt]).await;
+
+    // If each renewal added a TTL to the expiry time, the session would build up more extra time
+    // here than we allow for a busy machine.
+    sleep(ttl + SLACK / 2).await;
+    fixture.service.cut().await;
+
+    assert_expires_on_time(&observer, attempt, client.session.liveness(), ttl).await;
+}
+
+/// Asserts that the entry of a session that has just stopped renewing is removed within about one
+/// TTL, but not before its owner considers the session lost.
+async fn assert_expires_on_time(
+    observer: &QueueClient,
+    attempt: AttemptId,
+    liveness: &LivenessCell,
+    ttl: Duration,
+) {
+    let stopped = Instant::now();
+
+    // A backend that polls can be slow to report an early removal, so we also read the queue.
+    let polling = async {
+        while !observer.entries().await.is_empty() {
+            sleep(Duration::from_millis(200)).await;
+        }
+        assert!(!liveness.is_alive(), "the lock is free while its holder's session is still alive");
+    };
+    let waiting = async {
+        observer.wait_until_deleted(attempt).await;
+        assert!(!liveness.is_alive(), "the lock is free while its holder's session is still alive");
+    };
+    futures::join!(soon("the entry expires", polling), waiting);
+
     // Services check for expiry periodically: etcd every 500 ms, ZooKeeper every tick.
     let limit = ttl + ttl / 2 + SLACK;
-    assert!(dropped.elapsed() <= limit, "{:?} after it was dropped", dropped.elapsed());
-    drop(queue);
+    let elapsed = stopped.elapsed();
+    assert!(elapsed <= limit, "a session with a TTL of {ttl:?} took {elapsed:?} to expire");
 }
 
 pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fixture) {

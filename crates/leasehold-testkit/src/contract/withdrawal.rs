@@ -41,15 +41,18 @@ pub(super) async fn withdrawn_is_final(fixture: Fixture) {
     let other = fixture.client().await;
     let never_there = new_attempt();
     let was_there = new_attempt();
+    let withdrawn_twice = client.enqueue_new().await;
     let bystander = new_attempt();
     client.enqueue_exclusive(was_there).await;
     client.enqueue_exclusive(bystander).await;
 
     assert_eq!(client.withdraw_as(never_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
     assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::Removed);
-    assert_eq!(client.withdraw_as(was_there, EnqueueStatus::Unknown).await, WithdrawOutcome::NotFound);
+    for expected in [WithdrawOutcome::Removed, WithdrawOutcome::NotFound] {
+        assert_eq!(client.withdraw_as(withdrawn_twice, EnqueueStatus::Unknown).await, expected);
+    }
 
-    for attempt in [never_there, was_there] {
+    for attempt in [never_there, was_there, withdrawn_twice] {
         for only_if_free in [false, true] {
             // Simulate a delayed request that arrives after the withdrawal.
             let late = NewEntry { only_if_free, ..entry(attempt, Mode::Exclusive) };
@@ -63,7 +66,7 @@ pub(super) async fn withdrawn_is_final(fixture: Fixture) {
     }
 
     client.session.close().await;
-    for attempt in [never_there, was_there, bystander] {
+    for attempt in [never_there, was_there, withdrawn_twice, bystander] {
         fixture.wait_until_no_keys_of(attempt).await;
     }
 }

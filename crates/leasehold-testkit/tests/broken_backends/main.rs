@@ -1,14 +1,17 @@
 //! Tests the contract suite itself, by running it on deliberately broken backends.
 //!
-//! Each row of the table adds one bug to the memory backend. The named case must fail with that
-//! bug, for the expected reason, and must pass with the same wrapper when the bug is switched off.
-//! Everything runs on paused time, so the results don't depend on the machine's load.
+//! Each row of the tables adds one bug, either to a wrapper around the memory backend or to a small
+//! `Store`. The named case must fail with that bug, for the expected reason, and must pass when the
+//! bug is switched off. Everything runs on paused time, so the results don't depend on the
+//! machine's load.
 //!
 //! When you add a clause that mutual exclusion or a write depends on, add a row here, or list the
 //! clause under "What the suite can't test" in `leasehold_testkit::contract`.
 
 mod queue;
 mod session;
+mod store;
+mod store_service;
 
 use std::collections::HashSet;
 use std::panic::AssertUnwindSafe;
@@ -19,17 +22,19 @@ use futures::FutureExt;
 use leasehold_core::backend::sync::Mutex;
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Session};
 use leasehold_memory::MemoryService;
-use leasehold_testkit::contract::{MemoryTestService, run_case};
+use leasehold_testkit::contract::{MemoryTestService, TestService, run_case};
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
 
 use crate::session::BrokenSession;
+use crate::store_service::StoreService;
 
-/// Defines [`Bug`], and a test for each of its variants.
+/// Defines an enum of bugs, and a test for each of its variants. `$service` creates a test service
+/// that has a given bug.
 macro_rules! table {
-    ($($bug:ident: $clause:literal, $case:literal, $message:literal;)*) => {
+    ($bugs:ident in $service:path; $($bug:ident: $clause:literal, $case:literal, $message:literal;)*) => {
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        enum Bug {
-            /// The wrapper forwards every call faithfully.
+        enum $bugs {
+            /// The backend is correct.
             None,
             $($bug,)*
         }
@@ -38,7 +43,8 @@ macro_rules! table {
             #[tokio::test(start_paused = true)]
             #[allow(non_snake_case)]
             async fn $bug() {
-                assert_caught(Bug::$bug, $clause, $case, $message).await;
+                run_case($case, $clause, $service($bugs::None)).await;
+                assert_caught($service($bugs::$bug), $clause, $case, $message).await;
             }
         )*
     };
@@ -46,6 +52,8 @@ macro_rules! table {
 
 // The bug, the clause that it breaks, the case that must fail, and a part of the failure message.
 table! {
+    Bug in service_with;
+
     EntriesCommitOutOfOrder: "Queue 1",
         "races::no_entry_appears_ahead_of_a_placed_entry", "visible out of order";
     OrdersRestartInAnEmptyQueue: "Queue 1",
@@ -120,17 +128,49 @@ table! {
 
     LostWriteIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::a_write_on_a_broken_connection_is_indeterminate", "the write was applied";
+    LostWriteIsReportedAsSessionLost: "LockBackend 3",
+        "fault_injection::a_write_in_flight_when_its_session_closes_is_indeterminate", "the write was applied";
     LostUpdateIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::other_changes_on_a_broken_connection_are_indeterminate", "the change was applied";
     LostEnqueueIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::an_enqueue_on_a_broken_connection_is_indeterminate", "the entry was created";
 }
 
-async fn assert_caught(bug: Bug, clause: &str, case: &str, expected: &str) {
-    run_case(case, clause, service_with(Bug::None)).await;
+table! {
+    StoreBug in StoreService::with_bug;
 
-    let outcome = AssertUnwindSafe(run_case(case, clause, service_with(bug))).catch_unwind().await;
-    let Err(panic) = outcome else { panic!("{case} passes despite {bug:?}") };
+    OnlyTheFirstPageIsLoaded: "Queue 3",
+        "long_queue::no_entry_of_a_long_queue_is_overlooked", "`view` overlooked";
+    RevisionIsReadAfterTheSnapshot: "Queue 3",
+        "races::a_reload_does_not_hide_a_concurrent_change", "a reload hid";
+    TombstoneIsOnlyLeftForAMissingEntry: "Queue 5",
+        "withdrawal::withdrawn_is_final", "expected Withdrawn";
+    OpeningTruncatesTheTtl: "Session 1",
+        "sessions::a_dropped_session_ends_within_its_ttl", "still alive";
+    RenewalTruncatesTheTtl: "Session 2",
+        "sessions::a_session_expires_one_ttl_after_its_last_renewal", "still alive";
+    RenewalAddsToTheExpiryTime: "Session 2",
+        "sessions::a_session_expires_one_ttl_after_its_last_renewal", "to expire";
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backend_may_round_the_ttl_if_it_reports_the_result() {
+    let cases = [
+        ("sessions::a_dropped_session_ends_within_its_ttl", "Session 1"),
+        ("sessions::a_cut_session_is_lost_locally_before_it_expires", "Session 2"),
+        ("sessions::a_session_expires_one_ttl_after_its_last_renewal", "Session 2"),
+    ];
+
+    for (case, clause) in cases {
+        for round in [f64::floor, f64::ceil] {
+            run_case(case, clause, StoreService::rounding_ttls(round)).await;
+        }
+    }
+}
+
+async fn assert_caught(service: Arc<dyn TestService>, clause: &str, case: &str, expected: &str) {
+    let outcome = AssertUnwindSafe(run_case(case, clause, service)).catch_unwind().await;
+    let Err(panic) = outcome else { panic!("{case} passes despite the bug") };
 
     let formatted = panic.downcast_ref::<String>().map(String::as_str);
     let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap();

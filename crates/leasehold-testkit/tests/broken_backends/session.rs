@@ -165,6 +165,14 @@ impl Session for BrokenSession {
                 Err(error) if error.is_transient() => self.inner.write(register, write).await,
                 reply => reply,
             },
+            Bug::LostWriteIsReportedAsSessionLost => {
+                let reply = self.inner.write(register, write).await;
+                if reply.is_err() {
+                    self.liveness.lost().await;
+                }
+                self.liveness.check_alive("writing a register")?;
+                reply
+            }
             Bug::LostWriteIsReportedAsUnavailable => {
                 self.inner.write(register, write).await.map_err(as_unavailable)
             }

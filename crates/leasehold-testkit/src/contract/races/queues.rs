@@ -25,10 +25,6 @@ struct Placement {
     saw_itself_first: bool,
 }
 
-fn attempts_of(contenders: &Contenders) -> Vec<AttemptId> {
-    contenders.iter().map(|contender| contender.attempt).collect()
-}
-
 async fn is_first(client: &QueueClient, scope: QueueScope, attempt: AttemptId) -> bool {
     let mut first = None;
     let visit = &mut |contenders: &Contenders| first = contenders.first();
@@ -256,6 +252,27 @@ pub(crate) async fn an_entry_keeps_its_place_during_an_update(fixture: Fixture) 
     }
 }
 
+/// A snapshot must not claim the revision of a change that it doesn't include.
+pub(crate) async fn a_reload_does_not_hide_a_concurrent_change(fixture: Fixture) {
+    let client = fixture.direct_client().await;
+    let reload = async || soon("the queue is reloaded", client.queue.reload()).await;
+
+    for round in rounds(25) {
+        let attempt = new_attempt();
+        let enqueueing = async {
+            client.enqueue(attempt, Mode::Shared).await;
+            assert_eq!(client.attempts().await, [attempt], "round {round}: a reload hid an enqueue");
+        };
+        join(stagger(round / 5, reload()), stagger(round, enqueueing)).await;
+
+        let withdrawing = async {
+            client.withdraw(attempt).await;
+            assert_eq!(client.attempts().await, [], "round {round}: a reload hid a withdrawal");
+        };
+        join(stagger(round / 5, reload()), stagger(round, withdrawing)).await;
+    }
+}
+
 /// A change that wakes a waiter, but must not give it the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FalseAlarm {
@@ -332,16 +349,19 @@ pub(crate) async fn a_closing_session_gains_no_entry(fixture: Fixture) {
 
 pub(crate) async fn a_closing_session_is_lost_before_its_entries_go(fixture: Fixture) {
     let observer = fixture.direct_client().await;
+    let check = async |holder: &QueueClient, attempt| {
+        let is_queued = observer.entries().await.iter().any(|entry| entry.attempt == attempt);
+        let is_alive = holder.session.liveness().is_alive();
+        assert!(is_queued || !is_alive, "the lock is free while its holder's session is still alive");
+    };
 
     for _ in rounds(5) {
         let holder = fixture.direct_client().await;
         let attempt = holder.enqueue_new().await;
-
-        let check = async || {
-            let is_queued = observer.entries().await.iter().any(|entry| entry.attempt == attempt);
-            let is_alive = holder.session.liveness().is_alive();
-            assert!(is_queued || !is_alive, "the lock is free while its holder's session is still alive");
-        };
-        check_during(soon("the session closes", holder.session.close()), check).await;
+        check_during(soon("the session closes", holder.session.close()), || check(&holder, attempt)).await;
     }
+
+    let holder = fixture.without_faults().client().await;
+    let attempt = holder.enqueue_new().await;
+    while_stalled(&fixture, holder.session.close(), check(&holder, attempt)).await;
 }
