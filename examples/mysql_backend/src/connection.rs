@@ -8,7 +8,7 @@ use leasehold::backend::BackendError;
 use leasehold::backend::BackendErrorKind::{self, Indeterminate, Unavailable};
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{MySqlBackend, Result, invalid_config};
@@ -40,17 +40,35 @@ const FIND_PROBLEMS: &str = "
 pub(crate) struct Connection {
     backend: MySqlBackend,
     timeout: Duration,
+    when_busy: WhenBusy,
     /// A request takes the connection out and only puts it back on success, so a late reply can
     /// never be mistaken for the reply to the next request.
-    slot: Arc<Mutex<Option<Conn>>>,
+    idle: Arc<Mutex<Option<Conn>>>,
+    /// Locked while a request is in flight, if other requests have to wait for it.
+    turn: Arc<Mutex<()>>,
     reconnected: Notify,
 }
 
+/// What a request does if an earlier one is still waiting for its reply.
+#[derive(Clone, Copy)]
+pub(crate) enum WhenBusy {
+    Wait,
+    /// Opens another connection, in case the current one is dead. Only one is kept afterwards.
+    Reconnect,
+}
+
 impl Connection {
-    pub(crate) async fn open(backend: &MySqlBackend, timeout: Duration) -> Result<Self> {
+    pub(crate) async fn open(backend: &MySqlBackend, timeout: Duration, when_busy: WhenBusy) -> Result<Self> {
         let conn = connect(backend).await?;
-        let slot = Arc::new(Mutex::new(Some(conn)));
-        Ok(Self { backend: backend.clone(), timeout, slot, reconnected: Notify::new() })
+
+        Ok(Self {
+            backend: backend.clone(),
+            timeout,
+            when_busy,
+            idle: Arc::new(Mutex::new(Some(conn))),
+            turn: Arc::default(),
+            reconnected: Notify::new(),
+        })
     }
 
     pub(crate) async fn reconnected(&self) {
@@ -65,23 +83,32 @@ impl Connection {
         let no_reply = |kind| BackendError::new(kind, format!("{context} did not reply in time"));
 
         // Nothing has been sent yet, so it's safe for the caller to retry.
-        let slot = timeout_at(deadline, self.slot.clone().lock_owned()).await;
-        let mut slot = slot.map_err(|_| no_reply(Unavailable))?;
-        let mut conn = match slot.take() {
+        let turn = timeout_at(deadline, self.wait_for_turn()).await.map_err(|_| no_reply(Unavailable))?;
+        let conn = self.idle.lock().await.take();
+        let mut conn = match conn {
             Some(conn) => conn,
             None => timeout_at(deadline, self.reconnect()).await.map_err(|_| no_reply(Unavailable))??,
         };
 
         // Run the request in a task, so that we don't lose the connection if the caller drops us.
+        let idle = self.idle.clone();
         let request = tokio::spawn(timeout_at(deadline, async move {
             let rows = fetch_all(&mut conn, sql).await?;
-            *slot = Some(conn);
+            *idle.lock().await = Some(conn);
+            drop(turn);
             Ok(rows)
         }));
 
         // From here on, the request may be applied even if we never hear back.
         let Ok(Ok(reply)) = request.await else { return Err(no_reply(Indeterminate)) };
         reply.map_err(|error| classify(&context, error, Indeterminate))
+    }
+
+    async fn wait_for_turn(&self) -> Option<OwnedMutexGuard<()>> {
+        match self.when_busy {
+            WhenBusy::Wait => Some(self.turn.clone().lock_owned().await),
+            WhenBusy::Reconnect => None,
+        }
     }
 
     async fn reconnect(&self) -> Result<Conn> {

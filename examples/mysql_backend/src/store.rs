@@ -31,14 +31,14 @@ use leasehold::backend::store::{
     EnqueueReply, EntryRevision, LoadedQueue, NewSession, ReplicaScope, Store, UpdateReply,
 };
 use leasehold::backend::{
-    AttemptId, BackendError, BackendErrorKind, Contender, DeleteOutcome, EnqueueStatus, Entry,
+    AttemptId, BackendError, BackendErrorKind, Contender, Contenders, DeleteOutcome, EnqueueStatus, Entry,
     GrantConfirmation, HeldEntry, KeyKind, KeyPage, KeyPath, Mode, Namespace, NewEntry, OwnEntry,
-    RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue, renewal_timeout,
+    RegisterWrite, RegisterWriteOutcome, SessionOptions, UpdateEntry, VersionedValue,
 };
 use mysql_async::Row;
 use mysql_async::prelude::FromValue;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, WhenBusy};
 use crate::{MySqlBackend, Result};
 
 /// The server's time in microseconds. Using UTC keeps daylight saving time from moving it.
@@ -59,8 +59,9 @@ impl MySqlStore {
         session: NewSession,
     ) -> Result<Self> {
         let (requests, renewals) = tokio::try_join!(
-            Connection::open(backend, options.request_timeout),
-            Connection::open(backend, renewal_timeout(session.ttl)),
+            Connection::open(backend, options.request_timeout, WhenBusy::Wait),
+            // A slow reply still extends the session, but must not hold up the next renewal.
+            Connection::open(backend, session.ttl, WhenBusy::Reconnect),
         )?;
         requests.query("create tables", include_str!("schema.sql").to_owned()).await?;
 
@@ -128,9 +129,11 @@ impl Store for MySqlStore {
         let session = &self.session.id;
         let ttl = self.session.ttl.as_micros();
 
-        // An expired session must stay expired, even if nobody has swept it yet.
+        // An expired session must stay expired, even if nobody has swept it yet. Renewals can
+        // overtake each other, so we make sure that the expiry time only ever increases.
         let sql = format!(
-            "UPDATE lh_sessions SET expires_at = {NOW} + {ttl} WHERE id = '{session}' AND expires_at > {NOW};
+            "UPDATE lh_sessions SET expires_at = GREATEST(expires_at + 1, {NOW} + {ttl})
+                 WHERE id = '{session}' AND expires_at > {NOW};
              SELECT ROW_COUNT() AS is_renewed"
         );
 
@@ -173,6 +176,11 @@ impl Store for MySqlStore {
         let this_attempt = is_attempt(queue, attempt);
         let contents = assign_contents(entry.mode, &entry.value);
         let is_admitted = if entry.only_if_free { admits(queue, entry.mode) } else { "TRUE".to_owned() };
+        let len = format!("(SELECT COUNT(*) FROM lh_entries WHERE {})", is_path(queue));
+        let select_entry = format!(
+            "SELECT 'placed' AS outcome, attempt, entry_order, version, mode, {len} AS len
+             FROM lh_entries WHERE {this_attempt}"
+        );
 
         // A repeated request must find its own entry (`Queue` 1) before that entry can make the
         // queue look busy (`Queue` 2).
@@ -180,11 +188,11 @@ impl Store for MySqlStore {
             "IF EXISTS (SELECT 1 FROM lh_tombstones WHERE {this_attempt}) THEN
                  SELECT 'withdrawn' AS outcome;
              ELSEIF EXISTS (SELECT 1 FROM lh_entries WHERE {this_attempt}) THEN
-                 SELECT 'placed' AS outcome, entry_order, version FROM lh_entries WHERE {this_attempt};
+                 {select_entry};
              ELSEIF {is_admitted} THEN
                  INSERT INTO lh_entries SET path = {path}, attempt = '{attempt}', session = '{session}',
                      entry_order = new_revision, version = new_revision, {contents};
-                 SELECT 'placed' AS outcome, new_revision AS entry_order, new_revision AS version;
+                 {select_entry};
              ELSE
                  SELECT 'busy' AS outcome;
              END IF;"
@@ -193,12 +201,7 @@ impl Store for MySqlStore {
         let (outcome, row) = self.change("enqueue", &sql).await?;
         match outcome.as_str() {
             "withdrawn" => Ok(EnqueueReply::Withdrawn),
-            "placed" => Ok(EnqueueReply::Placed {
-                order: get(&row, "entry_order")?,
-                version: get(&row, "version")?,
-                len: None,
-                contenders: None,
-            }),
+            "placed" => to_placed(&row),
             "busy" => Ok(EnqueueReply::Busy),
             _ => Err(malformed("outcome")),
         }
@@ -509,6 +512,16 @@ fn to_listed_entry(row: &Row) -> Result<ListedEntry> {
     let position = get(row, "entry_order")?;
     let mode = parse(row, "mode")?;
     Ok(ListedEntry { contender: Contender { attempt, position, mode }, version: get(row, "version")? })
+}
+
+fn to_placed(row: &Row) -> Result<EnqueueReply> {
+    let ListedEntry { contender, version } = to_listed_entry(row)?;
+    let Contender { attempt, position: order, mode } = contender;
+    let len = get(row, "len")?;
+
+    // If this is the only entry, the core can grant the lock without loading the queue.
+    let contenders = if len == 1 { Some(Contenders::single(attempt, order, mode)) } else { None };
+    Ok(EnqueueReply::Placed { order, version, len: Some(len), contenders })
 }
 
 fn to_own_entry(namespace: &Namespace, row: &Row) -> Result<OwnEntry> {

@@ -12,19 +12,21 @@ use leasehold::backend::{
     SessionOptions,
 };
 use leasehold_mysql_example::MySqlScheme;
+use leasehold_testkit::proxy::Proxy;
 use mysql_async::prelude::Queryable;
 use tokio::time::{sleep, timeout};
 
 use crate::server::Server;
 
 const MINUTE: Duration = Duration::from_secs(60);
+const SHORT_TTL: Duration = Duration::from_secs(24);
 
 #[tokio::test]
 async fn the_demo_runs() {
     let server = Server::start().await;
     let demo = env!("CARGO_BIN_EXE_leasehold-mysql-example");
 
-    let status = Command::new(demo).arg(url(&server)).status().unwrap();
+    let status = Command::new(demo).arg(url(&server.address())).status().unwrap();
     assert!(status.success());
 }
 
@@ -102,8 +104,29 @@ async fn a_transaction_that_fails_after_sending_its_row_is_an_error() {
     assert!(queue.entry(held.attempt).await.unwrap().is_some());
 }
 
-fn url(server: &Server) -> String {
-    format!("mysql://root@{}/locks", server.address())
+#[tokio::test]
+async fn a_session_survives_slow_renewals() {
+    assert_session_survives(|proxy| proxy.delay(SHORT_TTL / 10)).await;
+}
+
+#[tokio::test]
+async fn a_session_survives_a_connection_that_stops_responding() {
+    assert_session_survives(Proxy::drop_replies).await;
+}
+
+async fn assert_session_survives(fault: impl FnOnce(&Proxy)) {
+    let server = Server::start().await;
+    let proxy = Proxy::start(&server.address()).await;
+    let session = open_session_at(&proxy.endpoint(), SHORT_TTL).await.unwrap();
+
+    fault(&proxy);
+
+    let lost = timeout(SHORT_TTL * 3 / 2, session.liveness().lost()).await;
+    assert!(lost.is_err(), "the session was lost: {lost:?}");
+}
+
+fn url(address: &str) -> String {
+    format!("mysql://root@{address}/locks")
 }
 
 fn namespace() -> Namespace {
@@ -111,12 +134,16 @@ fn namespace() -> Namespace {
 }
 
 async fn open_session(server: &Server) -> Result<Arc<dyn Session>, BackendError> {
-    let mut url = ServiceUrl::parse(&url(server))?;
+    open_session_at(&server.address(), MINUTE).await
+}
+
+async fn open_session_at(address: &str, ttl: Duration) -> Result<Arc<dyn Session>, BackendError> {
+    let mut url = ServiceUrl::parse(&url(address))?;
     let backend = MySqlScheme.backend(&mut url)?;
 
     let options = SessionOptions {
         namespace: namespace(),
-        ttl: MINUTE,
+        ttl,
         connect_timeout: MINUTE,
         request_timeout: MINUTE,
         clock: Clock::system(),
@@ -132,6 +159,8 @@ async fn acquire(session: &dyn Session) -> HeldEntry {
 
     let entry = NewEntry { attempt, mode, value: "".into(), only_if_free: true };
     let outcome = session.queue(&queue).enqueue(entry).await.unwrap();
-    let EnqueueOutcome::Placed { order, .. } = outcome else { panic!("the lock is busy") };
+    let EnqueueOutcome::Placed { order, contenders } = outcome else { panic!("the lock is busy") };
+    assert!(contenders.is_some(), "an uncontended lock should only take one round trip");
+
     HeldEntry { queue, attempt, order, mode }
 }
