@@ -240,6 +240,7 @@ fn all_exemptions<'a>(pauses: bool, faults: impl Iterator<Item = &'a dyn Fault>)
         pauses.then(|| registry::by_name("pause").map(|make| make().exemptions()).unwrap_or_default());
     faults.map(Fault::exemptions).chain(pause).fold(Exemptions::default(), |all, one| Exemptions {
         only_the_fence: all.only_the_fence || one.only_the_fence,
+        clock_jumps: all.clock_jumps || one.clock_jumps,
         event_log_lag: all.event_log_lag.max(one.event_log_lag),
         recovery: all.recovery.max(one.recovery),
     })

@@ -181,7 +181,9 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         .event_log_lag(EVENT_LOG_LAG + evidence.exemptions.event_log_lag)
         .progress_within(progress_bound(options, &evidence.exemptions))
         .also_documented("try", "Lost");
-    if options.service == ServiceKind::Redis && options.previous.is_none() {
+    // Losing data would also break mutual exclusion on Redis, but our server syncs every write, has
+    // no replicas and never evicts keys.
+    if options.service == ServiceKind::Redis && evidence.exemptions.clock_jumps {
         checker = checker.without_mutual_exclusion();
     }
     if matches!(options.service, ServiceKind::ZooKeeper | ServiceKind::Kubernetes) {

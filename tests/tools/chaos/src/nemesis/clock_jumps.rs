@@ -57,7 +57,7 @@ impl Fault for ClockJump {
     }
 
     fn exemptions(&self) -> Exemptions {
-        Exemptions { only_the_fence: true, recovery: LATER, ..Exemptions::default() }
+        Exemptions { only_the_fence: true, clock_jumps: true, recovery: LATER, ..Exemptions::default() }
     }
 
     async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {

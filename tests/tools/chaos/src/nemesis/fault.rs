@@ -65,6 +65,8 @@ pub enum FaultClass {
 pub struct Exemptions {
     /// `true` if only the fence protects the resource. The run must then have a stale rejection.
     pub only_the_fence: bool,
+    /// `true` if the servers' clock jumps, which can give a Redis lock two holders.
+    pub clock_jumps: bool,
     /// The additional delay allowed for the event log.
     pub event_log_lag: Duration,
     /// The additional time allowed for progress after the fault.
