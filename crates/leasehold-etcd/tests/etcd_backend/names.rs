@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold_core::Coordinator;
-use leasehold_core::backend::{LockBackend, Severity};
+use leasehold_core::backend::{BackendErrorKind, LockBackend, SessionOptions, Severity};
 use leasehold_core::config::Resolver;
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::names::{HOST, Records};
@@ -88,14 +88,17 @@ async fn a_member_of_another_cluster_grants_no_lock_while_the_rest_of_its_name_s
     let ((server, first), (other, _)) = tokio::join!(server_behind_proxy(), server_behind_proxy());
     let second = Proxy::start(&server.endpoint()).await;
     let guard = coordinator(&server.endpoint()).await.mutex("a").lock().await.unwrap();
-    for member in [&first, &second] {
-        member.delay(Duration::from_secs(2));
-    }
     let records = Records::new(&[first.endpoint(), second.endpoint(), other.endpoint()]);
-    if let Ok(late) = Coordinator::builder(by_name(&records)).ttl(TTL).connect().await {
-        // As in the connect, any refusal of the conflicting servers is right.
-        late.mutex("a").try_lock().await.expect_err("two holders");
-    }
+
+    first.black_hole();
+    second.black_hole();
+    let impatient = SessionOptions { connect_timeout: Duration::from_secs(4), ..options(TTL) };
+    assert_eq!(kind(by_name(&records).open_session(impatient).await), BackendErrorKind::Unavailable);
+
+    first.heal();
+    second.heal();
+    let rival = patient_builder(by_name(&records)).connect().await.unwrap();
+    assert!(is_busy(rival.mutex("a").try_lock().await));
     assert!(guard.is_held());
 }
 

@@ -10,6 +10,7 @@ use leasehold_core::config::Resolver;
 use leasehold_fixtures::servers::{RedisCluster, RedisServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_redis::{RedisBackend, RedisConfig};
+use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 
 use crate::fixture::*;
@@ -142,10 +143,18 @@ async fn a_slow_primary_is_not_replaced_by_a_second_primary_of_its_name() {
     let config = RedisConfig::new(NAME).resolver(resolving_to([slow.endpoint(), restarted.endpoint()]));
     let guard = coordinator(&current.endpoint(), LONG_TTL).await.mutex("a").lock().await.unwrap();
     slow.delay(Duration::from_millis(400));
-    let builder = Coordinator::builder(RedisBackend::new(config).unwrap());
-    if let Ok(late) = builder.connect().await {
-        // As in the connect, any refusal of the conflicting servers is right.
-        late.mutex("a").try_lock().await.expect_err("two holders");
-    }
+
+    // The check only waits briefly for the slow primary, so it may miss it on a busy machine.
+    let backend = RedisBackend::new(config.clone()).unwrap();
+    until(async || {
+        let opened = backend.open_session(session_options(LONG_TTL, LONG_TTL)).await;
+        opened.is_err_and(|error| error.message().contains("are both primaries"))
+    })
+    .await;
+
+    restarted.kill().await;
+    slow.heal();
+    let rival = coordinator_over(config, LONG_TTL).await;
+    assert!(is_busy(rival.mutex("a").try_lock().await));
     assert!(guard.is_held());
 }
