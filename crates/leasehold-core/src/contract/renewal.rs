@@ -144,6 +144,7 @@ fn next_renewal_at(liveness: &LivenessCell, ttl: Duration) -> Instant {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::OnceLock;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     use tokio::time::{sleep, timeout};
@@ -195,6 +196,36 @@ mod tests {
             .await;
             assert_eq!(lived, Duration::from_secs(3600), "answers after {seconds} s");
         }
+    }
+
+    /// Only the first renewal reaches the service. Its reply arrives before or after a resend.
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_reply_does_not_move_the_deadline_past_the_expiry() {
+        for delay in [1, 4].map(Duration::from_secs) {
+            let expiry = OnceLock::new();
+
+            let (lived, _) = session_lifetime(async |number| {
+                if number > 0 {
+                    return std::future::pending().await;
+                }
+                expiry.set(Instant::now() + TTL).unwrap();
+                sleep(delay).await;
+                Ok(Renewal::Granted(TTL))
+            })
+            .await;
+
+            let expiry = *expiry.get().unwrap();
+            assert!(lived > TTL, "the renewal didn't extend the session");
+            assert!(Instant::now() < expiry, "the deadline was {:?} after the expiry", expiry.elapsed());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_session_is_lost_as_soon_as_a_renewal_reports_that_it_has_ended() {
+        let (lived, sent) = session_lifetime(async |_| Ok(Renewal::Ended(LossReason::SessionEnded))).await;
+
+        assert!(lived <= TTL / 3, "{lived:?}");
+        assert_eq!(sent, 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -504,6 +504,45 @@ mod tests {
     }
 
     #[test]
+    fn the_first_deadline_is_measured_from_the_opening_request() {
+        let (clock, hand) = Clock::manual();
+        let sent_at = clock.now();
+        hand.advance(TTL / 2);
+
+        let cell = LivenessCell::new(clock, sent_at, TTL);
+
+        assert_eq!(cell.current(), Liveness::Live { until: local_deadline(sent_at, TTL) });
+    }
+
+    #[test]
+    fn every_liveness_check_notices_a_missed_deadline_without_a_timer() {
+        for is_alive in [LivenessCell::is_alive, LivenessCell::is_alive_unchecked] {
+            let (clock, hand) = Clock::manual();
+            let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
+            assert!(is_alive(&cell));
+
+            hand.advance(TTL);
+            assert!(!is_alive(&cell));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn shortening_the_deadline_reschedules_a_running_timer() {
+        let clock = Clock::tokio();
+        let opened_at = clock.now();
+        let cell = LivenessCell::new(clock.clone(), opened_at, TTL);
+        let mut lost = pin!(cell.lost());
+        assert!(lost.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+
+        let short_ttl = Duration::from_millis(50);
+        cell.shorten(opened_at, short_ttl);
+        cell.shorten(opened_at, TTL);
+
+        assert_eq!(lost.await, LossReason::DeadlinePassed);
+        assert!(clock.now() < opened_at + short_ttl, "the loss was signalled after the session expired");
+    }
+
+    #[test]
     fn the_first_reason_stays() {
         let (clock, hand) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);

@@ -164,6 +164,22 @@ async fn a_cancelled_try_keeps_nothing() {
     }
 }
 
+/// The TTL is long, so that reconciliation can't remove the entry instead.
+#[tokio::test(start_paused = true)]
+async fn an_enqueue_that_is_cancelled_in_flight_is_withdrawn_promptly() {
+    for fault in
+        [Fault::Delay(secs(1)), Fault::DelayReply(secs(1)), Fault::DeliverLate(secs(1)), Fault::LoseReply]
+    {
+        let (service, [node]) = service_with_ttl(secs(600)).await;
+        inject(&service, Operation::Enqueue, fault);
+
+        timeout(millis(500), node.mutex("one").lock()).await.expect_err("the enqueue is still in flight");
+        sleep(REQUEST_TIMEOUT * 2).await;
+
+        assert_eq!(entries(&service), 0, "{fault:?}");
+    }
+}
+
 /// The client loses its session, but the service still has the session and an unconfirmed entry.
 /// The next session must wait for the old entry to expire. Adopting the entry would lose the lock.
 #[tokio::test(start_paused = true)]
