@@ -5,16 +5,20 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Client, CompactionOptions, GetOptions};
+use etcd_client::{Client, CompactionOptions, GetOptions, Txn, TxnOp};
 use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, LockBackend, Queue, Session, SessionOptions};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 pub(crate) use leasehold_fixtures::contract::*;
 use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
+use leasehold_testkit::TEST_TIMEOUT;
 use leasehold_testkit::proxy::Proxy;
 
 pub(crate) const TTL: Duration = Duration::from_secs(15);
+
+/// A TTL so long that the session is neither renewed nor lost during a test.
+pub(crate) const LONG_TTL: Duration = Duration::from_secs(600);
 
 pub(crate) async fn server_behind_proxy() -> (EtcdServer, Proxy) {
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -32,6 +36,12 @@ pub(crate) fn options(ttl: Duration) -> SessionOptions {
 
 pub(crate) async fn open(endpoint: &str, ttl: Duration) -> Arc<dyn Session> {
     backend(endpoint).open_session(options(ttl)).await.unwrap()
+}
+
+/// Opens a session whose TTL and timeouts are long enough for a very busy machine.
+pub(crate) async fn open_patiently(backend: EtcdBackend) -> Arc<dyn Session> {
+    let options = SessionOptions { connect_timeout: TEST_TIMEOUT, ..session_options(LONG_TTL, TEST_TIMEOUT) };
+    backend.open_session(options).await.unwrap()
 }
 
 pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
@@ -78,6 +88,15 @@ pub(crate) async fn keys(server: &EtcdServer) -> i64 {
     let all = GetOptions::new().with_all_keys().with_keys_only();
     let all = admin(server).await.get("", Some(all)).await.unwrap();
     all.kvs().iter().filter(|pair| !pair.key().ends_with(b"!format")).count() as i64
+}
+
+/// Stores `value` at each key, bypassing the backend.
+pub(crate) async fn put_all(server: &EtcdServer, keys: impl IntoIterator<Item = Vec<u8>>, value: &[u8]) {
+    let puts: Vec<_> = keys.into_iter().map(|key| TxnOp::put(key, value, None)).collect();
+    let mut admin = admin(server).await;
+    for batch in puts.chunks(100) {
+        admin.txn(Txn::new().and_then(batch)).await.unwrap();
+    }
 }
 
 /// Compacts the whole history.

@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use etcd_client::GetOptions;
+use etcd_client::{GetOptions, PutOptions};
 use leasehold_core::backend::{
-    AttemptId, AttemptIds, LockBackend, Mode, Queue, QueueScope, Session, UpdateEntry, UpdateEntryOutcome,
-    WatchTarget,
+    AttemptId, AttemptIds, Mode, Queue, QueueScope, Session, UpdateEntry, UpdateEntryOutcome, WatchTarget,
 };
 use leasehold_core::{Coordinator, ErrorKind, OptionalExt};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
@@ -26,7 +25,7 @@ fn head_notify_backend(endpoint: &str) -> EtcdBackend {
 }
 
 async fn head_notify_session(endpoint: &str) -> Arc<dyn Session> {
-    head_notify_backend(endpoint).open_session(options(TTL)).await.unwrap()
+    open_patiently(head_notify_backend(endpoint)).await
 }
 
 async fn head_notify_coordinator(endpoint: &str) -> Coordinator {
@@ -79,6 +78,16 @@ impl Waiter {
         };
         soon(first).await;
         begun.elapsed()
+    }
+
+    fn notification_key(&self) -> String {
+        format!("{}!notify-{:016x}", lock("a"), self.attempt.session_nonce())
+    }
+
+    /// Returns `true` if the server has a notification telling this waiter that it is first.
+    async fn is_notified(&self, server: &EtcdServer) -> bool {
+        let found = admin(server).await.get(self.notification_key(), None).await.unwrap();
+        found.kvs().iter().any(|kv| kv.value().starts_with(self.attempt.to_string().as_bytes()))
     }
 
     async fn leave(&self) {
@@ -193,6 +202,98 @@ async fn entry_deleted_by_an_administrator_is_detected() {
     // `b` has no successor now.
     b.leave().await;
     assert_eq!(a.queue.entries().await.unwrap(), []);
+}
+
+/// The head remembers its successors, so its list can be out of date by the time it leaves.
+#[tokio::test]
+async fn a_handoff_skips_a_successor_that_was_removed() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [first, head, removed, next] = waiters(&server).await;
+    first.wait_until_first().await;
+    first.leave().await;
+    head.wait_until_first().await;
+
+    admin(&server).await.delete(key_of(&server, removed.attempt).await, None).await.unwrap();
+    head.leave().await;
+
+    assert!(!removed.is_notified(&server).await, "a removed waiter was told that it is first");
+    assert!(next.is_notified(&server).await);
+}
+
+#[tokio::test]
+async fn removing_a_waiter_notifies_nobody_while_the_lock_is_held() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [holder, second, cancelled, evicted, last] = waiters(&server).await;
+    holder.wait_until_first().await;
+
+    cancelled.leave().await;
+    withdraw(&*holder.queue, evicted.attempt).await;
+
+    for waiter in [second, last] {
+        assert!(!waiter.is_notified(&server).await, "a waiter behind the holder was told that it is first");
+    }
+}
+
+#[tokio::test]
+async fn a_waiter_that_updates_its_entry_is_still_next_in_line() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+
+    // The holder doesn't know its successors, so it has to list the queue when it leaves.
+    let [holder] = waiters(&server).await;
+    holder.wait_until_first().await;
+    let [next, last] = waiters(&server).await;
+    let change =
+        UpdateEntry { attempt: next.attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+    next.queue.update_entry(change).await.unwrap();
+
+    holder.leave().await;
+
+    assert!(next.is_notified(&server).await);
+    assert!(!last.is_notified(&server).await);
+}
+
+/// An attempt gets a second entry if its first is removed before it retries the enqueue.
+#[tokio::test]
+async fn a_notification_for_an_earlier_entry_of_the_same_attempt_is_not_a_grant() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [holder, waiter] = waiters(&server).await;
+    let key = key_of(&server, waiter.attempt).await;
+    let (_, slot) = key.rsplit_once('/').unwrap();
+    let earlier_order = 1;
+    let stale = format!("{} {slot} {earlier_order}\n", waiter.attempt);
+
+    // We know that the waiter has seen the notification once it passes it on to the real head.
+    until(async || {
+        let keep_lease = Some(PutOptions::new().with_ignore_lease());
+        admin(&server).await.put(waiter.notification_key(), stale.as_str(), keep_lease).await.unwrap();
+
+        let is_passed_on = holder.is_notified(&server).await;
+        assert!(waiter.predecessor().await.is_some(), "the waiter overtook the holder");
+        is_passed_on
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_waiter_does_not_wait_for_a_later_entry_that_reuses_its_predecessors_key() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let session = head_notify_session(&server.endpoint()).await;
+    let ids = AttemptIds::new().unwrap();
+    let holder = Waiter::of(session.clone(), &ids).await;
+    let waiter = Waiter::enter(&server.endpoint()).await;
+
+    // Opening a watch makes the waiter forget its predecessor, so let that happen first.
+    until(async || watchers(&server).await == 4).await;
+    assert_eq!(waiter.predecessor().await, Some(holder.attempt));
+
+    // Deleting the key by hand doesn't send a notification.
+    let key = key_of(&server, holder.attempt).await;
+    admin(&server).await.delete(key.as_str(), None).await.unwrap();
+    holder.leave().await;
+    let later = Waiter::of(session, &ids).await;
+    assert_eq!(key_of(&server, later.attempt).await, key);
+
+    waiter.wait_until_first().await;
 }
 
 /// A formerly long queue costs nothing extra once all waiters without a replica have left.
@@ -356,7 +457,6 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     // This entry keeps the session's watch on its notification key open.
     let _last = Waiter::of(session, &ids).await;
 
-    let turn = |waiter: &Waiter| format!("{}!notify-{:016x}", lock("a"), waiter.attempt.session_nonce());
     let key = key_of(&server, withdrawn.attempt).await;
     let stray = format!("{} {} 1\n", withdrawn.attempt, key.rsplit_once('/').unwrap().1);
 
@@ -365,17 +465,13 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
     let admin = admin(&server).await;
     admin.clone().delete(key_of(&server, head.attempt).await, None).await.unwrap();
 
-    let is_notified = async || {
-        let found = admin.clone().get(turn(&next), None).await.unwrap();
-        found.kvs()[0].value().starts_with(next.attempt.to_string().as_bytes())
-    };
-    assert!(!is_notified().await);
+    assert!(!next.is_notified(&server).await);
 
     // Repeat the notification, because the watch may not be open yet.
     until(async || {
-        let keep_lease = Some(etcd_client::PutOptions::new().with_ignore_lease());
-        admin.clone().put(turn(&withdrawn), stray.as_str(), keep_lease).await.unwrap();
-        is_notified().await
+        let keep_lease = Some(PutOptions::new().with_ignore_lease());
+        admin.clone().put(withdrawn.notification_key(), stray.as_str(), keep_lease).await.unwrap();
+        next.is_notified(&server).await
     })
     .await;
     next.wait_until_first().await;

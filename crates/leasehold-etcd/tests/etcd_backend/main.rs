@@ -3,12 +3,14 @@
 #![cfg(target_os = "linux")]
 
 mod batches;
+mod consistency;
 mod costs;
 mod faults;
 mod fixture;
 mod guest;
 mod head_notify;
 mod interop;
+mod leases;
 mod names;
 mod operators;
 mod overload;

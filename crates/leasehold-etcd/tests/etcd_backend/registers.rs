@@ -1,24 +1,9 @@
 //! Listing and deletion of registers.
 
-use std::time::Duration;
-
-use etcd_client::{Txn, TxnOp};
 use leasehold_core::backend::{DeleteOutcome, KeyKind, KeyPath};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 
 use crate::fixture::*;
-
-/// A TTL long enough to keep renewals out of the counts.
-const LONG_TTL: Duration = Duration::from_secs(600);
-
-/// Stores `value` at each key, bypassing the backend.
-async fn put_all(server: &EtcdServer, keys: impl IntoIterator<Item = Vec<u8>>, value: &[u8]) {
-    let puts: Vec<_> = keys.into_iter().map(|key| TxnOp::put(key, value, None)).collect();
-    let mut admin = admin(server).await;
-    for batch in puts.chunks(100) {
-        admin.txn(Txn::new().and_then(batch)).await.unwrap();
-    }
-}
 
 async fn sent_bytes(server: &EtcdServer) -> f64 {
     server.metrics().await.sum("etcd_network_client_grpc_sent_bytes_total")
