@@ -58,6 +58,26 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
     }
 }
 
+/// The node would vanish with the other session, while this one still held the lock.
+#[tokio::test]
+async fn a_retry_does_not_adopt_a_node_that_another_session_owns() {
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let path = lock(&ns, "a");
+    let own = open(&endpoint, &ns).await;
+    let other = open(&endpoint, &ns).await;
+    let operator = open(&endpoint, &ns).await;
+    let queue = own.queue(&path);
+    let attempt = enqueue(&*queue, &AttemptIds::new().unwrap()).await;
+    withdraw(&*operator.queue(&path), attempt).await;
+    enqueue_exclusive(&*other.queue(&path), attempt).await;
+
+    enqueue_exclusive(&*queue, attempt).await;
+    other.close().await;
+
+    assert_eq!(attempts(&*queue).await, [attempt]);
+}
+
 /// A creation still in flight when its attempt is withdrawn must not leave a node.
 #[tokio::test]
 async fn a_withdrawn_creation_cannot_land_late() {

@@ -12,8 +12,8 @@ use leasehold_core::backend::{
 use leasehold_core::config::Namespace;
 use leasehold_core::interop::ClientLayout;
 pub(crate) use leasehold_fixtures::contract::{
-    assert_fails, assert_lost_before, enqueue, entry, entry_target, kind, placed, retry_transient,
-    session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
+    assert_fails, assert_lost_before, deadline_of, enqueue, entry, entry_target, kind, placed,
+    retry_transient, session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;

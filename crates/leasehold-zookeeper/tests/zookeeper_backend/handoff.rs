@@ -150,6 +150,21 @@ async fn a_predecessor_that_gives_up_or_changes_its_mode_grants_nothing() {
     assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
 }
 
+/// Step 2. The listing shows a single entry ahead, but that entry is the holder.
+#[tokio::test]
+async fn a_predecessor_that_gives_up_during_the_early_listing_grants_nothing() {
+    let mut scenario = Scenario::<3>::start().await;
+    let [_holder, two_ahead, predecessor] = scenario.ahead;
+
+    scenario.proxy.hold_requests();
+    withdraw(&*scenario.other, two_ahead).await;
+    assert!(stays_pending(&mut scenario.outcome).await);
+    withdraw(&*scenario.other, predecessor).await;
+    scenario.proxy.release();
+
+    assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+}
+
 /// Step 3. A change of the waiter's value consumes its watch, so the removal sends no event.
 #[tokio::test]
 async fn a_changed_and_then_removed_waiter_is_not_first() {
@@ -205,6 +220,31 @@ async fn a_deletion_during_a_disconnection_needs_a_read() {
     withdraw(&*scenario.other, scenario.ahead[0]).await;
     scenario.proxy.heal();
     assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
+}
+
+/// Step 4. The watches are set on the new connection, but the listing came from the old one.
+#[tokio::test]
+async fn a_listing_from_before_a_reconnection_grants_nothing() {
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let proxy = Proxy::start(&endpoint).await;
+    let own = open(&proxy.endpoint(), &ns).await;
+    let other = open(&endpoint, &ns).await;
+    let path = lock(&ns, "a");
+    let queue = own.queue(&path);
+    let holder = enqueue(&*other.queue(&path), &ids).await;
+    let waiter = enqueue(&*queue, &ids).await;
+
+    proxy.cut();
+    proxy.heal();
+    soon(retry_transient(|| own.own_entries())).await;
+
+    let (outcome, _) = join!(soon(queue.wait(QueueScope::Own(waiter), entry_target(holder))), async {
+        wait_for_watches(&own.id(), 2).await;
+        withdraw(&*other.queue(&path), holder).await
+    });
+    assert_eq!(outcome.unwrap(), WaitOutcome::ReadAgain);
 }
 
 /// Step 5.

@@ -5,6 +5,7 @@
 mod access;
 mod clock_jumps;
 mod costs;
+mod deadlines;
 mod defaults;
 mod dual_stack;
 mod entries;

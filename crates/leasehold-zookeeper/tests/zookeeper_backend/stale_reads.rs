@@ -188,6 +188,32 @@ async fn a_lift_is_written_if_the_confirmed_read_shows_a_set_barrier() {
     assert!(!lifter.is_set().await.unwrap());
 }
 
+/// A `sync` isn't enough, as the next test shows on an ensemble.
+#[tokio::test]
+async fn a_transaction_precedes_the_search_for_an_unconfirmed_entry() {
+    let log = RequestLog::start(server().await.endpoint()).await;
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let session = open(&log.endpoint, &ns).await;
+    let queue = session.queue(&lock(&ns, "a"));
+    enqueue(&*queue, &ids).await;
+
+    for withdraws in [false, true] {
+        let attempt = ids.next();
+        assert!(queue.enqueue(entry(attempt)).now_or_never().is_none());
+        until(async || attempts(&*queue).await.contains(&attempt)).await;
+        log.take();
+
+        if withdraws {
+            queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap();
+        } else {
+            enqueue_exclusive(&*queue, attempt).await;
+        }
+
+        assert_eq!(log.take().first(), Some(&Transaction), "withdraws: {withdraws}");
+    }
+}
+
 /// Step 5 of `src/queue/attempts.rs`, for a repeated enqueue and for a withdrawal.
 #[tokio::test]
 #[ignore = "needs an idle machine"]

@@ -1,0 +1,79 @@
+//! Where the local deadline is measured from.
+//!
+//! The sessions use a manual clock. It takes a tick to prove a renewal, so the deadline is only
+//! extended if the test advances the clock.
+
+use std::time::Duration;
+
+use leasehold_core::backend::{Clock, LockBackend, SessionOptions};
+use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
+use leasehold_testkit::TEST_TIMEOUT;
+use leasehold_testkit::proxy::Proxy;
+use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
+use tokio::time::sleep;
+
+use crate::fixture::*;
+
+const LONG_TTL: Duration = Duration::from_secs(60);
+
+fn options_with(clock: Clock) -> SessionOptions {
+    SessionOptions { clock, ttl: LONG_TTL, connect_timeout: TEST_TIMEOUT, ..options(&namespace()) }
+}
+
+#[tokio::test]
+async fn the_first_deadline_is_measured_from_before_the_client_connected() {
+    let proxy = Proxy::start(&server().await.endpoint()).await;
+    let backend = backend(&proxy.endpoint());
+    let (clock, hand) = Clock::manual();
+    let requested_at = clock.now();
+
+    proxy.black_hole();
+    let (opened, ()) = tokio::join!(backend.open_session(options_with(clock)), async {
+        proxy.wait_until(|counts| counts.accepted > 0).await;
+        hand.advance(LONG_TTL / 10);
+        proxy.heal();
+    });
+
+    assert!(deadline_of(&*opened.unwrap()) < requested_at + LONG_TTL);
+}
+
+/// The server that accepted the connection may be following a deposed leader.
+#[tokio::test]
+async fn a_short_connection_only_extends_the_deadline_a_tick_later() {
+    let server = server().await;
+    let old = Proxy::start(&server.endpoint()).await;
+    let records = Records::new(&[old.endpoint()]);
+    let config = ZooKeeperConfig::new([HOST]).resolver(records.resolver()).tick(TICK);
+    let (clock, hand) = Clock::manual();
+    let session = ZooKeeperBackend::new(config).unwrap().open_session(options_with(clock)).await.unwrap();
+    let first_deadline = deadline_of(&*session);
+
+    // Only the short connections follow the name to its new address.
+    old.cut();
+    until_suspect(&*session).await;
+    hand.advance(TICK * 4);
+    records.set(&[server.endpoint()]);
+    until_live(&*session).await;
+    assert_eq!(deadline_of(&*session), first_deadline);
+
+    hand.advance(TICK);
+    until(async || deadline_of(&*session) == first_deadline + TICK * 4).await;
+}
+
+#[tokio::test]
+async fn the_deadline_moves_earlier_for_good_if_a_server_restarts_with_a_shorter_ttl() {
+    let server = ZooKeeperServer::start(ServerOptions::default()).await;
+    let (clock, _hand) = Clock::manual();
+    let shorter_ttl = LONG_TTL * 3 / 4;
+    let expiry = clock.now() + shorter_ttl;
+    let session = open_with(&server.endpoint(), options_with(clock)).await;
+    assert!(deadline_of(&*session) > expiry);
+
+    server.restart_with(&format!("maxSessionTimeout={}", shorter_ttl.as_millis())).await;
+    until(async || deadline_of(&*session) < expiry).await;
+
+    sleep(TICK * 3).await;
+    assert!(deadline_of(&*session) < expiry, "a renewal assumed the original TTL");
+}
