@@ -109,10 +109,14 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     other.wait_for_attempts("both entries are visible", &[first, second]).await;
     client.session.write(&register, write("kept", None)).await.expect("written");
 
-    // The highest order belongs to a removed entry, so it can't be recovered from the stored ones.
-    let removed = new_attempt();
-    let highest_order = client.enqueue_exclusive(removed).await;
-    client.withdraw(removed).await;
+    // The highest orders belong to removed entries, so they can't be recovered from stored data.
+    // We use several, because the changes after the restart use up numbers too.
+    let mut highest_order = 0;
+    for _ in 0..8 {
+        let removed = new_attempt();
+        highest_order = client.enqueue_exclusive(removed).await;
+        client.withdraw(removed).await;
+    }
 
     let waits = soon("the entry is deleted", async {
         while other.try_contenders().await.map_or(true, |seen| seen.get(first).is_some()) {
