@@ -66,6 +66,7 @@ struct FakeState {
     revision: u64,
     entries: Vec<Entry>,
     script: VecDeque<UpdateFault>,
+    before_confirmation: Option<ForeignWrite>,
 }
 
 impl FakeBackend {
@@ -81,6 +82,11 @@ impl FakeBackend {
     /// Queues faults for the next updates.
     pub(crate) fn script(&self, script: impl IntoIterator<Item = UpdateFault>) {
         self.inner.state.lock().script.extend(script);
+    }
+
+    /// Requires confirmation for the next grant, and changes its entry just before confirming it.
+    pub(crate) fn before_next_confirmation(&self, write: ForeignWrite) {
+        self.inner.state.lock().before_confirmation = Some(write);
     }
 
     pub(crate) fn first_entry(&self) -> Option<Entry> {
@@ -355,8 +361,11 @@ impl Queue for FakeBackend {
 
     async fn reload(&self) {}
 
-    fn confirm_grant(&self, _attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        None
+    fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
+        let mut state = self.inner.state.lock();
+        let write = state.before_confirmation.take()?;
+        state.write(Some(attempt), write);
+        Some(Box::pin(std::future::ready(Ok(state.contenders()))))
     }
 
     fn pending_expiry(&self, _mode: Mode) -> Option<Duration> {

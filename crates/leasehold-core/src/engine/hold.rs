@@ -178,6 +178,8 @@ where
             let ended = ended.as_mut().poll(cx);
             // After a pause, the runtime may poll the work before the task that reports the loss.
             held.check_ignoring_stop()?;
+
+            // Our own holds always fail the check above first, but a custom `Hold` might not.
             if let Poll::Ready(loss) = ended {
                 return Poll::Ready(Err(Error::lost("hold", loss)));
             }

@@ -1,4 +1,4 @@
-//! Tests of the driver: which tasks it runs, and calls that race with its shutdown.
+//! Tests of the driver: which tasks it runs, and calls that race with its shutdown or a failover.
 
 use std::pin::Pin;
 use std::sync::Barrier;
@@ -14,6 +14,7 @@ use crate::client::held_guard::HeldGuard;
 use crate::client::key_handle::KeyHandle;
 use crate::contract::contenders::Mode;
 use crate::contract::key_path::KeyKind;
+use crate::contract::queue::Entry;
 use crate::engine::acquisition::AcquireOptions;
 use crate::engine::fake_backend::FakeBackend;
 use crate::engine::hold_task::EntryPatch;
@@ -70,6 +71,22 @@ async fn only_the_driver_enqueues() {
     assert!((&mut joining).now_or_never().is_none());
     assert!(backend.first_entry().is_none());
     joining.await.release().await.unwrap();
+}
+
+/// After a failover, the confirmed entry may not be the one that the enqueue reported.
+#[tokio::test(start_paused = true)]
+async fn an_entry_is_enqueued_again_if_it_is_confirmed_with_another_order_or_mode() {
+    let changes: [fn(&mut Entry); 2] = [|entry| entry.order += 1, |entry| entry.mode = Mode::Exclusive];
+    for change in changes {
+        let backend = FakeBackend::new();
+        backend.before_next_confirmation(Box::new(change));
+
+        let guard = join(backend.coordinator().await).await;
+
+        let stored = backend.first_entry().unwrap();
+        assert_eq!(stored.order, guard.held().fencing_token().order());
+        assert_eq!(stored.mode, Mode::Shared);
+    }
 }
 
 #[test]

@@ -355,13 +355,18 @@ mod tests {
     struct Recorder {
         channels: Arc<Mutex<BTreeSet<String>>>,
         requests: Arc<Mutex<usize>>,
+        /// The error for the next connection attempt.
+        connect_error: Option<BackendErrorKind>,
     }
 
     impl Subscriber for Recorder {
         type Message = ();
 
         async fn connect(&mut self) -> Result<(), BackendError> {
-            Ok(())
+            match self.connect_error.take() {
+                Some(kind) => Err(BackendError::new(kind, "refused")),
+                None => Ok(()),
+            }
         }
 
         async fn subscribe(&mut self, channels: &[String]) -> Result<(), BackendError> {
@@ -383,6 +388,20 @@ mod tests {
         async fn next(&mut self) -> SubscriberEvent<()> {
             std::future::pending().await
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rejected_connection_only_fails_the_existing_subscriptions() {
+        let recorder =
+            Recorder { connect_error: Some(BackendErrorKind::Unauthenticated), ..Recorder::default() };
+        let (subscriptions, task) = Subscriptions::new(recorder, Arc::default());
+        tokio::spawn(task);
+
+        let mut existing = subscriptions.subscribe("a".to_owned());
+        assert!(matches!(existing.next().await, Some(WatchEvent::Denied(_))));
+
+        let mut later = subscriptions.subscribe("a".to_owned());
+        assert!(matches!(later.next().await, Some(WatchEvent::Resync)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -275,3 +275,17 @@ async fn concurrent_writers_of_one_entry_lose_no_update() {
         assert_eq!(fake.first_entry(), None);
     }
 }
+
+/// A guard ends its hold before it sends the release, and the task can detect a loss in between.
+#[tokio::test(start_paused = true)]
+async fn a_release_that_races_with_a_loss_gets_its_reply() {
+    let fake = FakeBackend::new();
+    let limits = HoldLimits { max: Some(Duration::from_secs(1)), ..HoldLimits::default() };
+    let guard = hold(&fake, Mode::Exclusive, limits).await;
+
+    guard.held().state().end(LossReason::Released);
+    run_until_idle().await;
+
+    guard.release().await.unwrap();
+    assert_eq!(fake.first_entry(), None);
+}
