@@ -179,6 +179,7 @@ impl Registers {
         };
 
         // The data version is −1 after 2³² − 1 writes, and the server reads −1 as "any version".
+        // No test gets here, because that many writes would take days.
         if stamp.data_version == ANY_VERSION {
             let message = format!("the data version of {path} has run out; write once without a condition");
             return Err(BackendError::new(BackendErrorKind::Unsupported, message));

@@ -164,6 +164,9 @@ impl RegisterWriter<'_> {
             let mut names = children.iter().filter_map(|child| directory.layout.parse_entry(child));
             let Some(name) = names.find(|name| name.attempt == held.attempt) else { return Ok(None) };
             let path = directory.path_of(&name);
+
+            // Only a server that has diverged from the leader keeps listing a deleted node, and the
+            // tests can't make one diverge on demand.
             if stale_path.as_ref() == Some(&path) {
                 return Ok(None);
             }

@@ -68,12 +68,21 @@ async fn the_deadline_moves_earlier_for_good_if_a_server_restarts_with_a_shorter
     let (clock, _hand) = Clock::manual();
     let shorter_ttl = LONG_TTL * 3 / 4;
     let expiry = clock.now() + shorter_ttl;
-    let session = open_with(&server.endpoint(), options_with(clock)).await;
-    assert!(deadline_of(&*session) > expiry);
+
+    // With the short tick, a short connection finds the new TTL. With the long one, the client
+    // reconnects first and has to ask for it.
+    let mut sessions = Vec::new();
+    for tick in [TICK, LONG_TTL / 6] {
+        let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([server.endpoint()]).tick(tick)).unwrap();
+        let session = soon(retry_transient(|| backend.open_session(options_with(clock.clone())))).await;
+        assert!(deadline_of(&*session) > expiry);
+        sessions.push(session);
+    }
+    let are_all_shortened = || sessions.iter().all(|session| deadline_of(&**session) < expiry);
 
     server.restart_with(&format!("maxSessionTimeout={}", shorter_ttl.as_millis())).await;
-    until(async || deadline_of(&*session) < expiry).await;
+    until(async || are_all_shortened()).await;
 
     sleep(TICK * 3).await;
-    assert!(deadline_of(&*session) < expiry, "a renewal assumed the original TTL");
+    assert!(are_all_shortened(), "a renewal assumed the original TTL");
 }

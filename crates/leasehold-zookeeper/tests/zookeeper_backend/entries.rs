@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, KeyKind, KeyPath, Mode, QueueScope, UpdateEntry,
-    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, ForeignQueueLayout, KeyKind, KeyPath, Mode, QueueScope,
+    UpdateEntry, UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
 };
+use leasehold_core::interop::ClientLayout;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
 use zookeeper_client::{Acls, CreateMode};
@@ -267,4 +268,29 @@ async fn a_value_that_is_too_large_is_refused_and_the_largest_is_not() {
         UpdateEntry { attempt: x, mode: Mode::Shared, value: vec![8; most].into(), if_version: None };
     assert!(matches!(queue.update_entry(change).await.unwrap(), UpdateEntryOutcome::Done { .. }));
     assert_eq!(queue.entries().await.unwrap()[0].value.len(), most);
+}
+
+/// Other clients would mistake a replaced node for a release, and Curator's `LeaderLatch` stops
+/// watching a node once its data changes.
+#[tokio::test]
+async fn updates_that_would_mislead_other_clients_are_rejected() {
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let session = open(&server().await.endpoint(), &ns).await;
+
+    for (client, key_kind, mode) in [
+        (ClientLayout::Curator, KeyKind::Election, Mode::Exclusive),
+        (ClientLayout::Curator, KeyKind::RwLock, Mode::Shared),
+        (ClientLayout::Kazoo, KeyKind::RwLock, Mode::Shared),
+    ] {
+        let layout = ForeignQueueLayout::new(client, key_kind);
+        let path = KeyPath::verbatim(&ns, layout, &format!("/app-{}/a", ids.next())).unwrap();
+        let queue = session.queue(&path);
+        let attempt = enqueue(&*queue, &ids).await;
+        let before = queue.entries().await.unwrap();
+
+        let change = UpdateEntry { attempt, mode, value: "new".into(), if_version: None };
+        assert_eq!(kind(queue.update_entry(change).await), BackendErrorKind::Unsupported);
+        assert_eq!(queue.entries().await.unwrap(), before);
+    }
 }

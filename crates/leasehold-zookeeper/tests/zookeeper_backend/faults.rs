@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use leasehold_core::backend::{
-    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, LockBackend, Mode, QueueScope,
-    SessionOptions, WatchTarget, WithdrawOutcome,
+    AttemptIds, BackendErrorKind, EnqueueOutcome, EnqueueStatus, HeldEntry, HoldCondition, LockBackend, Mode,
+    QueueScope, SessionOptions, UpdateEntry, WatchTarget, WithdrawOutcome,
 };
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
+use leasehold_fixtures::until;
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::polls::{poll_counts, poll_times};
 use leasehold_testkit::proxy::Proxy;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
@@ -255,4 +256,79 @@ async fn try_with_lost_reply_is_decided_by_the_retry() {
 
     assert!(matches!(qa.enqueue(try_entry(x, Mode::Exclusive)).await.unwrap(), EnqueueOutcome::Busy));
     assert_eq!(attempts(&*qb).await.len(), 1);
+}
+
+#[tokio::test]
+async fn a_retry_does_not_adopt_a_node_that_is_deleted_after_the_listing() {
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let path = lock(&ns, "a");
+    let session = open(&endpoint, &ns).await;
+    let admin = open(&endpoint, &ns).await;
+    let queue = session.queue(&path);
+    let attempt = AttemptIds::new().unwrap().next();
+    let first_order = enqueue_exclusive(&*queue, attempt).await;
+
+    // A single poll only sends the listing.
+    let mut retry = queue.enqueue(entry(attempt));
+    assert!(futures::poll!(&mut retry).is_pending());
+    sleep(Duration::from_millis(100)).await;
+    withdraw(&*admin.queue(&path), attempt).await;
+
+    assert!(placed(retry.await.unwrap()) > first_order);
+    assert_eq!(attempts(&*queue).await, [attempt]);
+}
+
+#[tokio::test]
+async fn a_wait_survives_a_disconnection_while_it_looks_up_the_entry() {
+    let endpoint = server().await.endpoint();
+    let proxy = Proxy::start(&endpoint).await;
+    let ns = namespace();
+    let path = lock(&ns, "a");
+    let holder = open(&endpoint, &ns).await;
+    let waiter = open(&proxy.endpoint(), &ns).await;
+    let attempt = enqueue(&*holder.queue(&path), &AttemptIds::new().unwrap()).await;
+    let queue = waiter.queue(&path);
+
+    proxy.hold_requests();
+    let mut waiting = queue.wait(QueueScope::Whole, entry_target(attempt));
+    assert!(stays_pending(&mut waiting).await);
+    proxy.reset();
+    proxy.heal();
+    assert!(stays_pending(&mut waiting).await);
+
+    withdraw(&*holder.queue(&path), attempt).await;
+    soon(waiting).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_hold_condition_follows_a_downgrade_whose_reply_was_lost() {
+    let endpoint = server().await.endpoint();
+    let ns = namespace();
+    let path = lock(&ns, "a");
+    let session = open(&endpoint, &ns).await;
+    let outside = observer(&endpoint).await;
+    let queue = session.queue(&path);
+    let attempt = AttemptIds::new().unwrap().next();
+    let order = enqueue_exclusive(&*queue, attempt).await;
+    let condition_holds = async |mode| {
+        let condition = session.hold_condition(&HeldEntry { queue: path.clone(), attempt, order, mode });
+        let Some(HoldCondition::ZooKeeper(condition)) = condition else { panic!("{condition:?}") };
+        outside.check_stat(&condition.full_path()).await.unwrap().is_some()
+    };
+    assert!(condition_holds(Mode::Exclusive).await);
+    assert!(!condition_holds(Mode::Shared).await);
+
+    // Drop the call as soon as the node has been replaced, so that it never sees the reply.
+    let change = UpdateEntry { attempt, mode: Mode::Shared, value: "".into(), if_version: None };
+    let mut downgrade = futures::future::maybe_done(queue.update_entry(change));
+    until(async || {
+        let _ = futures::poll!(&mut downgrade);
+        sleep(Duration::from_millis(100)).await;
+        !condition_holds(Mode::Exclusive).await
+    })
+    .await;
+    drop(downgrade);
+
+    assert!(condition_holds(Mode::Shared).await);
 }

@@ -1,6 +1,5 @@
 //! Helpers for the ZooKeeper backend tests.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,12 +14,11 @@ pub(crate) use leasehold_fixtures::contract::{
     assert_fails, assert_lost_before, deadline_of, enqueue, entry, entry_target, kind, placed,
     retry_transient, session_options, try_enqueue, until_live, until_suspect, withdraw, write, written,
 };
+pub(crate) use leasehold_fixtures::relay;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_testkit::soon;
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OnceCell;
-use tokio::task::JoinSet;
 use zookeeper_client::Client;
 
 /// The TTL of sessions that must survive, even on a busy machine.
@@ -141,14 +139,4 @@ pub(crate) async fn stays_pending(future: &mut (impl Future + Unpin)) -> bool {
 pub(crate) async fn watches(server: &ZooKeeperServer) -> usize {
     // Each path is followed by the sessions that watch it, indented.
     server.four_letter("wchp").await.lines().filter(|line| line.starts_with('\t')).count()
-}
-
-/// Relays each connection to `upstream`, until the future is dropped.
-pub(crate) async fn relay(listener: &TcpListener, upstream: String) -> Infallible {
-    let mut relays = JoinSet::new();
-    loop {
-        let (mut client, _) = listener.accept().await.unwrap();
-        let mut server = TcpStream::connect(&upstream).await.unwrap();
-        relays.spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
-    }
 }

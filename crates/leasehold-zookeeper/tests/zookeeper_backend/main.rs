@@ -20,6 +20,7 @@ mod liveness;
 mod look_alike;
 mod names;
 mod operators;
+mod polling;
 mod register_costs;
 mod registers;
 mod request_log;

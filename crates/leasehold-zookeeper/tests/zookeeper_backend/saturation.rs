@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::backend::{AttemptIds, KeyPath, Mode, QueueScope, UpdateEntry, WatchTarget};
+use leasehold_core::backend::{AttemptIds, Contenders, KeyPath, Mode, QueueScope, UpdateEntry, WatchTarget};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
-use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter};
+use leasehold_fixtures::{PLAIN_SNAPSHOTS, set_counter, until};
 use leasehold_testkit::proxy::Proxy;
 use zookeeper_client::{Acls, CreateMode};
 
@@ -116,4 +116,41 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
     }
     assert_eq!(attempts(&*qb).await, []);
     assert!(enqueue_exclusive(&*qb, ids.next()).await > orders[orders.len() - 1]);
+}
+
+/// The server relies on `pzxid` to find the events that a client missed, and that is stuck too.
+#[tokio::test]
+async fn watchers_see_new_entries_when_the_counter_is_stuck() {
+    let ns = namespace();
+    let ids = AttemptIds::new().unwrap();
+    let path = lock(&ns, "a");
+    let server = nearly_saturated(&path).await;
+    let proxy = Proxy::start(&server.endpoint()).await;
+    let writer = open(&server.endpoint(), &ns).await;
+    let watcher = open(&proxy.endpoint(), &ns).await;
+    let queue = watcher.queue(&path);
+    let observed = async || {
+        let mut seen = Vec::new();
+        let visit = &mut |all: &Contenders| seen = all.iter().map(|contender| contender.attempt).collect();
+        queue.view(QueueScope::Observed, visit).await.unwrap();
+        seen
+    };
+
+    // Use descending IDs, so that sorting by ID doesn't give the right order by accident.
+    let attempts: Vec<_> = (0..6).map(|_| ids.next()).collect();
+    let mut expected = Vec::new();
+    for attempt in attempts.into_iter().rev() {
+        enqueue_exclusive(&*writer.queue(&path), attempt).await;
+        expected.push(attempt);
+        until(async || observed().await == expected).await;
+    }
+
+    let revision = read_queue(&*queue).await.1;
+    let mut changed = queue.wait(QueueScope::Whole, WatchTarget::Queue { revision });
+    assert!(stays_pending(&mut changed).await);
+    proxy.cut();
+    enqueue(&*writer.queue(&path), &ids).await;
+    proxy.heal();
+
+    soon(changed).await.unwrap();
 }

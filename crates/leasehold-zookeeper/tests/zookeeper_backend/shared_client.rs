@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, Liveness, LockBackend, QueueScope};
 use leasehold_core::interop::ClientLayout;
 use leasehold_core::{Coordinator, LossReason};
-use leasehold_fixtures::{spawn_lock, until_listed, until_queued};
+use leasehold_fixtures::{spawn_lock, until, until_listed, until_queued};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_zookeeper::ZooKeeperBackend;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
@@ -202,4 +202,26 @@ async fn sessions_share_the_watch_budget_of_the_client() {
     let queue = sessions[0].queue(&lock(&ns, "other"));
     assert_eq!(soon(retry_transient(|| queue.entries())).await, []);
     assert!(waits.try_join_next().is_none(), "all waits go on");
+}
+
+/// The application's session stays open, so an entry that we failed to delete would never expire.
+#[tokio::test]
+async fn closing_retries_a_deletion_after_a_disconnection() {
+    let endpoint = server().await.endpoint();
+    let proxy = Proxy::start(&endpoint).await;
+    let ns = namespace();
+    let path = lock(&ns, "a");
+    let client = observer(&proxy.endpoint()).await;
+    let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
+    let session = backend.open_session(options(&ns)).await.unwrap();
+    enqueue(&*session.queue(&path), &AttemptIds::new().unwrap()).await;
+
+    proxy.hold_requests();
+    assert!(stays_pending(&mut session.close()).await);
+    proxy.reset();
+    proxy.heal();
+
+    let other = open(&endpoint, &ns).await;
+    until(async || attempts(&*other.queue(&path)).await.is_empty()).await;
+    assert!(!client.state().is_terminated());
 }
