@@ -495,6 +495,8 @@ impl WatchTask {
             return StreamEnd::Refused(id);
         }
 
+        // No test gets here, because etcd's other reasons for rejecting a watch are an empty range
+        // and a duplicate ID, and we send neither.
         let message = format!("watch: etcd at {}: {why}", self.connection.endpoint());
         let error = BackendError::new(class.kind(Idempotency::ReadOnly), message);
         if !error.is_transient() && self.pending.len() == 1 {

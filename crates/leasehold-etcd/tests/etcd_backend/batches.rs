@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_core::backend::{AttemptIds, EnqueueOutcome, NewEntry};
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueOutcome, LockBackend, NewEntry};
 use leasehold_fixtures::patient_builder;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::polls::poll_times;
+use leasehold_testkit::soon;
 use tokio::task::{JoinSet, yield_now};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
@@ -114,4 +115,29 @@ async fn cancellation_at_any_moment_leaves_nothing() {
         async move { mutex.lock().await.unwrap().release().await.unwrap() }
     });
     timeout(TIMEOUT, join_all(next)).await.expect("each lock that was given up is free");
+}
+
+#[tokio::test]
+async fn an_enqueue_that_times_out_in_a_batch_is_indeterminate() {
+    const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+    let (server, proxy) = server_behind_proxy().await;
+    let observer = open_patiently(backend(&server.endpoint())).await;
+    let backend = backend(&proxy.endpoint());
+    let session =
+        soon(retry_transient(|| backend.open_session(session_options(LONG_TTL, REQUEST_TIMEOUT)))).await;
+    let ids = AttemptIds::new().unwrap();
+    let paths: Vec<_> = (0..20).map(|number| lock(&number.to_string())).collect();
+
+    // The batch is sent when the first replies arrive, and there is no time for a second round
+    // trip.
+    proxy.delay(REQUEST_TIMEOUT / 3);
+    let replies =
+        join_all(paths.iter().map(async |path| try_enqueue(&*session.queue(path), ids.next()).await)).await;
+    sleep(REQUEST_TIMEOUT).await;
+
+    for (path, reply) in paths.iter().zip(replies) {
+        let entries = observer.queue(path).entries().await.unwrap();
+        let may_exist = reply.is_ok() || kind(reply) == BackendErrorKind::Indeterminate;
+        assert!(may_exist || entries.is_empty(), "a failed enqueue created an entry in {path}");
+    }
 }

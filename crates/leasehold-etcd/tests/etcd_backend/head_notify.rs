@@ -1,12 +1,16 @@
 //! Head notification: a waiter in a long queue is notified only when it reaches the head.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use etcd_client::{GetOptions, PutOptions};
+use futures::future::maybe_done;
+use futures::poll;
 use leasehold_core::backend::{
-    AttemptId, AttemptIds, Mode, Queue, QueueScope, Session, UpdateEntry, UpdateEntryOutcome, WatchTarget,
+    AttemptId, AttemptIds, BackendErrorKind, Mode, NewEntry, Queue, QueueScope, Session, UpdateEntry,
+    UpdateEntryOutcome, WatchTarget,
 };
 use leasehold_core::{Coordinator, ErrorKind, OptionalExt};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
@@ -521,6 +525,110 @@ async fn entry_change_is_reported_to_its_owner() {
     let own = a.queue.update_entry(change).await;
     assert!(matches!(own, Ok(UpdateEntryOutcome::Done { version: newer }) if newer > version), "{own:?}");
     soon(waits).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_waiter_sees_a_change_to_its_entry_and_keeps_waiting() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [holder, waiter] = waiters(&server).await;
+    let attempt = waiter.attempt;
+
+    // The waiter learns of the change from its watch the first time, and then from a listing.
+    for reloads in [false, true] {
+        let version = waiter.queue.entry(attempt).await.unwrap().map(|entry| entry.version);
+        let change = UpdateEntry { attempt, mode: Mode::Exclusive, value: "new".into(), if_version: None };
+        holder.queue.update_entry(change).await.unwrap();
+        if reloads {
+            waiter.queue.reload().await;
+            waiter.predecessor().await;
+        }
+
+        let seen = WatchTarget::Entry { attempt, mode: Mode::Exclusive, version };
+        soon(waiter.queue.wait(QueueScope::Own(attempt), seen)).await.unwrap();
+        assert_eq!(waiter.predecessor().await, Some(holder.attempt));
+    }
+}
+
+/// Long enough for a request to complete. If a busy machine takes longer, the test still passes.
+const STEP: Duration = Duration::from_millis(100);
+
+#[tokio::test]
+async fn a_notification_can_overtake_the_enqueue_reply() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [holder] = waiters(&server).await;
+    holder.wait_until_first().await;
+    let session = head_notify_session(&server.endpoint()).await;
+    let queue = session.queue(&lock("a"));
+    let waiter = Waiter { session, queue, attempt: AttemptIds::new().unwrap().next() };
+
+    // Stop polling the enqueue as soon as it has asked for a notification.
+    let mut admin = admin(&server).await;
+    let mut enqueue = pin!(maybe_done(try_enqueue(&*waiter.queue, waiter.attempt)));
+    soon(async {
+        while admin.get(waiter.notification_key(), None).await.unwrap().count() == 0 {
+            let _ = poll!(&mut enqueue);
+            sleep(STEP).await;
+        }
+    })
+    .await;
+
+    holder.leave().await;
+    assert!(waiter.is_notified(&server).await);
+    sleep(STEP).await;
+
+    soon(&mut enqueue).await;
+    enqueue.take_output().unwrap().unwrap();
+    waiter.wait_until_first().await;
+}
+
+#[tokio::test]
+async fn a_release_completes_even_if_the_successor_keeps_changing() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let [holder, mut successor] = waiters(&server).await;
+    holder.wait_until_first().await;
+
+    // Replace the successor before each request that the release sends.
+    let mut release = pin!(holder.leave());
+    soon(async {
+        loop {
+            let next = Waiter::enter(&server.endpoint()).await;
+            successor.leave().await;
+            successor = next;
+
+            let progress = poll!(&mut release);
+            if progress.is_ready() {
+                break;
+            }
+            sleep(STEP).await;
+        }
+    })
+    .await;
+
+    assert_eq!(holder.queue.entry(holder.attempt).await.unwrap(), None);
+    successor.wait_until_first().await;
+}
+
+#[tokio::test]
+async fn waiting_fails_if_the_watch_is_denied() {
+    // An exclusive entry relies on the notification key, and a shared entry watches its own key.
+    for mode in [Mode::Exclusive, Mode::Shared] {
+        let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
+        let config = EtcdConfig::new([server.endpoint()]).user("app", "pw").with_replica_limit(0);
+        let session = open_patiently(EtcdBackend::new(config).unwrap()).await;
+        let queue = session.queue(&lock("a"));
+        let attempt = AttemptIds::new().unwrap().next();
+        let order = placed(queue.enqueue(NewEntry { mode, ..entry(attempt) }).await.unwrap());
+
+        // The user can still access its session key. The restart closes any existing watches.
+        server.require_users("leasehold/!", "pw").await;
+        server.restart().await;
+
+        let seen = WatchTarget::Entry { attempt, mode, version: Some(order) };
+        for _ in 0..2 {
+            let outcome = soon(queue.wait(QueueScope::Own(attempt), seen)).await;
+            assert_eq!(kind(outcome), BackendErrorKind::PermissionDenied);
+        }
+    }
 }
 
 /// Mixes sessions with and without replicas, tries, timeouts and cancellations.

@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
+use etcd_client::LeaseGrantOptions;
 use leasehold_core::LossReason;
 use leasehold_core::backend::{Clock, LockBackend, SessionOptions};
+use leasehold_etcd::EtcdBackend;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_fixtures::until;
 use leasehold_testkit::proxy::Proxy;
@@ -55,4 +57,59 @@ async fn a_renewal_ends_the_session_if_the_session_key_is_missing() {
     admin.delete(key, None).await.unwrap();
 
     assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
+}
+
+/// A client supplied by the application takes a different code path to renew the lease.
+#[tokio::test]
+async fn renewals_extend_the_deadline_until_the_lease_is_revoked() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let check = async |backend: EtcdBackend| {
+        let (clock, hand) = Clock::manual();
+        let options = SessionOptions { clock, ..options(TTL) };
+        let session = soon(retry_transient(|| backend.open_session(options.clone()))).await;
+        let first_deadline = deadline_of(&*session);
+
+        // Detach the session key from the lease, so that only a keep-alive reveals the revocation.
+        let key = format!("{}/!sessions/{}", options.namespace.as_str(), session.id());
+        admin(&server).await.put(key, "", None).await.unwrap();
+
+        let elapsed = Duration::from_secs(1);
+        hand.advance(elapsed);
+        until(async || deadline_of(&*session) > first_deadline).await;
+        assert_eq!(deadline_of(&*session), first_deadline + elapsed);
+
+        revoke(&server, &*session).await;
+        assert_eq!(soon(session.liveness().lost()).await, LossReason::SessionEnded);
+    };
+
+    let provided = EtcdBackend::from_client(admin(&server).await);
+    tokio::join!(check(backend(&server.endpoint())), check(provided));
+}
+
+/// etcd's proxy replies with the remaining time if it can't renew the lease. We get the same kind
+/// of reply by replacing the lease with a shorter one.
+#[tokio::test]
+async fn the_deadline_uses_the_ttl_in_the_reply() {
+    const REQUESTED_TTL: Duration = Duration::from_secs(40);
+    const SHORTER_TTL: Duration = Duration::from_secs(35);
+    let (server, proxy) = server_behind_proxy().await;
+    let backend = backend(&proxy.endpoint());
+    let (clock, hand) = Clock::manual();
+    let options = SessionOptions { clock, ..options(REQUESTED_TTL) };
+    let session = soon(retry_transient(|| backend.open_session(options.clone()))).await;
+    let first_deadline = deadline_of(&*session);
+    let key = format!("{}/!sessions/{}", options.namespace.as_str(), session.id());
+    let same_id = LeaseGrantOptions::new().with_id(i64::from_str_radix(&session.id(), 16).unwrap());
+    let mut admin = admin(&server).await;
+
+    // Overwriting the session key detaches it from the lease.
+    proxy.black_hole();
+    admin.put(key, "", None).await.unwrap();
+    revoke(&server, &*session).await;
+    admin.lease_grant(SHORTER_TTL.as_secs() as i64, Some(same_id)).await.unwrap();
+    hand.advance(REQUESTED_TTL / 4);
+    proxy.heal();
+
+    until(async || deadline_of(&*session) > first_deadline).await;
+    assert!(deadline_of(&*session) < options.clock.now() + SHORTER_TTL);
 }

@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use etcd_client::{GetOptions, PutOptions};
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
-use leasehold_core::backend::AttemptIds;
+use leasehold_core::backend::{AttemptIds, BackendErrorKind, Mode, UpdateEntry};
 use leasehold_core::{Coordinator, LossReason};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_fixtures::{spawn_lock, until, until_queued};
@@ -155,4 +156,26 @@ async fn a_session_with_very_many_keys_lists_them_all() {
     let expected: HashSet<_> = enqueues.buffer_unordered(100).collect().await;
     let listed = session.own_entries().await.unwrap();
     assert_eq!(listed.iter().map(|entry| entry.attempt).collect::<HashSet<_>>(), expected);
+}
+
+/// Keys and revisions can both repeat after a restore. We get the same effect by replacing the
+/// attempt in the stored value.
+#[tokio::test]
+async fn an_update_does_not_overwrite_another_attempt_with_the_same_key_and_revision() {
+    let server = EtcdServer::start(ServerOptions::default()).await;
+    let session = open_patiently(backend(&server.endpoint())).await;
+    let queue = session.queue(&lock("a"));
+    let ids = AttemptIds::new().unwrap();
+    let restored = ids.next();
+    let attempt = enqueue(&*queue, &ids).await;
+
+    let mut admin = admin(&server).await;
+    let listed = admin.get(format!("{}/", lock("a")), Some(GetOptions::new().with_prefix())).await.unwrap();
+    let stored = &listed.kvs()[0];
+    let value = stored.value_str().unwrap().replace(&attempt.to_string(), &restored.to_string());
+    admin.put(stored.key(), value, Some(PutOptions::new().with_ignore_lease())).await.unwrap();
+
+    let change = UpdateEntry { attempt, mode: Mode::Shared, value: "".into(), if_version: None };
+    assert_eq!(kind(queue.update_entry(change).await), BackendErrorKind::NoEntry);
+    assert_eq!(contenders(&*queue).await, [restored]);
 }

@@ -1,9 +1,11 @@
-//! Watches that are created at the same time.
+//! Watches that are created concurrently, fall behind or reach the wrong cluster.
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use leasehold_core::backend::{AttemptIds, QueueScope};
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
+use leasehold_fixtures::{relay, until};
 use leasehold_testkit::soon;
+use tokio::net::TcpListener;
 
 use crate::fixture::*;
 
@@ -27,4 +29,64 @@ async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
         queue.wait(QueueScope::Whole, entry_target(attempt)).await.unwrap();
     });
     soon(join_all(handoffs)).await;
+}
+
+/// If etcd had already buffered the event, it sends it without the deleted value, which is what
+/// identifies the entry. If the buffer was full, it cancels the watch instead.
+#[tokio::test]
+async fn a_lagging_watch_does_not_miss_a_deletion_that_was_compacted() {
+    for backlog in [0, 1_100] {
+        let (server, proxy) = server_behind_proxy().await;
+        let holder = open_patiently(backend(&server.endpoint())).await;
+        let watcher = open_patiently(backend(&proxy.endpoint())).await;
+        let queue = watcher.queue(&lock("a"));
+        let attempt = enqueue(&*holder.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+        assert_eq!(contenders(&*queue).await, [attempt]);
+
+        let admin = admin(&server).await;
+        let put = async |name: String, bytes| {
+            admin.kv_client().put(format!("{}/{name}", lock("a")), vec![0; bytes], None).await
+        };
+
+        // The large values fill the stream's flow control window, so the later events pile up.
+        proxy.hold_replies();
+        for number in 0..5 {
+            put(format!("large{number}"), 1_000_000).await.unwrap();
+        }
+        try_join_all((0..backlog).map(|number| put(format!("small{number}"), 0))).await.unwrap();
+
+        withdraw(&*holder.queue(&lock("a")), attempt).await;
+        compact(&server).await;
+        proxy.heal();
+
+        soon(queue.wait(QueueScope::Whole, entry_target(attempt))).await.unwrap();
+        until(async || contenders(&*queue).await.is_empty()).await;
+    }
+}
+
+/// Forwards the connections that arrive at `listener` to `server` while `work` runs.
+async fn routed_to<T>(server: &EtcdServer, listener: &TcpListener, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        output = work => output,
+        never = relay(listener, server.endpoint()) => match never {},
+    }
+}
+
+#[tokio::test]
+async fn a_watch_is_not_kept_open_on_another_cluster() {
+    let start = || EtcdServer::start(ServerOptions::default());
+    let (ours, other) = tokio::join!(start(), start());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = listener.local_addr().unwrap().to_string();
+    let holder = open_patiently(backend(&ours.endpoint())).await;
+    let attempt = enqueue(&*holder.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+    let watcher = routed_to(&ours, &listener, open_patiently(backend(&endpoint))).await;
+
+    let waiting = spawn_watch(watcher.queue(&lock("a")), attempt);
+    let streams_abandoned = until(async || handled_requests(&other, "Watch").await >= 3);
+    routed_to(&other, &listener, streams_abandoned).await;
+    assert!(!waiting.is_finished(), "the waiter trusted the other cluster's empty queue");
+
+    withdraw(&*holder.queue(&lock("a")), attempt).await;
+    routed_to(&ours, &listener, soon(waiting)).await.unwrap().unwrap();
 }
