@@ -83,7 +83,7 @@ measure() {
         packets)
             local packets=(--section packets --setting packets --measure 'contention,permits')
             packets+=(--contenders 8 --work 100 --seconds 8 --turns 2 --only leasehold)
-            run etcd "${packets[@]}" --only "Go's client"
+            run etcd "${packets[@]}" --only "Go client"
             run zookeeper "${packets[@]}" --only Curator
             ;;
     esac

@@ -29,7 +29,7 @@ pub(crate) fn page(service: Service, results: &Results) -> String {
 /// Returns the title of a workload's table, and the name and the value of the workload's size.
 fn heading(work: Work) -> (String, Option<(&'static str, usize)>) {
     let (title, size) = match work {
-        Work::Free => ("A free lock and its release", None),
+        Work::Free => ("Uncontended lock and unlock", None),
         Work::NewNames => ("A lock with a new name, and its release", None),
         Work::Contended(contest) => {
             return (contest.title() + ": counts per acquisition", Some(("clients", contest.clients)));

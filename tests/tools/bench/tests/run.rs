@@ -67,8 +67,8 @@ impl Page {
 
     /// Asserts that the default measurements show the floor and the `peers`.
     fn assert_compares(&self, peers: &[&str]) {
-        self.assert_shows(&["A free lock"], &["the floor"]);
-        self.assert_shows(&[["A free lock", "at once"], CONTENTIONS, KILLS].concat(), peers);
+        self.assert_shows(&["Uncontended lock"], &["the floor"]);
+        self.assert_shows(&[["Uncontended lock", "at once"], CONTENTIONS, KILLS].concat(), peers);
         for peer in peers {
             assert!(self.number(CONTENTIONS[1], peer, "ms worked") >= 5.0, "{}", self.0);
             assert!(self.number(CONTENTIONS[1], peer, "limit/s") <= 1e3 / 6.0, "{}", self.0);
@@ -93,7 +93,7 @@ fn redis_run_measures_every_peer() {
     page.assert_compares(&peers);
     page.assert_versions(&["server: Redis", "rslock:", "redis-py:"]);
     for peer in peers {
-        assert_eq!(page.number("A free lock", peer, "requests").floor(), 2.0, "{}", page.0);
+        assert_eq!(page.number("Uncontended lock", peer, "requests").floor(), 2.0, "{}", page.0);
     }
 }
 
@@ -101,9 +101,9 @@ fn redis_run_measures_every_peer() {
 #[ignore = "needs foreign clients"]
 fn etcd_run_measures_every_peer_on_three_members() {
     let page = Page::of("etcd", "--setting cluster --measure free,new-names,contention,takeover,at-once");
-    page.assert_shows(&[NEW_NAMES], &["leasehold", "etcd's lock call", "Go's client", "the floor"]);
-    page.assert_compares(&["leasehold", "etcd's lock call", "Go's client"]);
-    page.assert_versions(&["server: etcd", "Go's client:"]);
+    page.assert_shows(&[NEW_NAMES], &["leasehold", "etcd's lock call", "Go client", "the floor"]);
+    page.assert_compares(&["leasehold", "etcd's lock call", "Go client"]);
+    page.assert_versions(&["server: etcd", "Go client:"]);
     assert!(page.0.contains("## Three members"), "{}", page.0);
 }
 
@@ -123,7 +123,7 @@ fn zookeeper_run_measures_every_peer_and_recipe() {
 #[test]
 #[ignore = "needs root, /dev/net/tun and foreign clients"]
 fn delayed_packets_lower_the_limit() {
-    for (service, other) in [("etcd", "Go's client"), ("zookeeper", "Curator")] {
+    for (service, other) in [("etcd", "Go client"), ("zookeeper", "Curator")] {
         let arguments = "--setting packets --round-trip 10 --measure contention,permits --work 40";
         let page = Page::of(service, arguments);
         page.assert_shows(&["9 tasks, 200 ms"], &["leasehold"]);
@@ -143,7 +143,8 @@ fn postgres_run_measures_every_peer() {
     page.assert_shows(&[PERMITS, "Idle sessions", "Idle locks"], &["leasehold"]);
     // Two requests each. Only the advisory lock writes nothing.
     for (peer, commits) in [("the floor", 2.0), ("leasehold", 2.0), ("advisory lock", 0.0)] {
-        let counts = ["requests", "commits"].map(|count| page.number("A free lock", peer, count).floor());
+        let counts =
+            ["requests", "commits"].map(|count| page.number("Uncontended lock", peer, count).floor());
         assert_eq!(counts, [2.0, commits], "{}", page.0);
     }
 }
@@ -151,11 +152,11 @@ fn postgres_run_measures_every_peer() {
 #[test]
 fn sqlite_run_measures_every_peer() {
     let page = Page::of("sqlite", "--measure free,new-names,contention,permits,handoff,takeover");
-    page.assert_shows(&["A free lock"], &["the floor"]);
+    page.assert_shows(&["Uncontended lock"], &["the floor"]);
     page.assert_shows(&[NEW_NAMES], &["leasehold", "file lock"]);
     page.assert_shows(&CONTENTIONS, &["leasehold"]);
     assert!(page.number(PERMITS, "leasehold", "limit/s") > 0.0, "{}", page.0);
-    page.assert_shows(&[["A free lock", "From a release"], KILLS].concat(), &["leasehold", "file lock"]);
+    page.assert_shows(&[["Uncontended lock", "From a release"], KILLS].concat(), &["leasehold", "file lock"]);
 }
 
 #[test]

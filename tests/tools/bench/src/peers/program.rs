@@ -40,7 +40,7 @@ pub(crate) enum Foreign {
 impl Foreign {
     pub(crate) const fn name(self) -> &'static str {
         match self {
-            Self::Go => "Go's client",
+            Self::Go => "Go client",
             Self::Curator => "Curator",
             Self::Kazoo => "kazoo",
             Self::RedisPy => "redis-py",

@@ -53,7 +53,7 @@ const fn contended(recipe: Recipe, work_ms: u64) -> Figure {
 
 /// The columns of the first table: the name in the template, the head, and the figure.
 const COLUMNS: [(&str, &str, Figure); 5] = [
-    ("free", "Free lock", (Work::Free, "ms")),
+    ("free", "Uncontended lock", (Work::Free, "ms")),
     ("working", "8 contenders, 5 ms of work", contended(Recipe::Mutex, 5)),
     ("at-once", "1,000 locks at once", (Work::AtOnce(1_000), "locks/s")),
     ("takeover", "Takeover after `kill -9`", (Work::Takeover, "seconds")),
@@ -116,7 +116,7 @@ impl Summary {
 
         let client_go = Pair(Kubernetes, Network, Library::Leasehold, Foreign::ClientGo.name());
         let rows =
-            [("A handover, ms", (Work::Handoff, "ms")), ("A takeover, seconds", (Work::Takeover, "seconds"))];
+            [("A handoff, ms", (Work::Handoff, "ms")), ("A takeover, seconds", (Work::Takeover, "seconds"))];
         parts.push(("kubernetes", self.details(rows.map(|row| (Some(row.0.to_owned()), client_go, row.1)))?));
 
         let run = self.run(Etcd, Network, Work::Free)?;
