@@ -62,7 +62,7 @@ check_requirements() {
 }
 
 # Never override a program that the user selected.
-refuse_unfit_selections() {
+reject_unsupported_selections() {
     local name
     for name in "${unmet[@]}"; do
         if [ "$name" = zookeeper ] && ! is_met java; then
@@ -111,7 +111,7 @@ install_with_micromamba() {
     check_requirements
 }
 
-fail_with_remedies() {
+fail_with_instructions() {
     local name command='apt-get install'
     for name in "${unmet[@]}"; do
         command+=" ${debian_packages[$name]}"
@@ -182,14 +182,14 @@ if [ "$level" = nightly ]; then
 fi
 
 check_requirements
-refuse_unfit_selections
+reject_unsupported_selections
 for name in "${unmet[@]}"; do
     problem "$name"
 done
 
 if [ ${#missing[@]} -eq 0 ] && [ ${#unmet[@]} -eq 0 ]; then
     echo 'nothing to install'
-elif open_apt; then
+elif prepare_apt; then
     install_with_apt
 fi
 
@@ -202,6 +202,6 @@ if [ ${#unmet[@]} -gt 0 ] && command -v micromamba >/dev/null; then
     install_with_micromamba
 fi
 
-refuse_unfit_selections
-[ ${#unmet[@]} -eq 0 ] || fail_with_remedies
+reject_unsupported_selections
+[ ${#unmet[@]} -eq 0 ] || fail_with_instructions
 record_local_copies

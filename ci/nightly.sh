@@ -61,12 +61,12 @@ all_tests() {
 # tests_in FOLDER [OPTION...]: runs every test binary in a package.
 tests_in() {
     local programs
-    mapfile -t programs < <(programs_in "$1")
+    mapfile -t programs < <(test_binaries_in "$1")
     all_tests "${programs[@]/#/--test=}" -- "${@:2}"
 }
 
 # Also runs the engine tests with all seeds. The ignored engine tests run in `fleets`.
-over_memory() {
+memory_tests() {
     local status=0
     tests_in crates/leasehold-memory || status=$?
     cargo test "${without_tools[@]}" --test engine || status=$?
@@ -80,16 +80,16 @@ behind_a_session_pool() {
 # The last two modules are timing-sensitive, so they get the machine to themselves.
 processes() {
     local status=0
-    tests_in tests/system --skip={application,byte_sweep,data_sync,partition_traffic,recovery,cut_from_quorum}:: || status=$?
+    tests_in tests/system --skip={application,byte_sweep,data_sync,partition_traffic,recovery,minority_partition}:: || status=$?
     all_tests --test system -- recovery:: || status=$?
-    all_tests --test system -- cut_from_quorum:: || status=$?
+    all_tests --test system -- minority_partition:: || status=$?
     return "$status"
 }
 
 # Runs partitions with 100 members and prints the measurements.
 fleets() {
     cargo test "${without_tools[@]}" --test={engine,system} -- --ignored --nocapture --test-threads=1 \
-        partition::shares:: work::partition_traffic::
+        partition::rebalancing:: work::partition_traffic::
 }
 
 # kubernetes VERSION
@@ -102,13 +102,13 @@ kubernetes() {
 }
 
 # Runs the CLI against servers that it must reject.
-unfit_servers() {
+unsupported_servers() {
     local server selected
     for server in etcd:3.2.21 kine:0.17.6 zookeeper:3.5.10 postgres:11.5; do
         selected=$(ci/lib/servers.sh "${server%:*}" "${server#*:}")
         export "${selected?}"
     done
-    all_tests --test cli -- unfit_servers::
+    all_tests --test cli -- unsupported_servers::
 }
 
 # Builds and runs a package outside the workspace, with its own dependency versions and crypto
@@ -128,7 +128,7 @@ application() {
 # ignored unit tests.
 test_tools() {
     local programs
-    mapfile -t programs < <(programs_in crates/leasehold-testkit tests/{fixtures,history} tests/tools/{bench,chaos})
+    mapfile -t programs < <(test_binaries_in crates/leasehold-testkit tests/{fixtures,history} tests/tools/{bench,chaos})
     cargo test "${workspace[@]}" --no-fail-fast --lib --bin leasehold-bench "${programs[@]/#/--test=}" -- --include-ignored
 }
 
@@ -151,9 +151,9 @@ fuzzing() {
     # With --target, cargo does not apply RUSTFLAGS to build scripts and procedural macros.
     RUSTFLAGS="--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \
         -Cllvm-args=-sanitizer-coverage-pc-table -Cllvm-args=-sanitizer-coverage-trace-compares" \
-        cargo build --locked --profile proof --package leasehold-fuzz --target "$host"
+        cargo build --locked --profile release-assertions --package leasehold-fuzz --target "$host"
     mkdir -p target/fuzz/corpus
-    "$build/$host/proof/leasehold-fuzz" -max_total_time=600 -artifact_prefix=target/fuzz/ target/fuzz/corpus
+    "$build/$host/release-assertions/leasehold-fuzz" -max_total_time=600 -artifact_prefix=target/fuzz/ target/fuzz/corpus
 }
 
 byte_sweep() {
@@ -199,7 +199,7 @@ if [ -z "$list" ]; then
     [ ${#chosen[@]} -gt 0 ] || [ ${#crates[@]} -gt 0 ] || rm -rf "$LEASEHOLD_RECORD"
 fi
 
-nightly memory 'core memory testkit' over_memory
+nightly memory 'core memory testkit' memory_tests
 nightly etcd 'etcd tls testkit fixtures' tests_in crates/leasehold-etcd --skip interop:: --skip a_leader_with_a_slow_disk
 nightly zookeeper 'zookeeper tls testkit fixtures' tests_in crates/leasehold-zookeeper --skip interop::
 nightly redis 'redis tls testkit fixtures' tests_in crates/leasehold-redis --skip redis_py::
@@ -212,8 +212,8 @@ nightly clients 'etcd zookeeper redis' all_tests --test={etcd,zookeeper,redis}_b
 nightly processes 'leasehold memory etcd zookeeper redis postgres' processes
 nightly fleets 'etcd zookeeper' fleets
 nightly tables '' tables
-nightly cli 'leasehold etcd postgres sqlite kubernetes cli' tests_in crates/leasehold-cli --skip unfit_servers::
-nightly unfit-servers 'etcd zookeeper postgres cli' unfit_servers
+nightly cli 'leasehold etcd postgres sqlite kubernetes cli' tests_in crates/leasehold-cli --skip unsupported_servers::
+nightly unfit-servers 'etcd zookeeper postgres cli' unsupported_servers
 nightly tools 'testkit fixtures history bench chaos' test_tools
 nightly examples 'leasehold memory postgres sqlite examples' ci/steps/examples.sh
 nightly application 'leasehold tls etcd zookeeper redis postgres kubernetes examples' application

@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 # Needed to seed tokio's select! and channels. No other build uses this flag.
 export RUSTFLAGS="${RUSTFLAGS:-} --cfg tokio_unstable"
-readonly build=(--quiet --locked --profile proof --package leasehold-simulation)
+readonly build=(--quiet --locked --profile release-assertions --package leasehold-simulation)
 
 case ${1:-} in
 --*)

@@ -15,7 +15,7 @@ choose "$@"
 ci/install.sh test
 . ci/lib/installed.sh
 
-mapfile -t programs < <(programs_in "${essential_folders[@]}")
+mapfile -t programs < <(test_binaries_in "${essential_folders[@]}")
 readonly on_servers=(conformance_zookeeper conformance_etcd)
 
 echo 'Building the tests. The first build takes some minutes.'

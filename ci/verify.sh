@@ -16,7 +16,7 @@ choose "$@"
 
 # Client crates, which an application must only pull in if it enables that service's feature.
 readonly client_crates='^(etcd-client|zookeeper-client|redis|tokio-postgres|rusqlite|kube|tonic|prost|rustls|ring|aws-lc|rsasl)([ -]|$)'
-readonly most_quickstart_crates=55
+readonly max_quickstart_crates=55
 
 scripts() {
     local file
@@ -90,8 +90,8 @@ small_quickstart() {
     list=$(crates --package leasehold-examples)
     count=$(wc -l <<<"$list")
     echo "$count crates"
-    if [ "$count" -gt "$most_quickstart_crates" ]; then
-        printf 'the quickstart builds more than %d crates:\n%s\n' "$most_quickstart_crates" "$list" >&2
+    if [ "$count" -gt "$max_quickstart_crates" ]; then
+        printf 'the quickstart builds more than %d crates:\n%s\n' "$max_quickstart_crates" "$list" >&2
         return 1
     fi
 }
@@ -136,12 +136,12 @@ documentation() {
 }
 
 # The test binaries that ci/test.sh does not run in full.
-mapfile -t programs < <(programs_in tests/* crates/* | grep -vxFf <(programs_in "${essential_folders[@]}"))
+mapfile -t programs < <(test_binaries_in tests/* crates/* | grep -vxFf <(test_binaries_in "${essential_folders[@]}"))
 # ci/test.sh already covers the unit tests for the core and the memory backend.
 readonly rest=("${without_tools[@]}" --exclude=leasehold-{core,memory}) units=(--lib --bin leasehold)
 
-# run_program NAME: the tests mostly wait, so they get more threads than there are cores.
-run_program() {
+# run_test_binary NAME: the tests mostly wait, so they get more threads than there are cores.
+run_test_binary() {
     local skipped=()
     # A binary that is selected by name also reruns the suites covered by ci/test.sh.
     if [[ $1 == conformance_@(etcd|zookeeper) && " ${chosen[*]} " != *" $1 "* ]]; then
@@ -167,7 +167,7 @@ step scripts scripts
 step format cargo fmt --all --check
 step manifests manifests
 step layers ci/steps/layers.py
-step language ci/steps/language.py
+step comment-width ci/steps/comment_width.py
 step links ci/steps/links.py
 step figures ci/steps/figures.py
 step lint linted cargo check "${workspace[@]}" --all-targets
@@ -179,10 +179,10 @@ step build cargo test "${rest[@]}" --no-run "${units[@]}" "${programs[@]/#/--tes
 # A conformance binary keeps all cores busy, and its connections time out if another binary runs
 # alongside it.
 for program in "${programs[@]}"; do
-    [[ $program != conformance_* ]] || step "$program" run_program "$program"
+    [[ $program != conformance_* ]] || step "$program" run_test_binary "$program"
 done
 for program in "${programs[@]}"; do
-    [[ $program == conformance_* ]] || concurrent step "$program" run_program "$program"
+    [[ $program == conformance_* ]] || concurrent step "$program" run_test_binary "$program"
 done
 concurrent step doc-tests cargo test "${without_tools[@]}" --no-fail-fast --doc
 concurrent step remaining-units cargo test "${rest[@]}" --no-fail-fast "${units[@]}"

@@ -4,7 +4,7 @@
 as_root=()
 
 # Obtains root privileges and updates the package lists. Fails if apt cannot be used.
-open_apt() {
+prepare_apt() {
     command -v apt-get >/dev/null || return 1
 
     if [ "$(id -u)" -ne 0 ]; then

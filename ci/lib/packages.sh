@@ -19,8 +19,8 @@ readonly without_tools=("${workspace[@]}" "${tools[@]/#/--exclude=}")
 readonly essential_folders=(crates/leasehold-core crates/leasehold-memory tests/engine)
 readonly essential_suites=(contract:: mutex::)
 
-# programs_in FOLDER...: lists the integration tests that cargo finds in these packages.
-programs_in() {
+# test_binaries_in FOLDER...: lists the integration tests that cargo finds in these packages.
+test_binaries_in() {
     local folder file
     for folder in "$@"; do
         for file in "$folder"/tests/*.rs "$folder"/tests/*/main.rs; do

@@ -13,9 +13,9 @@ readonly mutants=ci/mutants
 readonly work=$PWD/target/mutants
 # The time limit per case, in seconds. A case normally fails within its own timeout, which the
 # switch sets to 20 seconds, but takes longer if a spinning mutant competes for the CPU.
-readonly limit=75
+readonly case_timeout=75
 # Cases spend most of their time waiting.
-readonly at_once=$((2 * $(nproc)))
+readonly parallelism=$((2 * $(nproc)))
 
 fail() {
     printf '%s\n' "$*" >&2
@@ -36,9 +36,9 @@ names() {
     done
 }
 
-# placed PATCH: prints the patch, adjusted for moved files. To locate a moved file, we search for
-# the longest of its lines that appears in the patch.
-placed() {
+# relocate_patch PATCH: prints the patch, adjusted for moved files. To locate a moved file, we
+# search for the longest of its lines that appears in the patch.
+relocate_patch() {
     local old line now renamed=()
     while read -r old; do
         [ -e "$work/tree/$old" ] && continue
@@ -50,7 +50,7 @@ placed() {
     sed "${renamed[@]:--e }" "$1"
 }
 
-copy_and_break() {
+copy_and_mutate() {
     local patch
     rm -rf "$work/tree" "$work/log"
     mkdir -p "$work/tree" "$work/log"
@@ -60,7 +60,7 @@ copy_and_break() {
     sed -i '/^name = "leasehold/{n;s/"$/+mutants"/}' "$work/tree/Cargo.lock"
     for patch in "$mutants"/*.patch; do
         # Disable fuzz so that a patch never applies in the wrong place.
-        if ! placed "$patch" | patch --directory="$work/tree" --strip=1 --fuzz=0 --forward --no-backup-if-mismatch --reject-file=- \
+        if ! relocate_patch "$patch" | patch --directory="$work/tree" --strip=1 --fuzz=0 --forward --no-backup-if-mismatch --reject-file=- \
             >"$work/log/patch" 2>&1; then
             cat "$work/log/patch" >&2
             fail "$patch does not apply any more"
@@ -97,7 +97,7 @@ build() {
 judge() {
     local mutant=$1 executable=$2 case=$3 log status=0
     log=$work/log/$mutant.$executable.${case//:/_}
-    (cd "$work/tree" && LEASEHOLD_MUTANT=$mutant LEASEHOLD_RECORD=$work/record timeout --kill-after=1 "$limit" \
+    (cd "$work/tree" && LEASEHOLD_MUTANT=$mutant LEASEHOLD_RECORD=$work/record timeout --kill-after=1 "$case_timeout" \
         "$(cat "$work/log/path.$executable")" --include-ignored --exact "$case") >"$log" 2>&1 || status=$?
     if ! grep -q '^running 1 test$' "$log"; then
         echo missing
@@ -120,7 +120,7 @@ run() {
     for name in "$@"; do
         header "$name" Killed-by | sed "s/^/${baseline:-$name} /"
     done | sort -u |
-        xargs -P "$at_once" -L 1 "${BASH_SOURCE[0]}" --judge
+        xargs -P "$parallelism" -L 1 "${BASH_SOURCE[0]}" --judge
 }
 
 # Used by `run`, which invokes this script once per case.
@@ -137,7 +137,7 @@ for name in "${chosen[@]}"; do
     [ -n "$(header "$name" Killed-by)" ] || fail "$name: its header names no case that kills it"
 done
 
-copy_and_break
+copy_and_mutate
 started=$SECONDS
 build
 printf 'built in %d s\n' $((SECONDS - started))

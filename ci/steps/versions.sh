@@ -25,21 +25,21 @@ postgres 18.6'
 readonly guide=crates/leasehold/src/guide
 readonly marker='<!-- ci/steps/versions.sh writes this table. -->'
 
-# try SERVICE VERSION: runs the tests against this server.
-try() {
+# test_version SERVICE VERSION: runs the tests against this server.
+test_version() {
     local service=$1 selected skipped=()
     [ "$service" != valkey ] || service=redis
     selected=$(ci/lib/servers.sh "$1" "$2")
     printf '\n== %s %s\n' "$1" "$2"
     if [[ "$1 $2" == 'zookeeper 3.6.'* ]]; then
         echo 'Skipping the cases of a full service: hard quotas need ZooKeeper 3.7.'
-        skipped=(--skip full_storage --skip on_a_full_service)
+        skipped=(--skip full_storage)
     fi
     # Run the same subset of cases as ci/verify.sh, so that each version takes only a few minutes.
     env LEASEHOLD_NIGHTLY=0 "$selected" cargo test "${without_tools[@]}" --test "conformance_$service" -- "${skipped[@]}"
     case $service in
         etcd | zookeeper)
-            env "$selected" cargo test "${without_tools[@]}" --test "${service}_backend" -- guest:: --include-ignored
+            env "$selected" cargo test "${without_tools[@]}" --test "${service}_backend" -- shared_cluster:: --include-ignored
             ;;
     esac
     env "$selected" ci/chaos.sh --service "$service" --minutes 2
@@ -72,14 +72,14 @@ write_table() {
 case $# in
     0)
         while read -r service version; do
-            try "$service" "$version" </dev/null
+            test_version "$service" "$version" </dev/null
         done <<<"$versions"
         write_table etcd "$(row etcd etcd)"
         write_table zookeeper "$(row ZooKeeper zookeeper)"
         write_table postgres "$(row PostgreSQL postgres)"
         write_table redis "$(row Redis redis)" "$(row Valkey valkey)"
         ;;
-    2) try "$1" "$2" ;;
+    2) test_version "$1" "$2" ;;
     *)
         echo 'usage: ci/steps/versions.sh [SERVICE VERSION]' >&2
         exit 2

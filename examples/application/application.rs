@@ -36,11 +36,11 @@ async fn main() -> Result {
         println!("locked on {}", coordinator.status().borrow().backend);
     }
 
-    beside_etcd_client(&env::var("ETCD")?).await
+    interoperate_with_etcd_client(&env::var("ETCD")?).await
 }
 
 /// Takes over a lock and an election from code that calls etcd-client directly.
-async fn beside_etcd_client(host: &str) -> Result {
+async fn interoperate_with_etcd_client(host: &str) -> Result {
     let mut client = etcd_client::Client::connect([host], None).await?;
     let lease = client.lease_grant(60, None).await?.id();
     client.lock("/app/lock", Some(LockOptions::new().with_lease(lease))).await?;

@@ -33,29 +33,30 @@ pub(crate) async fn measure(
 ) -> Result<Measurement, Error> {
     // Unique names keep concurrent runs out of the measured queues.
     let run = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-    let mut nodes = Vec::new();
+    let mut coordinators = Vec::new();
     for _ in 0..workers {
-        nodes.push(leasehold::connect(url).await?);
+        coordinators.push(leasehold::connect(url).await?);
     }
 
-    let (mut locks, mut pairs) = measure_uncontended(&nodes[0], &format!("alone-{run}"), rounds).await?;
+    let (mut locks, mut pairs) =
+        measure_uncontended(&coordinators[0], &format!("alone-{run}"), rounds).await?;
 
     let lock = format!("together-{run}");
     let contended = contended_rounds(rounds, workers);
     // Warm up the queue's directory, the watch streams and the server's JIT compiler, if any.
-    measure_contended(&nodes, &lock, contended).await?;
-    let handoffs = measure_contended(&nodes, &lock, contended).await?;
+    measure_contended(&coordinators, &lock, contended).await?;
+    let handoffs = measure_contended(&coordinators, &lock, contended).await?;
 
     let mut last_grants = Vec::new();
     for _ in 0..contended {
-        let contention = measure_contended(&nodes, &lock, 1).await?;
+        let contention = measure_contended(&coordinators, &lock, 1).await?;
         last_grants.push(contention.last_grant);
     }
     let last_grant = percentile(&mut last_grants, 50);
 
-    let capabilities = nodes[0].capabilities();
-    for node in nodes {
-        node.shutdown(Duration::from_secs(5)).await?;
+    let capabilities = coordinators[0].capabilities();
+    for coordinator in coordinators {
+        coordinator.shutdown(Duration::from_secs(5)).await?;
     }
 
     Ok(Measurement {
@@ -72,11 +73,11 @@ pub(crate) async fn measure(
 
 /// Measures how long a single worker takes to acquire the lock, and to acquire and release it.
 async fn measure_uncontended(
-    node: &Coordinator,
+    coordinator: &Coordinator,
     lock: &str,
     rounds: usize,
 ) -> Result<(Vec<Duration>, Vec<Duration>), Error> {
-    let mutex = node.mutex(lock);
+    let mutex = coordinator.mutex(lock);
     let mut locks = Vec::new();
     let mut pairs = Vec::new();
 
@@ -101,12 +102,16 @@ struct Contention {
     last_release: Duration,
 }
 
-/// Makes every node acquire the same lock `rounds` times.
-async fn measure_contended(nodes: &[Coordinator], lock: &str, rounds: usize) -> Result<Contention, Error> {
+/// Makes every coordinator acquire the same lock `rounds` times.
+async fn measure_contended(
+    coordinators: &[Coordinator],
+    lock: &str,
+    rounds: usize,
+) -> Result<Contention, Error> {
     let start = Instant::now();
     let mut workers = JoinSet::new();
-    for node in nodes {
-        let mutex = node.mutex(lock);
+    for coordinator in coordinators {
+        let mutex = coordinator.mutex(lock);
         workers.spawn(async move {
             let mut last_grant = Duration::ZERO;
             for _ in 0..rounds {

@@ -38,7 +38,7 @@ async fn main() -> Result<(), BoxError> {
 
     let directory = env::temp_dir().join(format!("leasehold-data-sync-{}", process::id()));
     fs::create_dir(&directory)?;
-    let result = tell_story(&url, &directory).await;
+    let result = run_demo(&url, &directory).await;
     fs::remove_dir_all(directory)?;
     result
 }
@@ -47,7 +47,7 @@ fn tenants() -> Vec<String> {
     (0..TENANTS).map(|number| format!("tenant-{number}")).collect()
 }
 
-async fn tell_story(url: &str, directory: &Path) -> Result<(), BoxError> {
+async fn run_demo(url: &str, directory: &Path) -> Result<(), BoxError> {
     let databases = Databases::create(directory.to_owned())?;
     let source = databases.open_source()?;
     let target = databases.open_target()?;

@@ -32,12 +32,12 @@ fn main() -> Result<()> {
     let escaped: String = directory.to_string_lossy().bytes().map(|byte| format!("%{byte:02x}")).collect();
     let url = arguments.first().cloned().unwrap_or(format!("sqlite://{escaped}/locks.db"));
 
-    let result = tell_story(&url, &directory.join("total"));
+    let result = run_demo(&url, &directory.join("total"));
     fs::remove_dir_all(directory)?;
     result
 }
 
-fn tell_story(url: &str, file: &Path) -> Result<()> {
+fn run_demo(url: &str, file: &Path) -> Result<()> {
     let service = leasehold::builder(url)?.backend_name();
     if service == "memory" {
         return Err("processes cannot share memory://; omit the URL or specify a service".into());

@@ -41,7 +41,10 @@ pub(crate) async fn run(
 }
 
 /// Exports a user's data. If any replica is already doing so, waits up to 500 ms for it to finish.
-async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> Result<String, Refusal> {
+async fn export(
+    State(coordinator): State<Coordinator>,
+    Path(id): Path<u64>,
+) -> Result<String, ErrorResponse> {
     let mutex = coordinator.mutex(format!("user/{id}"));
     // This timeout only applies to acquiring the lock. Wrapping `with` in a timeout would interrupt
     // the export too.
@@ -58,10 +61,10 @@ async fn export(State(coordinator): State<Coordinator>, Path(id): Path<u64>) -> 
     exported.await.expect("the export does not panic").map_err(unavailable)
 }
 
-type Refusal = (StatusCode, String);
+type ErrorResponse = (StatusCode, String);
 
 /// Builds the response for an unreachable service or a lost lock.
-fn unavailable(error: leasehold::Error) -> Refusal {
+fn unavailable(error: leasehold::Error) -> ErrorResponse {
     (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
 }
 
@@ -107,7 +110,7 @@ async fn run_nightly_job(
 }
 
 /// Triggers the nightly job immediately, on whichever replica leads it.
-async fn report_now(State(coordinator): State<Coordinator>) -> Result<StatusCode, Refusal> {
+async fn report_now(State(coordinator): State<Coordinator>) -> Result<StatusCode, ErrorResponse> {
     match coordinator.admin().run_now("nightly report").await {
         Ok(()) => Ok(StatusCode::ACCEPTED),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(StatusCode::NOT_FOUND),

@@ -40,7 +40,7 @@ impl Blocker {
     }
 
     /// Prints a note after 10 s, and again whenever the total wait doubles.
-    pub(crate) async fn keep_noting(&self) -> Infallible {
+    pub(crate) async fn report_periodically(&self) -> Infallible {
         let begun = Instant::now();
         loop {
             sleep(begun.elapsed().clamp(FIRST_NOTE, MAX_GAP)).await;

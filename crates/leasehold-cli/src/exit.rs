@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_has_its_status() {
+    fn error_kinds_map_to_exit_statuses() {
         let status = |kind| CliError::from(Error::new(kind, "lock", "x")).status;
         assert_eq!(status(ErrorKind::UnknownScheme), USAGE);
         assert_eq!(status(ErrorKind::Unavailable), UNAVAILABLE);

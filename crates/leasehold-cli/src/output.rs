@@ -67,7 +67,7 @@ fn write_error(error: io::Error) -> CliError {
 }
 
 /// Prints a line of data on a separate thread. Dropping the future does not stop the thread.
-pub(crate) async fn line_aside(text: String) -> Result<(), CliError> {
+pub(crate) async fn line_in_background(text: String) -> Result<(), CliError> {
     let (done, printed) = oneshot::channel();
     let print = move || {
         let written = line(&text);
@@ -78,7 +78,7 @@ pub(crate) async fn line_aside(text: String) -> Result<(), CliError> {
     printed.await.unwrap_or(Ok(()))
 }
 
-/// Prints a message for the user to stderr. Does not block after [`print_notes_aside`].
+/// Prints a message for the user to stderr. Does not block after [`print_notes_in_background`].
 pub(crate) fn note(text: &str) {
     // A single write keeps the line from being interleaved with the command's output.
     let line = format!("leasehold: {text}\n");
@@ -97,7 +97,7 @@ pub(crate) fn note(text: &str) {
 }
 
 /// Starts a thread that prints all later notes, in order.
-pub(crate) fn print_notes_aside() -> io::Result<()> {
+pub(crate) fn print_notes_in_background() -> io::Result<()> {
     let (notes, queue) = mpsc::channel::<Print>();
     spawn_printer(move || {
         for print in queue {

@@ -48,7 +48,7 @@ pub(crate) async fn acquire_with_progress(
         Service::SingleKey(_) => None,
     };
     let notes = match &blocker {
-        Some(blocker) if !quiet && !line.is_visible() => Some(blocker.keep_noting()),
+        Some(blocker) if !quiet && !line.is_visible() => Some(blocker.report_periodically()),
         _ => None,
     };
 

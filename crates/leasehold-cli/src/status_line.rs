@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_too_long_is_cut() {
+    fn long_lines_are_truncated() {
         assert_eq!(truncate_to_width("abcdef", 7), "abcdef");
         assert_eq!(truncate_to_width("abcdef", 6), "abcd\u{2026}");
         assert_eq!(truncate_to_width("abcdef", 0), "abcdef");

@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_names_operation_lock_backend_and_cause_once() {
+    fn display_shows_the_operation_lock_backend_and_cause_once() {
         let client = std::io::Error::other("connection refused");
         let backend = BackendError::new(BackendErrorKind::Unavailable, "no answer from 127.0.0.1:1")
             .with_source(client);
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn optional_hides_only_the_three_answers_of_the_outer_error() {
+    fn optional_maps_only_busy_conflict_and_timed_out_to_none() {
         let failed = |kind| Err::<(), _>(Error::new(kind, "call", "failed"));
 
         for kind in [ErrorKind::Busy, ErrorKind::Conflict, ErrorKind::TimedOut] {
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_cannot_break_the_line_or_flood_it() {
+    fn display_escapes_and_truncates_the_lock_name() {
         let error = Error::new(ErrorKind::InvalidName, "lock", "bad")
             .with_name("a\nb".to_string() + &"x".repeat(10_000));
         let line = error.to_string();

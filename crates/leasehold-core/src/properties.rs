@@ -23,14 +23,14 @@ fn texts(bytes: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(bytes) else { return false };
 
     // Not `||`, because every decoder must be checked.
-    has_one_spelling::<AttemptId>(text)
-        | has_one_spelling::<Mode>(text)
-        | has_one_spelling::<FencingToken>(text)
-        | has_one_spelling::<Fence>(text)
+    parses_canonically::<AttemptId>(text)
+        | parses_canonically::<Mode>(text)
+        | parses_canonically::<FencingToken>(text)
+        | parses_canonically::<Fence>(text)
 }
 
 /// Checks that `T` parses only its own `Display` output.
-fn has_one_spelling<T: FromStr + Display>(text: &str) -> bool {
+fn parses_canonically<T: FromStr + Display>(text: &str) -> bool {
     let Ok(read) = text.parse::<T>() else { return false };
     assert_eq!(read.to_string(), text);
     true

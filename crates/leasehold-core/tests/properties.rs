@@ -24,7 +24,7 @@ fn attempt(id: u128) -> AttemptId {
 
 proptest! {
     #[test]
-    fn a_name_is_one_segment_and_reads_back_or_is_refused_for_a_reason(name in names()) {
+    fn any_name_round_trips_as_one_segment_or_is_rejected_with_a_reason(name in names()) {
         match path(&name) {
             Ok(path) => {
                 let prefix = KeyPath::prefix(&Namespace::default(), KeyKind::Mutex);
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn no_two_names_have_one_path(one in names(), other in names()) {
+    fn distinct_names_have_distinct_paths(one in names(), other in names()) {
         if let (Ok(path_of_one), Ok(path_of_other)) = (path(&one), path(&other)) {
             prop_assert_eq!(path_of_one == path_of_other, one == other);
             // No path is a parent of another path.
@@ -57,7 +57,7 @@ proptest! {
     }
 
     #[test]
-    fn namespaces_keep_their_names_apart(one in names(), other in names(), name in "[a-z]{1,9}") {
+    fn distinct_namespaces_have_distinct_paths(one in names(), other in names(), name in "[a-z]{1,9}") {
         if let (Ok(one), Ok(other)) = (Namespace::parse(&one), Namespace::parse(&other)) {
             prop_assert!(one.as_str().split('/').all(|segment| !["", ".", ".."].contains(&segment)));
             let [a, b] = [&one, &other].map(|namespace| KeyPath::new(namespace, KeyKind::Mutex, &name));
@@ -106,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn modes_have_one_spelling(limit in 1..=u32::MAX, share in 0.0..1.0, marked: bool, text in "[pxsofg+0-9]{0,12}") {
+    fn mode_encoding_is_canonical(limit in 1..=u32::MAX, share in 0.0..1.0, marked: bool, text in "[pxsofg+0-9]{0,12}") {
         let count = ((f64::from(limit) * share) as u32).max(1);
         let mode = Mode::Permits { count, limit, marked };
         prop_assert_eq!(mode.to_string().parse(), Ok(mode));
@@ -117,7 +117,7 @@ proptest! {
 
     /// Compares `Contenders` with a sorted list.
     #[test]
-    fn contenders_are_a_sorted_list(changes in vec((any::<bool>(), 0_u128..12, 0_u64..12), 0..60)) {
+    fn contenders_behave_like_a_sorted_list(changes in vec((any::<bool>(), 0_u128..12, 0_u64..12), 0..60)) {
         let mut contenders = Contenders::default();
         let mut list: BTreeMap<AttemptId, u64> = BTreeMap::new();
         for (insert, id, position) in changes {

@@ -17,7 +17,7 @@ use crate::config::{DEFAULT_REPLICA_LIMIT, EtcdConfig};
 use crate::connection::txn_batcher::TxnBatcher;
 use crate::connection::{ClientSource, Connection};
 use crate::diagnostics;
-use crate::foreign_reply::refuse_first_session;
+use crate::foreign_reply::make_auth_failure_permanent;
 use crate::queue::key_pool::KeyPool;
 use crate::queue::keys::{Keyspace, MAX_VALUE_BYTES};
 use crate::reader::EtcdReader;
@@ -110,19 +110,24 @@ impl EtcdBackend {
         Self { root: root.into(), ..self }
     }
 
-    /// Adds the cause or a suggested fix to an error from opening a session. `rights` describes the
-    /// permissions that the session needs.
-    async fn explain(&self, error: BackendError, rights: &str, options: &SessionOptions) -> BackendError {
-        let keys = self.keyspace(options).own_key("");
+    /// Adds the cause or a suggested fix to an error from opening a session. `permissions`
+    /// describes the permissions that the session needs.
+    async fn explain(
+        &self,
+        error: BackendError,
+        permissions: &str,
+        options: &SessionOptions,
+    ) -> BackendError {
+        let keys = self.keyspace(options).namespaced_key("");
         let endpoints = self.source.known_endpoints();
         let remedy = format!(
-            "the user needs permission to {rights} the keys that begin with {keys}; use the root \
+            "the user needs permission to {permissions} the keys that begin with {keys}; use the root \
              URL option to change this prefix"
         );
         let error = error.with_remedy(BackendErrorKind::PermissionDenied, &remedy);
 
         let had_session = self.had_session.load(Ordering::Relaxed);
-        let error = if had_session { error } else { refuse_first_session(error) };
+        let error = if had_session { error } else { make_auth_failure_permanent(error) };
         self.source.diagnose_tls("opening a session", &endpoints, error, options.connect_timeout).await
     }
 
@@ -133,12 +138,12 @@ impl EtcdBackend {
 
 impl fmt::Debug for EtcdBackend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("EtcdBackend");
+        let mut debug = f.debug_struct("EtcdBackend");
         match &self.source {
-            ClientSource::Config(settings) => shown.field("config", &settings.config),
-            ClientSource::Provided(..) => shown.field("client", &format_args!("of the application")),
+            ClientSource::Config(settings) => debug.field("config", &settings.config),
+            ClientSource::Provided(..) => debug.field("client", &format_args!("of the application")),
         };
-        shown.field("root", &self.root).finish()
+        debug.field("root", &self.root).finish()
     }
 }
 
@@ -153,10 +158,10 @@ impl LockBackend for EtcdBackend {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let mut promised = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
-        promised.client_layouts =
+        let mut capabilities = Capabilities::full(MIN_TTL, MAX_VALUE_BYTES);
+        capabilities.client_layouts =
             &[(ClientLayout::EtcdV3, KeyKind::Mutex), (ClientLayout::EtcdV3, KeyKind::Election)];
-        promised
+        capabilities
     }
 
     fn clock(&self) -> Clock {
@@ -184,23 +189,24 @@ impl LockBackend for EtcdBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let limit = options.connect_timeout;
-        let begun = Instant::now();
+        let connect_timeout = options.connect_timeout;
+        let started = Instant::now();
         let namespace = &options.namespace;
         let clock = &options.clock;
-        let remaining = || limit.saturating_sub(begun.elapsed());
+        let remaining = || connect_timeout.saturating_sub(started.elapsed());
         let replica_limit = match &self.source {
             ClientSource::Config(settings) => settings.config.replica_limit(),
             ClientSource::Provided(..) => DEFAULT_REPLICA_LIMIT,
         };
 
-        let opened = timeout(limit, async {
-            let connection = Connection::open(self.source.clone(), limit, options.request_timeout).await?;
+        let opened = timeout(connect_timeout, async {
+            let connection =
+                Connection::open(self.source.clone(), connect_timeout, options.request_timeout).await?;
             let connection = Arc::new(connection);
             let keyspace = self.keyspace(&options);
 
-            let (lease, liveness) = Lease::grant(&connection, options.ttl, limit, clock).await?;
-            let key = match SessionKey::create(&connection, &keyspace, lease.id, limit).await {
+            let (lease, liveness) = Lease::grant(&connection, options.ttl, connect_timeout, clock).await?;
+            let key = match SessionKey::create(&connection, &keyspace, lease.id, connect_timeout).await {
                 Ok(key) => key,
                 Err(refused) => {
                     // If this fails, the lease, which has no keys, simply expires.
@@ -224,7 +230,8 @@ impl LockBackend for EtcdBackend {
         });
 
         let opened = opened.await.unwrap_or_else(|_| {
-            let message = format!("etcd at {} did not answer within {limit:?}", self.source.endpoint());
+            let message =
+                format!("etcd at {} did not answer within {connect_timeout:?}", self.source.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         });
         let context = match opened {

@@ -102,7 +102,7 @@ impl EtcdConfig {
     }
 
     fn has_secure_endpoint(&self) -> bool {
-        self.endpoints.iter().any(|endpoint| endpoint.starts_with(SECURE))
+        self.endpoints.iter().any(|endpoint| endpoint.starts_with(HTTPS_PREFIX))
     }
 
     pub(crate) fn credentials(&self) -> Option<(&str, &Secret)> {
@@ -111,7 +111,7 @@ impl EtcdConfig {
 
     /// Checks the settings without connecting, and returns the endpoints.
     pub(crate) fn validate(&self) -> Result<Endpoints, BackendError> {
-        let invalid = |why: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, why));
+        let invalid = |message: String| Err(BackendError::new(BackendErrorKind::InvalidConfig, message));
         if self.endpoints.is_empty() {
             return invalid("no etcd endpoint was specified".into());
         }
@@ -125,7 +125,7 @@ impl EtcdConfig {
             );
         }
         #[cfg(feature = "tls")]
-        if let Some(plain) = self.endpoints.iter().find(|endpoint| endpoint.starts_with(PLAIN))
+        if let Some(plain) = self.endpoints.iter().find(|endpoint| endpoint.starts_with(HTTP_PREFIX))
             && self.tls_config().is_some()
         {
             return invalid(format!("TLS is enabled, but the endpoint {plain:?} does not use TLS"));
@@ -141,19 +141,19 @@ impl EtcdConfig {
 
 impl fmt::Debug for EtcdConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut shown = f.debug_struct("EtcdConfig");
-        shown.field("endpoints", &self.endpoints).field("user", &self.user.as_ref().map(|(name, _)| name));
+        let mut debug = f.debug_struct("EtcdConfig");
+        debug.field("endpoints", &self.endpoints).field("user", &self.user.as_ref().map(|(name, _)| name));
         #[cfg(feature = "tls")]
-        shown.field("tls", &self.tls);
-        shown.finish()
+        debug.field("tls", &self.tls);
+        debug.finish()
     }
 }
 
-const PLAIN: &str = "http://";
-const SECURE: &str = "https://";
+const HTTP_PREFIX: &str = "http://";
+const HTTPS_PREFIX: &str = "https://";
 
 fn authority(endpoint: &str) -> &str {
-    endpoint.strip_prefix(PLAIN).or_else(|| endpoint.strip_prefix(SECURE)).unwrap_or(endpoint)
+    endpoint.strip_prefix(HTTP_PREFIX).or_else(|| endpoint.strip_prefix(HTTPS_PREFIX)).unwrap_or(endpoint)
 }
 
 #[cfg(test)]
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_are_checked_without_a_connection() {
+    fn endpoints_are_validated_without_connecting() {
         for good in ["localhost:2379", "http://10.0.0.1:2379", "[::1]:2379"] {
             assert!(EtcdConfig::new([good]).validate().is_ok(), "{good}");
         }
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_is_shown() {
+    fn debug_output_and_errors_omit_passwords() {
         let config = EtcdConfig::new(["a:1"]).user("app", "hunter2");
         assert!(!format!("{config:?}").contains("hunter2"));
         let error = EtcdConfig::new(["app:hunter2@a:1"]).validate().unwrap_err();

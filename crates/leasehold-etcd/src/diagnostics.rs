@@ -11,7 +11,7 @@ use crate::connection::ClientSource;
 use crate::connection::endpoint::{HasHeader, RequestFailure, ServerConnection};
 use crate::connection::source::Settings;
 use crate::error::{ErrorClass, Idempotency, backend_error};
-use crate::unfit_server::{self, FIRST_WITH_RANGES};
+use crate::unsupported_server::{self, MIN_RANGE_COMPARISON_VERSION};
 
 const WHAT: &str = "checking the members";
 
@@ -19,17 +19,17 @@ const WHAT: &str = "checking the members";
 const NO_LEADER: u64 = 0;
 
 /// Queries each member separately, or the application's client once.
-pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Vec<ServerReport> {
+pub(crate) async fn server_reports(source: &ClientSource, time_limit: Duration) -> Vec<ServerReport> {
     let clusters = Mutex::new(Vec::new());
     let report = |endpoint| async {
-        let (report, cluster) = server_report(source, endpoint, limit).await;
+        let (report, cluster) = server_report(source, endpoint, time_limit).await;
         if let Some(cluster) = cluster {
             clusters.lock().push((report.endpoint.clone(), cluster));
         }
         report
     };
     let mut reports = match source {
-        ClientSource::Config(members) => members.endpoints.reports(limit, |at| report(Some(at))).await,
+        ClientSource::Config(members) => members.endpoints.reports(time_limit, |at| report(Some(at))).await,
         ClientSource::Provided(..) => vec![report(None).await],
     };
 
@@ -54,7 +54,7 @@ pub(crate) async fn server_reports(source: &ClientSource, limit: Duration) -> Ve
 async fn server_report(
     source: &ClientSource,
     endpoint: Option<Endpoint>,
-    limit: Duration,
+    time_limit: Duration,
 ) -> (ServerReport, Option<u64>) {
     let label = match &endpoint {
         Some(endpoint) => endpoint.to_string(),
@@ -63,7 +63,7 @@ async fn server_report(
     let mut report = ServerReport::new(label.clone());
 
     let mut cluster = None;
-    let reply = timeout(limit, status(source, endpoint.clone(), limit, &mut cluster)).await;
+    let reply = timeout(time_limit, status(source, endpoint.clone(), time_limit, &mut cluster)).await;
     let error = match reply {
         Ok(Ok(status)) => {
             read_status(&status, &mut report);
@@ -80,12 +80,12 @@ async fn server_report(
         }
         Ok(Err(failed)) => backend_error(WHAT, &label, failed, Idempotency::ReadOnly),
         Err(_) => {
-            let message = format!("{WHAT}: etcd at {label} did not answer within {limit:?}");
+            let message = format!("{WHAT}: etcd at {label} did not answer within {time_limit:?}");
             BackendError::new(BackendErrorKind::Unavailable, message)
         }
     };
 
-    let error = source.diagnose_tls(WHAT, endpoint.as_slice(), error, limit).await;
+    let error = source.diagnose_tls(WHAT, endpoint.as_slice(), error, time_limit).await;
     report.findings.push(Finding::from_error(error));
     (report, cluster)
 }
@@ -94,10 +94,10 @@ async fn server_report(
 async fn status(
     source: &ClientSource,
     endpoint: Option<Endpoint>,
-    limit: Duration,
+    time_limit: Duration,
     cluster: &mut Option<u64>,
 ) -> Result<StatusResponse, RequestFailure> {
-    let settings = Settings::new(limit, limit).for_status();
+    let settings = Settings::new(time_limit, time_limit).for_status();
     let server = source.connect(endpoint, &settings).await?;
 
     // Only log in if we have to, since it is expensive and requires a leader.
@@ -115,8 +115,8 @@ async fn status(
 
 fn read_status(status: &StatusResponse, report: &mut ServerReport) {
     report.version = Some(status.version().to_owned());
-    if let Some(unfit) = unfitness(status) {
-        report.findings.push(Finding::from_error(unfit));
+    if let Some(error) = unsupported_server_error(status) {
+        report.findings.push(Finding::from_error(error));
         return;
     }
 
@@ -155,18 +155,20 @@ fn read_status(status: &StatusResponse, report: &mut ServerReport) {
         Finding::new(Severity::Problem, format!("the member reports: {error}"), remedy)
     }));
 
-    report.findings.extend(bugs_of(status.version()));
+    report.findings.extend(known_bugs(status.version()));
 }
 
 /// Returns the error that opening a session would produce if the server is unsupported.
-fn unfitness(status: &StatusResponse) -> Option<BackendError> {
+fn unsupported_server_error(status: &StatusResponse) -> Option<BackendError> {
     let version = status.version();
     if status.header().is_none_or(|header| header.cluster_id() == 0) {
-        return Some(unfit_server::has_no_leases(&format!("this server reports version {version}, but")));
+        return Some(unsupported_server::no_leases_error(&format!(
+            "this server reports version {version}, but"
+        )));
     }
 
-    if parse_version(version)? < FIRST_WITH_RANGES {
-        return Some(unfit_server::ignores_ranges(&format!("version {version}")));
+    if parse_version(version)? < MIN_RANGE_COMPARISON_VERSION {
+        return Some(unsupported_server::no_range_comparisons_error(&format!("version {version}")));
     }
     None
 }
@@ -220,7 +222,7 @@ fn parse_version(version: &str) -> Option<(u32, u32, u32)> {
     Some((numbers.next()?, numbers.next()?, numbers.next()?))
 }
 
-fn bugs_of(version: &str) -> impl Iterator<Item = Finding> {
+fn known_bugs(version: &str) -> impl Iterator<Item = Finding> {
     let version = parse_version(version);
     // An unparsable version has no known bugs.
     let bugs =
@@ -233,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn which_versions_have_which_bugs() {
+    fn known_bugs_are_reported_only_for_affected_versions() {
         let revoked = "15247";
         let renewed = "20590";
         let data = "3.5.0 to 3.5.2";
@@ -247,7 +249,7 @@ mod tests {
             (&["3.4.42", "3.5.28", "3.6.9", "3.7.0", "4.0.0", "", "unknown", "3.5"], &[]),
         ] {
             for version in versions {
-                let found: Vec<_> = bugs_of(version).map(|finding| finding.description).collect();
+                let found: Vec<_> = known_bugs(version).map(|finding| finding.description).collect();
                 assert_eq!(found.len(), bugs.len(), "{version}: {found:?}");
                 assert!(found.iter().zip(bugs).all(|(what, bug)| what.contains(bug)), "{version}: {found:?}");
             }

@@ -189,8 +189,8 @@ pub(crate) fn is_from_etcd(status: &Status) -> bool {
 /// Classifies the reason for a failed watch creation. etcd's text may follow a gRPC prefix.
 pub(crate) fn classify_watch_refusal(reason: &str) -> ErrorClass {
     let start = reason.find(ETCD_PREFIX).unwrap_or(0);
-    let own_words = &reason[start..];
-    ErrorClass::of_message(own_words).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
+    let etcd_message = &reason[start..];
+    ErrorClass::of_message(etcd_message).unwrap_or(ErrorClass::Refused(BackendErrorKind::Corrupt))
 }
 
 /// Converts a client error, using `what` as the name of the failed operation.
@@ -253,44 +253,44 @@ mod tests {
     use super::*;
     use BackendErrorKind as Kind;
 
-    fn by_server(code: Code, message: &str) -> Error {
+    fn server_error(code: Code, message: &str) -> Error {
         Error::GRpcStatus(Status::new(code, message))
     }
 
-    fn by_transport(code: Code, source: impl StdError + Send + Sync + 'static) -> Error {
+    fn transport_error(code: Code, source: impl StdError + Send + Sync + 'static) -> Error {
         let mut status = Status::new(code, "transport error");
         status.set_source(Arc::new(source));
         Error::GRpcStatus(status)
     }
 
     #[test]
-    fn every_error_has_its_kind() {
+    fn errors_map_to_the_expected_kinds() {
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let reset = || io::Error::from(io::ErrorKind::ConnectionReset);
         // Error, kind for a write, kind for a read.
         let table = [
             (
-                by_server(Code::NotFound, "etcdserver: requested lease not found"),
+                server_error(Code::NotFound, "etcdserver: requested lease not found"),
                 Kind::SessionLost,
                 Kind::SessionLost,
             ),
             (
-                by_server(Code::InvalidArgument, "etcdserver: request is too large"),
+                server_error(Code::InvalidArgument, "etcdserver: request is too large"),
                 Kind::TooLarge,
                 Kind::TooLarge,
             ),
             (
-                by_server(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
+                server_error(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
                 Kind::Indeterminate,
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::ResourceExhausted, "grpc: received message larger than max (3 vs. 2)"),
+                server_error(Code::ResourceExhausted, "grpc: received message larger than max (3 vs. 2)"),
                 Kind::TooLarge,
                 Kind::TooLarge,
             ),
             (
-                by_server(
+                server_error(
                     Code::Unavailable,
                     "etcdserver: request timed out, waiting for the applied index took too long",
                 ),
@@ -298,24 +298,24 @@ mod tests {
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::ResourceExhausted, "etcdserver: too many requests"),
+                server_error(Code::ResourceExhausted, "etcdserver: too many requests"),
                 Kind::Unavailable,
                 Kind::Unavailable,
             ),
-            (by_server(Code::Unavailable, "etcdserver: no leader"), Kind::Unavailable, Kind::Unavailable),
-            (by_server(Code::Unknown, "not a primary lessor"), Kind::Unavailable, Kind::Unavailable),
+            (server_error(Code::Unavailable, "etcdserver: no leader"), Kind::Unavailable, Kind::Unavailable),
+            (server_error(Code::Unknown, "not a primary lessor"), Kind::Unavailable, Kind::Unavailable),
             (
-                by_server(Code::Unavailable, "etcdserver: rpc not supported for learner"),
-                Kind::Unavailable,
-                Kind::Unavailable,
-            ),
-            (
-                by_server(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+                server_error(Code::Unavailable, "etcdserver: rpc not supported for learner"),
                 Kind::Unavailable,
                 Kind::Unavailable,
             ),
             (
-                by_server(
+                server_error(Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted"),
+                Kind::Unavailable,
+                Kind::Unavailable,
+            ),
+            (
+                server_error(
                     Code::InvalidArgument,
                     "etcdserver: authentication failed, invalid user ID or password",
                 ),
@@ -323,70 +323,70 @@ mod tests {
                 Kind::Unauthenticated,
             ),
             (
-                by_server(Code::InvalidArgument, "etcdserver: user name is empty"),
+                server_error(Code::InvalidArgument, "etcdserver: user name is empty"),
                 Kind::Unauthenticated,
                 Kind::Unauthenticated,
             ),
             (
-                by_server(Code::Unauthenticated, "etcdserver: invalid auth token"),
+                server_error(Code::Unauthenticated, "etcdserver: invalid auth token"),
                 Kind::Unavailable,
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::InvalidArgument, "etcdserver: revision of auth store is old"),
+                server_error(Code::InvalidArgument, "etcdserver: revision of auth store is old"),
                 Kind::Unavailable,
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::PermissionDenied, "etcdserver: permission denied"),
+                server_error(Code::PermissionDenied, "etcdserver: permission denied"),
                 Kind::PermissionDenied,
                 Kind::PermissionDenied,
             ),
             (
-                by_server(Code::FailedPrecondition, "etcdserver: authentication is not enabled"),
+                server_error(Code::FailedPrecondition, "etcdserver: authentication is not enabled"),
                 Kind::Unavailable,
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::OutOfRange, "etcdserver: too large lease TTL"),
+                server_error(Code::OutOfRange, "etcdserver: too large lease TTL"),
                 Kind::InvalidConfig,
                 Kind::InvalidConfig,
             ),
-            (by_server(Code::DataLoss, "etcdserver: corrupt cluster"), Kind::Corrupt, Kind::Corrupt),
-            (by_server(Code::Unimplemented, "etcdserver: new text"), Kind::Unsupported, Kind::Unsupported),
-            (by_server(Code::Unimplemented, "unknown method"), Kind::Indeterminate, Kind::Unavailable),
+            (server_error(Code::DataLoss, "etcdserver: corrupt cluster"), Kind::Corrupt, Kind::Corrupt),
+            (server_error(Code::Unimplemented, "etcdserver: new text"), Kind::Unsupported, Kind::Unsupported),
+            (server_error(Code::Unimplemented, "unknown method"), Kind::Indeterminate, Kind::Unavailable),
             (
-                by_server(Code::InvalidArgument, "etcdserver: key is not provided"),
+                server_error(Code::InvalidArgument, "etcdserver: key is not provided"),
                 Kind::Corrupt,
                 Kind::Corrupt,
             ),
             // The server gave up waiting for its own proposal, which may still be applied.
             (
-                by_server(Code::Unavailable, "etcdserver: request timed out"),
+                server_error(Code::Unavailable, "etcdserver: request timed out"),
                 Kind::Indeterminate,
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::Unavailable, "etcdserver: server stopped"),
+                server_error(Code::Unavailable, "etcdserver: server stopped"),
                 Kind::Indeterminate,
                 Kind::Unavailable,
             ),
             (
-                by_server(Code::Unavailable, "etcdserver: leader changed"),
+                server_error(Code::Unavailable, "etcdserver: leader changed"),
                 Kind::Indeterminate,
                 Kind::Unavailable,
             ),
-            (by_server(Code::Unknown, "context canceled"), Kind::Indeterminate, Kind::Unavailable),
-            (by_server(Code::Internal, "stream terminated"), Kind::Indeterminate, Kind::Unavailable),
-            (by_server(Code::DeadlineExceeded, "late"), Kind::Indeterminate, Kind::Unavailable),
-            (by_server(Code::Aborted, "?"), Kind::Indeterminate, Kind::Unavailable),
-            (by_server(Code::Cancelled, "Timeout expired"), Kind::Indeterminate, Kind::Unavailable),
+            (server_error(Code::Unknown, "context canceled"), Kind::Indeterminate, Kind::Unavailable),
+            (server_error(Code::Internal, "stream terminated"), Kind::Indeterminate, Kind::Unavailable),
+            (server_error(Code::DeadlineExceeded, "late"), Kind::Indeterminate, Kind::Unavailable),
+            (server_error(Code::Aborted, "?"), Kind::Indeterminate, Kind::Unavailable),
+            (server_error(Code::Cancelled, "Timeout expired"), Kind::Indeterminate, Kind::Unavailable),
             // A status from the transport is not a server reply, whatever its code.
-            (by_transport(Code::Unavailable, reset()), Kind::Indeterminate, Kind::Unavailable),
-            (by_transport(Code::ResourceExhausted, reset()), Kind::Indeterminate, Kind::Unavailable),
-            (by_transport(Code::PermissionDenied, reset()), Kind::Indeterminate, Kind::Unavailable),
+            (transport_error(Code::Unavailable, reset()), Kind::Indeterminate, Kind::Unavailable),
+            (transport_error(Code::ResourceExhausted, reset()), Kind::Indeterminate, Kind::Unavailable),
+            (transport_error(Code::PermissionDenied, reset()), Kind::Indeterminate, Kind::Unavailable),
             (
-                by_transport(Code::Unavailable, ConnectError(Box::new(refused()))),
+                transport_error(Code::Unavailable, ConnectError(Box::new(refused()))),
                 Kind::Unavailable,
                 Kind::Unavailable,
             ),
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn watch_refusals_are_classified() {
+    fn watch_creation_errors_are_classified() {
         for (reason, class, is_auth_error) in [
             (
                 "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
@@ -433,13 +433,13 @@ mod tests {
     }
 
     #[test]
-    fn the_message_names_the_request_the_endpoint_and_the_innermost_cause() {
+    fn error_messages_include_the_request_endpoint_and_root_cause() {
         let refused =
             ConnectError(Box::new(io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused")));
         let error = backend_error(
             "opening a session",
             "a:1",
-            by_transport(Code::Unavailable, refused).into(),
+            transport_error(Code::Unavailable, refused).into(),
             Idempotency::AtMostOnce,
         );
 

@@ -21,7 +21,7 @@ use crate::error::is_from_etcd;
 pub(crate) const REMEDY: &str = "check that the address points to etcd, and check any proxy in between";
 
 /// The text that precedes the HTTP status in tonic's errors, for pages with and without a body.
-const BEFORE_HTTP_STATUS: [&str; 2] = ["response with status: ", "mapped from HTTP status code "];
+const HTTP_STATUS_PREFIXES: [&str; 2] = ["response with status: ", "mapped from HTTP status code "];
 
 /// A reply that matches none of etcd's messages. `Display` shows its HTTP or gRPC status.
 pub(crate) struct ForeignReply<'a> {
@@ -41,7 +41,7 @@ impl<'a> ForeignReply<'a> {
 
     fn http_status(&self) -> Option<StatusCode> {
         let (_, rest) =
-            BEFORE_HTTP_STATUS.iter().find_map(|words| self.status.message().split_once(words))?;
+            HTTP_STATUS_PREFIXES.iter().find_map(|words| self.status.message().split_once(words))?;
         let digits = rest.get(..3)?;
         digits.parse().ok()
     }
@@ -66,7 +66,7 @@ impl fmt::Display for ForeignReply<'_> {
 /// This includes an empty 401 or 403, which tonic maps to the same gRPC codes.
 ///
 /// `UNIMPLEMENTED` and 404 stay transient, because proxies send them until they have a route.
-pub(crate) fn refuse_first_session(error: BackendError) -> BackendError {
+pub(crate) fn make_auth_failure_permanent(error: BackendError) -> BackendError {
     let cause = error.source().and_then(|source| source.downcast_ref::<Error>());
     let Some(ForeignReply { status }) = cause.and_then(ForeignReply::of) else { return error };
 
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_page_is_a_lost_reply_that_names_its_status() {
+    async fn http_pages_are_treated_as_lost_replies_and_report_their_status() {
         for http_status in 200..600 {
             let text = format!("HTTP status {http_status}");
             for body in ["<html>Sorry</html>", r#"{"error":"no route"}"#, "etcdserver: no leader"] {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reply_above_the_limit_of_the_client_is_not_foreign() {
+    async fn an_oversized_reply_is_not_mistaken_for_a_proxy_error() {
         // The header of a 5 MiB message.
         let status = page(200, "\0\0\x50\0\0").await;
 
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn every_status_without_a_text_of_etcd_is_a_lost_reply_that_names_its_code() {
+    fn non_etcd_grpc_errors_are_treated_as_lost_replies() {
         for code in 1..=16 {
             for message in ["", "no route", "requested lease not found"] {
                 assert_lost_reply(&Status::new(code.into(), message), &format!("gRPC status {code} ("));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_first_session_is_refused_only_for_its_credentials() {
+    async fn only_auth_errors_from_a_proxy_are_permanent_on_first_connect() {
         for (status, kind) in [
             (Status::unimplemented("unknown service etcdserverpb.Lease"), Kind::Unavailable),
             (Status::not_found(""), Kind::Unavailable),
@@ -161,7 +161,7 @@ mod tests {
             let error = convert(&status, Idempotency::ReadOnly);
             let line = error.to_string();
 
-            let refused = refuse_first_session(error);
+            let refused = make_auth_failure_permanent(error);
 
             assert_eq!(refused.kind(), kind, "{line}");
             assert_eq!(refused.to_string(), line);

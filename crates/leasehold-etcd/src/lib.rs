@@ -97,7 +97,7 @@ mod reader;
 mod register;
 mod scheme;
 mod session;
-mod unfit_server;
+mod unsupported_server;
 
 pub use backend::EtcdBackend;
 pub use config::EtcdConfig;

@@ -92,7 +92,7 @@ mod tests {
         }
 
         #[test]
-        fn entries_read_back(
+        fn entry_keys_and_values_round_trip(
             attempt in attempts(), slot in slots(), mode in modes(), value: Vec<u8>, other in "[a-z]{1,9}",
         ) {
             let queue = queue();
@@ -115,7 +115,7 @@ mod tests {
         }
 
         #[test]
-        fn a_revision_is_positive(revision: i64) {
+        fn only_positive_revisions_are_accepted(revision: i64) {
             let read = keys::revision(revision);
             prop_assert_eq!(read.is_some(), revision > 0);
             prop_assert!(read.is_none_or(|read| read == revision.unsigned_abs()));

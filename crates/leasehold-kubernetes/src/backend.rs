@@ -142,8 +142,8 @@ impl LockBackend for KubernetesBackend {
         Clock::system()
     }
 
-    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        let api = Api::new(self.connector.clone(), limit);
+    async fn server_reports(&self, timeout: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        let api = Api::new(self.connector.clone(), timeout);
         Ok(vec![diagnostics::report(&api).await])
     }
 
@@ -193,7 +193,7 @@ impl Scheme for KubernetesScheme {
 
 #[cfg(test)]
 #[test]
-fn a_url_names_a_single_valid_namespace() {
+fn a_url_must_contain_a_single_valid_namespace() {
     let backend =
         |url: &str| KubernetesScheme.backend(&mut ServiceUrl::parse(&format!("kubernetes://{url}"))?);
     assert_eq!(backend("my-locks/prod?context=a").unwrap().endpoint(), "namespace my-locks");

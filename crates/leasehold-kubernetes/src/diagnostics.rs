@@ -9,7 +9,7 @@ use crate::layout::SELECT_FOREIGN;
 const OLDEST_TESTED_MINOR: u32 = 29;
 
 pub(crate) async fn report(api: &Api) -> ServerReport {
-    let call = api.upkeep("check");
+    let call = api.internal_call("check");
     let version = call.version().await;
     let mut report = ServerReport::new(api.server());
     match version {

@@ -282,13 +282,13 @@ mod tests {
 
     /// Every future format must be able to find the format version register under this name.
     #[test]
-    fn the_name_of_the_format_version_is_stable() {
+    fn the_format_version_register_has_a_stable_name() {
         let name = register_name(&KeyPath::format_version(&Namespace::default()));
         assert_eq!(name, "leasehold-leasehold-format-3acdf579bf79550e721f633ac69d24ac");
     }
 
     #[test]
-    fn an_edited_or_renamed_record_is_damaged() {
+    fn an_edited_or_renamed_record_is_treated_as_damaged() {
         let layout = Layout::new(&Namespace::default(), "0");
         let record = Record::Session { ttl_ms: 15_000, renewal: 0 };
         let mut lease = layout.encode(&layout.session, &record).unwrap();

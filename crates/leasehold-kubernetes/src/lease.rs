@@ -260,7 +260,7 @@ mod as_text {
 
 #[cfg(test)]
 #[test]
-fn a_resource_version_that_fits_no_token_is_refused() {
+fn a_resource_version_that_cannot_be_a_token_is_rejected() {
     let revision = |text: &str| Metadata { resource_version: text.into(), ..Metadata::default() }.revision();
     assert_eq!(revision("9223372036854775807").unwrap(), (1 << 63) - 1);
     for text in ["", "0", "-1", "a1", "9223372036854775808", &u128::MAX.to_string()] {

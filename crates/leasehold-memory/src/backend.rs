@@ -174,7 +174,7 @@ impl LockBackend for MemoryBackend {
             Err(error) if error.is_transient() => return Err(unavailable(Operation::OpenSession)),
             Err(error) => return Err(error),
         };
-        self.service.expiry_moved.notify_waiters();
+        self.service.next_expiry_changed.notify_waiters();
 
         let liveness = Arc::new(LivenessCell::new(options.clock, sent_at, ttl));
         connection.session = Some((session, Arc::clone(&liveness)));

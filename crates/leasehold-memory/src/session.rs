@@ -44,7 +44,7 @@ use crate::service::state::{ServiceState, Topic};
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// The maximum number of close requests if replies are lost.
-const CLOSE_TRIES: usize = 3;
+const CLOSE_ATTEMPTS: usize = 3;
 
 pub(crate) struct MemorySession {
     connection: Connection,
@@ -202,7 +202,7 @@ impl Session for MemorySession {
             Ok(())
         };
 
-        for _ in 0..CLOSE_TRIES {
+        for _ in 0..CLOSE_ATTEMPTS {
             let closed = self.connection.call(CallContext::new(Operation::CloseSession), close).await;
             match closed {
                 Err(error) if error.kind() == BackendErrorKind::Indeterminate => {}
@@ -243,12 +243,13 @@ impl RenewalTask {
     }
 
     async fn renew(&self) {
-        let pace = self.ttl / 3;
+        let interval = self.ttl / 3;
         let retry_delay = self.ttl / 12;
-        let connection = Connection { timeout: self.connection.timeout.min(pace), ..self.connection.clone() };
+        let connection =
+            Connection { timeout: self.connection.timeout.min(interval), ..self.connection.clone() };
 
         let mut network_state = self.network_state;
-        let mut pause = pace;
+        let mut pause = interval;
         loop {
             tokio::select! {
                 () = sleep(pause) => {}
@@ -272,7 +273,7 @@ impl RenewalTask {
                     if !is_alive {
                         return;
                     }
-                    pace
+                    interval
                 }
                 // `call` has already marked the session as lost.
                 Err(error) if error.kind() == BackendErrorKind::SessionLost => return,
@@ -288,7 +289,7 @@ impl RenewalTask {
 /// Runs a transaction at each session deadline, which ends the expired sessions.
 async fn run_expiry_timer(service: &SharedService) {
     loop {
-        let moved = service.expiry_moved.notified();
+        let moved = service.next_expiry_changed.notified();
         tokio::pin!(moved);
         // Subscribe before reading the deadline, so no new session is missed.
         moved.as_mut().enable();

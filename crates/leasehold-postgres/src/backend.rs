@@ -108,8 +108,8 @@ impl LockBackend for PostgresBackend {
         Clock::system()
     }
 
-    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        Ok(diagnostics::server_reports(&self.dialer, limit).await)
+    async fn server_reports(&self, timeout: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        Ok(diagnostics::server_reports(&self.dialer, timeout).await)
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

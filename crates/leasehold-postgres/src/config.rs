@@ -6,7 +6,7 @@ use leasehold_tls::{Tls, Verification};
 use tokio_postgres::config::ChannelBinding;
 
 #[cfg(feature = "tls")]
-use crate::connection::encryption::{Demand, TlsSettings};
+use crate::connection::encryption::{TlsRequirement, TlsSettings};
 
 /// Hosts, credentials and durability options for PostgreSQL.
 ///
@@ -81,8 +81,11 @@ impl PostgresConfig {
     /// TLS is off by default. Connections to a Unix socket are never encrypted.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls =
-            Some(TlsSettings { tls, demand: Demand::Required, verification: Verification::IssuerAndHost });
+        self.tls = Some(TlsSettings {
+            tls,
+            requirement: TlsRequirement::Required,
+            verification: Verification::IssuerAndHost,
+        });
         self
     }
 

@@ -18,7 +18,7 @@ use crate::schema::owner_check_sql;
 const WHAT: &str = "diagnosis";
 
 /// The number of free connections below which a few more sessions would lock out the application.
-const FEW_CONNECTIONS: i64 = 10;
+const MIN_FREE_CONNECTIONS: i64 = 10;
 
 /// Queries the server's state. An ordinary role can't see `sync_state` or the timestamps of other
 /// roles' transactions, but it can see their `backend_xmin`. A physical standby isn't connected to
@@ -53,15 +53,15 @@ SELECT split_part(current_setting('server_version'), ' ', 1) AS version,
 const SEQUENCE_BEHIND: &str = "SELECT FROM leasehold.revision WHERE last_value < greatest(
     (SELECT max(version) FROM leasehold.registers), (SELECT max(version) FROM leasehold.entries))";
 
-/// Returns a report for each server. Each server has `limit` to answer.
-pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<ServerReport> {
-    let report = |server| server_report(dialer, server, limit);
+/// Returns a report for each server. Each server has `time_limit` to answer.
+pub(crate) async fn server_reports(dialer: &Dialer, time_limit: Duration) -> Vec<ServerReport> {
+    let report = |server| server_report(dialer, server, time_limit);
 
     let mut routes = Vec::new();
     for route in dialer.routes() {
         routes.push(async move {
             match route {
-                Route::Tcp(endpoints) => endpoints.reports(limit, |at| report(Server::Tcp(at))).await,
+                Route::Tcp(endpoints) => endpoints.reports(time_limit, |at| report(Server::Tcp(at))).await,
                 Route::Unix(path) => vec![report(Server::Unix(path.clone())).await],
             }
         });
@@ -70,10 +70,10 @@ pub(crate) async fn server_reports(dialer: &Dialer, limit: Duration) -> Vec<Serv
     join_all(routes).await.concat()
 }
 
-async fn server_report(dialer: &Dialer, server: Server, limit: Duration) -> ServerReport {
+async fn server_report(dialer: &Dialer, server: Server, time_limit: Duration) -> ServerReport {
     let mut report = ServerReport::new(server.to_string());
-    let inspected = timeout(limit, inspect(dialer, &server, &mut report)).await.unwrap_or_else(|_| {
-        let message = format!("{WHAT}: PostgreSQL at {server} did not answer within {limit:?}");
+    let inspected = timeout(time_limit, inspect(dialer, &server, &mut report)).await.unwrap_or_else(|_| {
+        let message = format!("{WHAT}: PostgreSQL at {server} did not answer within {time_limit:?}");
         Err(BackendError::new(BackendErrorKind::Unavailable, message))
     });
 
@@ -169,7 +169,7 @@ fn load_findings(state: &State) -> Result<Vec<Finding>, BackendError> {
     let mut findings = Vec::new();
 
     let free = state.get::<i64>("free_connections")?.max(0);
-    if free < FEW_CONNECTIONS {
+    if free < MIN_FREE_CONNECTIONS {
         findings.push(Finding::new(
             Severity::Warning,
             format!("free connections for this user: {free}; each session needs two"),

@@ -82,7 +82,7 @@ pub(crate) fn backend_error(
 ) -> BackendError {
     let kind = ErrorClass::of(&error).kind(idempotency);
     let remedy = error.code().map_or("", |state| remedy(state.code()));
-    described(kind, what, endpoint, error).with_remedy(kind, remedy)
+    error_with_context(kind, what, endpoint, error).with_remedy(kind, remedy)
 }
 
 fn remedy(state: &str) -> &'static str {
@@ -138,7 +138,7 @@ pub(crate) fn dial_error(what: &str, server: impl Display, error: Error) -> Back
         Some(_) => (Kind::Unavailable, ""),
     };
 
-    described(kind, what, server, error).with_remedy(kind, remedy)
+    error_with_context(kind, what, server, error).with_remedy(kind, remedy)
 }
 
 /// Converts a socket error that occurred before authentication.
@@ -162,7 +162,12 @@ pub(crate) fn invalid_config(message: impl Into<String>) -> BackendError {
     BackendError::new(BackendErrorKind::InvalidConfig, message)
 }
 
-fn described(kind: BackendErrorKind, what: &str, server: impl Display, error: Error) -> BackendError {
+fn error_with_context(
+    kind: BackendErrorKind,
+    what: &str,
+    server: impl Display,
+    error: Error,
+) -> BackendError {
     BackendError::new(kind, format!("{what}: PostgreSQL at {server}: {}", detail(&error))).with_source(error)
 }
 
@@ -190,7 +195,7 @@ mod tests {
     use BackendErrorKind as Kind;
 
     #[test]
-    fn every_state_has_its_kind() {
+    fn sqlstates_map_to_error_kinds() {
         // States | kind for a write | kind for a read | whether the connection is discarded.
         let table: &[(&[&str], Kind, Kind, bool)] = &[
             (&["57P03", "53300"], Kind::Unavailable, Kind::Unavailable, true),

@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_are_parsed_and_foreign_lines_refused() {
+    fn changes_are_parsed_and_malformed_lines_rejected() {
         let attempt = AttemptIds::new().unwrap().next();
         let mode = Mode::Permits { count: 1, limit: 2, marked: false };
         let entry = ListedEntry { contender: Contender { attempt, position: 7, mode }, version: 12 };

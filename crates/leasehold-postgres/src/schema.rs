@@ -30,13 +30,13 @@
 use leasehold_core::backend::{BackendError, BackendErrorKind};
 
 /// An SQL file, and the table whose existence shows that the file has been applied.
-struct Part {
+struct SchemaPart {
     table: &'static str,
     sql: &'static str,
 }
 
-const LAYOUT: Part = Part { table: "leasehold.layout", sql: include_str!("layout.sql") };
-const FENCE: Part = Part { table: "leasehold.fences", sql: include_str!("fence.sql") };
+const LAYOUT: SchemaPart = SchemaPart { table: "leasehold.layout", sql: include_str!("layout.sql") };
+const FENCE: SchemaPart = SchemaPart { table: "leasehold.fences", sql: include_str!("fence.sql") };
 
 /// A block of PL/pgSQL, which needs a safe search path.
 const OWNER_CHECK: &str = include_str!("owner_check.sql");
@@ -97,8 +97,8 @@ pub fn fence_grant_sql(role: impl AsRef<str>) -> Result<String, BackendError> {
     grant(role.as_ref(), &["SELECT, INSERT, UPDATE ON leasehold.fences"])
 }
 
-fn create(parts: &[Part]) -> String {
-    let parts = parts.iter().map(|Part { table, sql }| {
+fn create(parts: &[SchemaPart]) -> String {
+    let parts = parts.iter().map(|SchemaPart { table, sql }| {
         format!("IF to_regclass('{table}') IS NULL THEN EXECUTE $part$\n{sql}$part$; END IF;\n\n")
     });
     let parts: String = parts.collect();
@@ -138,7 +138,7 @@ END $schema$;
     )
 }
 
-fn grant(role: &str, rights: &[&str]) -> Result<String, BackendError> {
+fn grant(role: &str, privileges: &[&str]) -> Result<String, BackendError> {
     if role.is_empty() || role.len() > MAX_ROLE_BYTES || role.contains(char::is_control) {
         let message = format!(
             "{role:?} is not a valid role; use 1 to {MAX_ROLE_BYTES} bytes without control characters"
@@ -149,5 +149,9 @@ fn grant(role: &str, rights: &[&str]) -> Result<String, BackendError> {
     let role = role.replace('"', "\"\"");
     // A database may have revoked the default privilege to execute functions.
     let common = ["USAGE ON SCHEMA leasehold", "EXECUTE ON ALL ROUTINES IN SCHEMA leasehold"];
-    Ok(common.iter().chain(rights).map(|right| format!("GRANT {right} TO \"{role}\";\n")).collect())
+    Ok(common
+        .iter()
+        .chain(privileges)
+        .map(|privilege| format!("GRANT {privilege} TO \"{role}\";\n"))
+        .collect())
 }

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arguments_cannot_end_their_literals() {
+    fn arguments_are_escaped_as_sql_literals() {
         let statement = sql!("f({}, {}, {}, {})", r"a'\", Bytes::from_static(b"\0'"), None::<u64>, u64::MAX);
         assert_eq!(statement, r"f(E'a''\\', E'\\x0027', NULL, -1)");
     }

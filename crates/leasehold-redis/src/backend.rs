@@ -63,14 +63,14 @@ impl RedisBackend {
         Ok(Self { dialer: Dialer::new(config)? })
     }
 
-    /// Reads the settings of the primary, or of all primaries of a cluster, within `limit`.
-    async fn inspect(&self, limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
-        let limit = limit.min(MAX_SESSION_TIME);
+    /// Reads the settings of the primary, or of all primaries of a cluster, within `time_limit`.
+    async fn inspect(&self, time_limit: Duration) -> Result<Vec<ServerSettings>, BackendError> {
+        let time_limit = time_limit.min(MAX_SESSION_TIME);
         let topology = Topology::of(self.dialer.config(), &Namespace::default());
 
-        let asking = topology.inspect(&self.dialer, "opening a session", limit);
-        timeout(limit, asking).await.unwrap_or_else(|_| {
-            let message = format!("Redis at {} did not answer within {limit:?}", self.endpoint());
+        let asking = topology.inspect(&self.dialer, "opening a session", time_limit);
+        timeout(time_limit, asking).await.unwrap_or_else(|_| {
+            let message = format!("Redis at {} did not answer within {time_limit:?}", self.endpoint());
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
@@ -108,9 +108,9 @@ impl LockBackend for RedisBackend {
         Clock::system()
     }
 
-    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+    async fn server_reports(&self, time_limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
         let asked = SystemTime::now();
-        let servers = self.inspect(limit).await?;
+        let servers = self.inspect(time_limit).await?;
         let answered = SystemTime::now();
 
         let replicas = self.dialer.config().required_replicas();

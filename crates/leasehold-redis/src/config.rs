@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn no_secret_is_shown() {
+    fn debug_output_and_errors_hide_passwords() {
         for config in [
             RedisConfig::new("a:1").user("app", "hunter2"),
             RedisConfig::new("a:1").password("hunter2"),

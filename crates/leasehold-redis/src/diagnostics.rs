@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_version_is_a_problem() {
+    fn an_unsupported_version_is_reported_as_a_problem() {
         let old = report("redis_version:5.0.14\r\n");
         let findings = server_report(&old, 0, SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).findings;
         assert_eq!((findings.len(), findings[0].severity), (1, Severity::Problem));
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn valkey_is_named_with_its_version() {
+    fn the_report_includes_the_valkey_version() {
         let version = |info: &str| {
             server_report(&report(info), 0, SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH).version
         };

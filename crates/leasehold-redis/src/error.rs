@@ -169,7 +169,7 @@ pub(crate) fn backend_error(
     idempotency: Idempotency,
 ) -> BackendError {
     let kind = ErrorClass::of(&error).kind(idempotency);
-    described(what, endpoint, kind, &detail(&error)).with_source(error)
+    error_with_context(what, endpoint, kind, &detail(&error)).with_source(error)
 }
 
 /// Converts the server's refusal of `AUTH`.
@@ -177,10 +177,15 @@ pub(crate) fn login_error(what: &str, endpoint: impl Display, refusal: &str) -> 
     let refusal = without_arguments(refusal);
     let (code, detail) = refusal.split_once(' ').unwrap_or((refusal, ""));
     let kind = ErrorClass::of_reply(code, detail).kind(Idempotency::ReadOnly);
-    described(what, endpoint, kind, refusal)
+    error_with_context(what, endpoint, kind, refusal)
 }
 
-fn described(what: &str, endpoint: impl Display, kind: BackendErrorKind, detail: &str) -> BackendError {
+fn error_with_context(
+    what: &str,
+    endpoint: impl Display,
+    kind: BackendErrorKind,
+    detail: &str,
+) -> BackendError {
     let known = REMEDIES.iter().find(|(words, _)| detail.contains(words));
     let remedy = known.map_or("", |(_, remedy)| remedy);
     BackendError::new(kind, format!("{what}: Redis at {endpoint}: {detail}")).with_remedy(kind, remedy)
@@ -259,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn every_error_has_its_kind() {
+    fn redis_errors_map_to_error_kinds() {
         // Error | kind for a write | kind for a read | whether the connection is discarded.
         let table = [
             (reply("NOSCRIPT No matching script."), Kind::Unavailable, Kind::Unavailable, false),
@@ -376,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_message_names_the_request_the_endpoint_and_the_reply() {
+    fn the_message_includes_the_request_endpoint_and_reply() {
         let error = backend_error("renewal", "a:1", reply("NOPERM no rights"), Idempotency::AtMostOnce);
         assert_eq!(error.to_string(), "renewal: Redis at a:1: NOPERM no rights");
     }

@@ -117,7 +117,7 @@ mod tests {
         }
 
         #[test]
-        fn numbers_are_digits(text in "[-+ ]?[0-9]{1,22}") {
+        fn parse_number_accepts_only_digits(text in "[-+ ]?[0-9]{1,22}") {
             number(text.as_bytes());
             change(format!("- {text} {:032x}", 7).as_bytes());
             let is_unsigned = text.bytes().all(|byte| byte.is_ascii_digit());
@@ -126,7 +126,7 @@ mod tests {
         }
 
         #[test]
-        fn changes_read_back(id: u128, position: u64, version: u64, (limit, count) in permits(), marked: bool) {
+        fn entry_changes_round_trip(id: u128, position: u64, version: u64, (limit, count) in permits(), marked: bool) {
             let attempt: AttemptId = format!("{id:032x}").parse().unwrap();
             for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count, limit, marked }] {
                 let message = format!("+ {version:016} {attempt} {position:016} {mode}");

@@ -110,7 +110,7 @@ impl RedisStore {
     }
 
     /// Extends a permission error with the list of permissions that a session needs.
-    fn name_rights(&self, error: BackendError) -> BackendError {
+    fn add_required_permissions(&self, error: BackendError) -> BackendError {
         let remedy = format!(
             "the user needs +@read +@write +@scripting +@pubsub +@connection -@dangerous +time +info ~{0}:* &{0}:*",
             self.keyspace.key_prefix()
@@ -147,7 +147,7 @@ impl Store for RedisStore {
         let call = Call { what, idempotency: ReadOnly, script: &scripts::OPEN, keys, args };
 
         let reply = self.connection.run_within(self.connection.connect_timeout(), &call).await;
-        let reply = reply.map_err(|error| self.name_rights(error))?;
+        let reply = reply.map_err(|error| self.add_required_permissions(error))?;
 
         self.reported_generation.store(self.connection.generation(), Ordering::Relaxed);
         if is_ok(&reply) { Ok(()) } else { Err(corrupt(what)) }

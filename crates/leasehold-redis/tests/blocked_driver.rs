@@ -12,7 +12,7 @@ use leasehold_redis::{RedisConfig, SingleKeyClient};
 use leasehold_testkit::recipes::blocked_driver::WaitingHolders;
 
 #[tokio::test]
-async fn a_held_key_ends_at_its_deadline() {
+async fn single_key_locks_expire_while_the_driver_is_blocked() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let builder = SingleKeyClient::builder(RedisConfig::new(server.endpoint()));
     let client = builder.connect_within(Duration::from_secs(60)).await.unwrap();
@@ -29,5 +29,5 @@ async fn a_held_key_ends_at_its_deadline() {
         }
     });
 
-    holders.wait_until_told().await;
+    holders.wait_until_notified().await;
 }

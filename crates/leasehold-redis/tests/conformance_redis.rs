@@ -29,10 +29,10 @@ fn main() -> std::process::ExitCode {
     }
 
     let need_several_hosts = [
-        "operators::a_silent_first_host_is_passed_over",
-        "operators::a_frozen_first_host_is_passed_over",
-        "operators::locks_outlive_a_frozen_host",
-        "operators::many_unreachable_hosts_give_a_short_error",
+        "operators::connect_skips_an_unreachable_host",
+        "operators::connect_skips_a_frozen_host",
+        "operators::locks_survive_failover_from_a_frozen_host",
+        "operators::the_error_stays_short_when_many_hosts_are_unreachable",
     ];
     let limitations = need_several_hosts.map(|case| Limitation::Other { case, reason: ONE_HOST });
     leasehold_testkit::conformance::main_except(&connect(Access::new(["127.0.0.1:1"])), redis, &limitations)

@@ -78,7 +78,7 @@ impl LockBackend for SqliteBackend {
         Clock::system()
     }
 
-    async fn server_reports(&self, _limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
+    async fn server_reports(&self, _timeout: Duration) -> Result<Vec<ServerReport>, BackendError> {
         let mut report = ServerReport::new(self.endpoint());
         report.version = Some(rusqlite::version().to_owned());
         report.role = Some("as linked into this program".into());

@@ -35,7 +35,7 @@ impl SqliteReader {
         work: impl Work<T>,
     ) -> Result<T, BackendError> {
         let path = self.path.clone();
-        let limit = self.options.request_timeout;
+        let request_timeout = self.options.request_timeout;
         let begun = Instant::now();
 
         let request = async {
@@ -45,7 +45,7 @@ impl SqliteReader {
                 let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
                 loop {
                     match snapshot::read(&path, &work) {
-                        Err(Failure::Busy) if begun.elapsed() < limit => {
+                        Err(Failure::Busy) if begun.elapsed() < request_timeout => {
                             std::thread::sleep(backoff.next_delay())
                         }
                         result => return result,
@@ -55,7 +55,7 @@ impl SqliteReader {
             read.await.unwrap_or(Err(Failure::SessionEnded))
         };
 
-        let result = timeout(limit, request).await.unwrap_or(Err(Failure::Busy));
+        let result = timeout(request_timeout, request).await.unwrap_or(Err(Failure::Busy));
         result.map_err(|failure| {
             let error = failure.describe(what, &self.path, Idempotency::ReadOnly);
             error.with_remedy(BackendErrorKind::PermissionDenied, "this user must be able to read the file")
@@ -77,7 +77,7 @@ impl Reader for SqliteReader {
             let mut entries = Vec::new();
             for row in queries::queue_rows(tx, &queue)? {
                 let state = tx.session_state(&row.session)?;
-                if state != SessionState::Over {
+                if state != SessionState::Dead {
                     entries.push(queries::with_value(tx, row)?);
                 }
             }

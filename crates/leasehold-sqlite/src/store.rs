@@ -116,12 +116,12 @@ impl SqliteStore {
         // Every session sweeps, so a sample suffices.
         let check_sample = |tx: &Transaction<'_>| {
             let sample = tx.texts("SELECT id FROM sessions ORDER BY random() LIMIT 8", [])?;
-            tx.is_any_over(&sample)
+            tx.is_any_dead(&sample)
         };
 
-        let is_any_over = self.select(WHAT, check_sample).await?;
-        if is_any_over {
-            self.database.run(WHAT, Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
+        let is_any_dead = self.select(WHAT, check_sample).await?;
+        if is_any_dead {
+            self.database.run(WHAT, Access::Write, |tx| tx.remove_dead_sessions()).await?;
         }
         Ok(())
     }
@@ -148,16 +148,16 @@ fn read_contenders(tx: &Transaction<'_>, queue: &KeyPath) -> error::Result<Conte
 }
 
 /// Returns `true` if the queue admits `mode`, removing dead sessions first if necessary.
-fn make_room(tx: &Transaction<'_>, queue: &KeyPath, mode: Mode) -> error::Result<bool> {
+fn admits_after_cleanup(tx: &Transaction<'_>, queue: &KeyPath, mode: Mode) -> error::Result<bool> {
     let contenders = read_contenders(tx, queue)?;
     if contenders.admits(mode) {
         return Ok(true);
     }
 
     let owners = tx.texts("SELECT DISTINCT session FROM entries WHERE queue = ?", [queue.as_str()])?;
-    let is_any_over = tx.is_any_over(&owners)?;
-    if is_any_over {
-        tx.remove_sessions_that_are_over()?;
+    let is_any_dead = tx.is_any_dead(&owners)?;
+    if is_any_dead {
+        tx.remove_dead_sessions()?;
         tx.check_session()?;
     }
 
@@ -180,8 +180,8 @@ fn enqueue(tx: &Transaction<'_>, queue: &KeyPath, entry: &NewEntry) -> error::Re
     }
 
     if entry.only_if_free {
-        let has_room = make_room(tx, queue, entry.mode)?;
-        if !has_room {
+        let is_admitted = admits_after_cleanup(tx, queue, entry.mode)?;
+        if !is_admitted {
             return Ok(EnqueueReply::Busy);
         }
     }
@@ -218,7 +218,7 @@ impl Store for SqliteStore {
     }
 
     async fn close(&self) -> Result<()> {
-        self.database.run("closing the session", Access::Last, |tx| tx.close_session()).await
+        self.database.run("closing the session", Access::WriteAndClose, |tx| tx.close_session()).await
     }
 
     /// Never returns a time for the next sweep, because each watch already checks whether the

@@ -64,7 +64,7 @@ pub(crate) struct Watches {
 
 /// The state of the file at the last check.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct LastCheck {
     revision: u64,
     schema_version: u64,
     entries_ahead: u32,
@@ -107,7 +107,7 @@ impl Watches {
 
     /// Serves the watches until the future is dropped.
     pub(crate) async fn serve(&self, database: &Database, wake_ups: pipe::Receiver, renew_now: Arc<Notify>) {
-        let mut seen = Seen::default();
+        let mut seen = LastCheck::default();
         loop {
             let is_idle = self.all.lock().is_empty();
             let intervals = (seen.entries_ahead / ENTRIES_PER_INTERVAL).clamp(1, MAX_INTERVALS);
@@ -171,7 +171,7 @@ impl Watches {
         Ok(())
     }
 
-    async fn check(&self, database: &Database, seen: &mut Seen) -> Result<(), BackendError> {
+    async fn check(&self, database: &Database, seen: &mut LastCheck) -> Result<(), BackendError> {
         let awaited: HashSet<_> = self.all.lock().values().flat_map(|watch| watch.awaited.clone()).collect();
         let awaited = Vec::from_iter(awaited);
         let before = *seen;
@@ -194,17 +194,17 @@ impl Watches {
                 Some(path) => tx.number(AHEAD, (path, tx.session))? as u32,
                 None => 0,
             };
-            let now = Seen {
+            let now = LastCheck {
                 revision: tx.revision()?,
                 schema_version: tx.number("PRAGMA schema_version", [])?,
                 entries_ahead,
             };
 
-            let is_any_over = tx.is_any_over(&awaited)?;
-            Ok((changed, now, is_any_over))
+            let is_any_dead = tx.is_any_dead(&awaited)?;
+            Ok((changed, now, is_any_dead))
         };
 
-        let (changed, now, is_any_over) = database.run("checking the watches", Access::Read, read).await?;
+        let (changed, now, is_any_dead) = database.run("checking the watches", Access::Read, read).await?;
         *seen = now;
 
         let is_restored = before.schema_version != 0 && before.schema_version != now.schema_version;
@@ -221,8 +221,8 @@ impl Watches {
             }
         }
 
-        if is_any_over {
-            database.run("removing sessions", Access::Write, |tx| tx.remove_sessions_that_are_over()).await?;
+        if is_any_dead {
+            database.run("removing sessions", Access::Write, |tx| tx.remove_dead_sessions()).await?;
         }
         Ok(())
     }

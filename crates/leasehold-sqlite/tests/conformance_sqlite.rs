@@ -56,8 +56,8 @@ impl LockBackend for FaultyBackend {
         self.direct.clock()
     }
 
-    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        self.direct.server_reports(limit).await
+    async fn server_reports(&self, timeout: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        self.direct.server_reports(timeout).await
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -43,11 +43,11 @@ pub mod recipes;
 mod seeded_rng;
 pub mod store_faults;
 mod test_timeout;
-mod tries;
+mod try_lock;
 
 pub use poll_switch::PollSwitch;
 #[cfg(target_os = "linux")]
 pub use ports::Port;
 pub use seeded_rng::SeededRng;
 pub use test_timeout::{TEST_TIMEOUT, soon};
-pub use tries::is_busy;
+pub use try_lock::is_busy;

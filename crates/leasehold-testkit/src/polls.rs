@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_wake_up_polls_before_the_interval_ends() {
+    async fn a_wake_up_triggers_a_poll_before_the_interval_elapses() {
         let start = tokio::time::Instant::now();
         let slow = tokio::time::sleep(Duration::from_secs(5));
         assert_eq!(poll_times(slow, 2, NEVER).await, Some(()));

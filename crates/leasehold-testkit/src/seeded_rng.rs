@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_repeats_and_actors_differ() {
+    fn the_sequence_is_determined_by_the_seed_and_the_actor() {
         let rolls = |seed, actor| {
             let rng = SeededRng::for_actor(seed, actor);
             (0..8).map(|_| rng.below(1000)).collect::<Vec<_>>()

@@ -112,7 +112,7 @@ async fn forwards_data_and_half_closes() {
 }
 
 #[tokio::test]
-async fn passes_more_than_a_socket_holds() {
+async fn forwards_payloads_larger_than_the_socket_buffer() {
     let (_echo, proxy) = pair().await;
     let (mut from, mut to) = connect(&proxy).await.into_split();
     let sent: Vec<u8> = (0..40_000_000u32).map(|i| (i % 251) as u8).collect();
@@ -125,7 +125,7 @@ async fn passes_more_than_a_socket_holds() {
 }
 
 #[tokio::test]
-async fn cut_closes_and_refuses_until_healed() {
+async fn cut_closes_connections_and_refuses_new_ones_until_healed() {
     let (_echo, proxy, mut client) = after_echo("before").await;
     for _ in 0..20 {
         proxy.cut();
@@ -147,7 +147,7 @@ async fn reset_causes_connection_reset() {
 }
 
 #[tokio::test]
-async fn black_hole_is_silent_and_loses_nothing() {
+async fn black_hole_stalls_traffic_without_losing_data() {
     let (echo, proxy, mut client) = after_echo("before").await;
     proxy.black_hole();
     send(&mut client, "inside").await;
@@ -175,7 +175,7 @@ async fn a_black_hole_hides_that_the_server_closed() {
 }
 
 #[tokio::test]
-async fn held_requests_wait_while_new_connections_pass() {
+async fn hold_requests_affects_only_existing_connections() {
     let (echo, proxy, mut client) = after_echo("before,").await;
     proxy.hold_requests();
     send(&mut client, "held,").await;
@@ -240,7 +240,7 @@ async fn close_clients_disconnects_clients_and_keeps_held_requests() {
 }
 
 #[tokio::test]
-async fn dropped_replies_are_lost_and_the_connection_with_them() {
+async fn heal_closes_only_the_connections_that_lost_replies() {
     let (echo, proxy) = pair().await;
     let mut client = connect(&proxy).await;
     let mut unaffected = connect(&proxy).await;
@@ -259,7 +259,7 @@ async fn dropped_replies_are_lost_and_the_connection_with_them() {
 
 /// A protocol such as ZooKeeper's relies on a stream without gaps.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_that_outlives_dropped_replies_has_no_gap() {
+async fn drop_replies_never_leaves_a_gap_in_a_surviving_connection() {
     let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let proxy = Proxy::start(&server.local_addr().unwrap().to_string()).await;
     let open = async || (connect(&proxy).await, server.accept().await.unwrap().0);
@@ -285,7 +285,7 @@ async fn a_connection_that_outlives_dropped_replies_has_no_gap() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn delay_is_a_latency_each_way() {
+async fn delay_adds_latency_in_both_directions() {
     let (_echo, proxy, mut client) = after_echo("before").await;
     let delay = Duration::from_millis(100);
     proxy.delay(delay);
@@ -325,7 +325,7 @@ async fn cut_after_reply_bytes_still_delivers_the_request() {
 }
 
 #[tokio::test]
-async fn cuts_after_request_bytes() {
+async fn cut_after_request_bytes_truncates_the_request() {
     let (echo, proxy) = pair().await;
     proxy.cut_after_request_bytes(4);
     for _ in 0..2 {
@@ -353,7 +353,7 @@ async fn cut_once_affects_only_the_next_connection() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_down_is_a_reset_until_it_is_up() {
+async fn connections_are_reset_while_the_server_is_down() {
     // Use another proxy as the server, because it keeps its port while refusing connections.
     let (_echo, server) = pair().await;
     let proxy = Proxy::start(&server.endpoint()).await;
@@ -433,7 +433,7 @@ impl Framing for Lines {
 }
 
 #[tokio::test]
-async fn only_notifications_are_dropped_until_healing() {
+async fn drop_notifications_drops_only_notifications_until_healed() {
     let echo = Echo::start().await;
     let proxy = Proxy::start_with_framing::<Lines>(&echo.endpoint).await;
     let mut client = connect(&proxy).await;

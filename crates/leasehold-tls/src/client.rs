@@ -172,7 +172,7 @@ impl TlsClient {
         }
 
         // Append the text from rustls where it adds information.
-        let more = match kind {
+        let detail = match kind {
             TlsErrorKind::ServerNotTls
             | TlsErrorKind::UntrustedIssuer
             | TlsErrorKind::ClientCertificateRequired
@@ -181,7 +181,7 @@ impl TlsClient {
             _ => format!(": {error}"),
         };
         let error =
-            BackendError::new(kind.backend_kind(), format!("{server}: {kind}{more}")).with_source(kind);
+            BackendError::new(kind.backend_kind(), format!("{server}: {kind}{detail}")).with_source(kind);
 
         match kind {
             TlsErrorKind::UntrustedIssuer if self.tls.is_pinned() => error.with_remedy(
@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_with_a_passphrase_is_refused_with_the_remedy() {
+    fn an_encrypted_key_is_rejected_with_a_hint() {
         for key in [
             "-----BEGIN ENCRYPTED PRIVATE KEY-----",
             "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED",
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_settings_are_rejected_without_a_connection() {
+    fn invalid_settings_are_rejected_without_connecting() {
         for tls in [
             Tls::new().authorities(""),
             Tls::new().authorities("-----BEGIN CERTIFICATE-----\nAA\n-----END CERTIFICATE-----\n"),

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn every_error_has_its_kind() {
+    fn errors_map_to_the_expected_kinds() {
         use BackendErrorKind as Kind;
         use rustls::Error::{AlertReceived, InvalidCertificate};
         for (error, expected, kind) in [

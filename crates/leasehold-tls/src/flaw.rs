@@ -28,10 +28,10 @@ impl CertificateFlaw {
                 Some(wrapper) => wrapper.get_ref().map(|inner| inner as _),
                 None => (*cause).source(),
             });
-        let of_rustls = causes.find_map(|cause| cause.downcast_ref::<rustls::Error>())?;
-        let rustls::Error::InvalidCertificate(refusal) = of_rustls else { return None };
+        let rustls_error = causes.find_map(|cause| cause.downcast_ref::<rustls::Error>())?;
+        let rustls::Error::InvalidCertificate(certificate_error) = rustls_error else { return None };
 
-        match refusal {
+        match certificate_error {
             CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
                 Some(Self::NoAlternativeName)
             }

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn encoded_certificates_read_back() {
+    fn certificates_round_trip() {
         for length in [1, 2, 3, 47, 48, 49, 96, 1_000] {
             let bytes: Vec<u8> = (0..length).map(|n| (n * 7 % 256) as u8).collect();
             let certificates = [CertificateDer::from(bytes.clone()), CertificateDer::from(bytes)];

@@ -228,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_that_cannot_be_read_is_named() {
+    fn an_unreadable_file_is_named_in_the_error() {
         let error = Tls::new().authorities_file("/nowhere/ca.pem").unwrap_err();
         assert!(error.to_string().contains("/nowhere/ca.pem"), "{error}");
         assert_eq!(error.kind(), BackendErrorKind::InvalidConfig);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_is_shown() {
+    fn debug_output_omits_the_private_key() {
         let tls = Tls::new().identity("certificate", "hunter2");
         assert!(tls.has_identity() && !format!("{tls:?}").contains("hunter2"));
     }

@@ -20,11 +20,11 @@ use crate::queue::layout;
 use crate::reader::ZooKeeperReader;
 use crate::session::ZooKeeperSession;
 use crate::session::extra_client::Dialer;
-#[cfg(feature = "tls")]
-use crate::session::opening::OPENING;
-use crate::session::opening::{Setup, open_error};
 use crate::session::renewal;
 use crate::session::renewal_window::RenewalWindow;
+#[cfg(feature = "tls")]
+use crate::session::setup::OPENING;
+use crate::session::setup::{Setup, open_error};
 
 /// The maximum time to diagnose a failure to open a session.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -176,16 +176,16 @@ impl ZooKeeperBackend {
             }
         };
 
-        let begun = Instant::now();
-        let limit = options.connect_timeout;
+        let started = Instant::now();
+        let timeout = options.connect_timeout;
         let connected =
-            tokio::time::timeout(limit, connecting).await.unwrap_or_else(|_| Err(self.unavailable()));
+            tokio::time::timeout(timeout, connecting).await.unwrap_or_else(|_| Err(self.unavailable()));
 
         match connected {
             Ok(connected) => Ok(connected.start(options)),
             Err(error) => {
-                let remaining = limit.saturating_sub(begun.elapsed());
-                Err(self.diagnose(error, limit, remaining).await)
+                let remaining = timeout.saturating_sub(started.elapsed());
+                Err(self.diagnose(error, timeout, remaining).await)
             }
         }
     }
@@ -333,9 +333,9 @@ impl LockBackend for ZooKeeperBackend {
     }
 
     async fn open_session(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let session = Arc::new(self.open(&options, Access::ReadWrite).await?);
-        let remaining = options.connect_timeout.saturating_sub(begun.elapsed());
+        let remaining = options.connect_timeout.saturating_sub(started.elapsed());
         check_format(session, &options.namespace, FORMAT, remaining).await
     }
 
@@ -364,7 +364,7 @@ impl ZooKeeperBackend {
 
     /// Adds an explanation of why no server could be reached, since the client doesn't provide one.
     #[cfg_attr(not(feature = "tls"), allow(unused_variables))]
-    async fn diagnose(&self, error: BackendError, limit: Duration, remaining: Duration) -> BackendError {
+    async fn diagnose(&self, error: BackendError, timeout: Duration, remaining: Duration) -> BackendError {
         let ClientSource::Config(ensemble) = &self.source else { return error };
         if error.kind() != BackendErrorKind::Unavailable {
             return error;
@@ -373,7 +373,7 @@ impl ZooKeeperBackend {
         #[cfg(feature = "tls")]
         if let Some(tls_settings) = &ensemble.tls_settings {
             let endpoints = ensemble.endpoints.known();
-            let explained = tls_settings.diagnose(OPENING, &endpoints, limit).await;
+            let explained = tls_settings.diagnose(OPENING, &endpoints, timeout).await;
             if let Some(explained) = explained {
                 return explained;
             }
@@ -382,8 +382,8 @@ impl ZooKeeperBackend {
         let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref());
         let Some(cause @ (Error::NoHosts | Error::ConnectionLoss)) = cause else { return error };
 
-        let limit = remaining.min(DIAGNOSIS_TIMEOUT);
-        let Ok(Ok(reports)) = tokio::time::timeout(limit, self.server_reports(limit / 2)).await else {
+        let timeout = remaining.min(DIAGNOSIS_TIMEOUT);
+        let Ok(Ok(reports)) = tokio::time::timeout(timeout, self.server_reports(timeout / 2)).await else {
             return error;
         };
         no_session_error(&reports).with_source(cause.clone())

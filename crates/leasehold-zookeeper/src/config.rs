@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn valid_and_invalid_configurations() {
+    fn validation_rejects_only_invalid_configurations() {
         let check = |config: ZooKeeperConfig| config.validate().map(drop).map_err(|e| e.kind());
 
         for host in ["a", "a:2181", "127.0.0.1:1", "[::1]:2181", "[::1]"] {

@@ -8,7 +8,7 @@ use zookeeper_client::Error;
 const LOCAL_SESSION: i32 = -120;
 
 /// The suggested fix for a server that cannot provide our guarantees.
-pub(crate) const UNFIT_REMEDY: &str = "use Apache ZooKeeper 3.6.4 or later";
+pub(crate) const UNSUPPORTED_SERVER_REMEDY: &str = "use Apache ZooKeeper 3.6.4 or later";
 
 /// Classifies a client error.
 ///
@@ -105,7 +105,7 @@ mod tests {
     use BackendErrorKind as Kind;
 
     #[test]
-    fn every_error_has_its_kind() {
+    fn errors_map_to_the_expected_kinds() {
         let table = [
             (Error::ConnectionLoss, Kind::Unavailable, Kind::Indeterminate),
             (Error::Timeout, Kind::Unavailable, Kind::Indeterminate),

@@ -102,7 +102,7 @@ mod tests {
         }
 
         #[test]
-        fn names_read_back(
+        fn node_names_round_trip(
             id: u128,
             limit in 1..=u32::MAX,
             marked: bool,
@@ -117,7 +117,7 @@ mod tests {
 
         /// Covers both foreign UUIDs and leasehold's attempt IDs.
         #[test]
-        fn names_of_other_clients_read_back(id: u128, sequence: i32, again: i32, shared: bool) {
+        fn curator_and_kazoo_node_names_round_trip(id: u128, sequence: i32, again: i32, shared: bool) {
             for layout in LAYOUTS.into_iter().filter(|layout| *layout != Layout::Native) {
                 let shared = shared && matches!(layout, Layout::Curator(Recipe::RwLock) | Layout::Kazoo(Recipe::RwLock));
                 let mode = match layout {

@@ -98,6 +98,7 @@ mod double_barrier;
 mod election;
 mod group;
 mod latch;
+mod macros;
 mod multi_lock;
 mod mutex;
 mod once;
@@ -109,7 +110,6 @@ mod semaphore;
 mod single_flight;
 #[cfg(feature = "redis")]
 mod single_key;
-mod twin;
 mod wait;
 mod work_loop;
 

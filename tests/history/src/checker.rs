@@ -39,7 +39,7 @@ use super::{event_log, holds};
 pub struct Checker {
     pub(super) mutual_exclusion: bool,
     pub(super) order: bool,
-    pub(super) tries_are_atomic: bool,
+    pub(super) try_lock_is_atomic: bool,
     pub(super) grace: u64,
     pub(super) event_log_lag: u64,
     pub(super) progress: Option<u64>,
@@ -59,7 +59,7 @@ impl Checker {
         Self {
             mutual_exclusion: true,
             order: true,
-            tries_are_atomic: true,
+            try_lock_is_atomic: true,
             grace: 0,
             event_log_lag: 0,
             progress: None,
@@ -88,8 +88,8 @@ impl Checker {
     /// If a predecessor leaves between the two steps, that does not count as waiting. Overtaking is
     /// still checked when the lock is granted.
     #[must_use]
-    pub fn without_atomic_tries(mut self) -> Self {
-        self.tries_are_atomic = false;
+    pub fn without_atomic_try_lock(mut self) -> Self {
+        self.try_lock_is_atomic = false;
         self
     }
 

@@ -217,7 +217,7 @@ impl History {
 
     /// Returns the spans of faults, pauses and kills. Kills and instantaneous faults have empty
     /// spans.
-    pub(super) fn disturbances(&self) -> Vec<Span> {
+    pub(super) fn fault_spans(&self) -> Vec<Span> {
         let end = Moment { at: u64::MAX, index: usize::MAX };
         let mut lasting: HashMap<u64, Moment> = HashMap::new();
         let mut spans: Vec<Span> = self.pauses.values().flatten().copied().collect();

@@ -92,7 +92,7 @@ impl<'a> Picture<'a> {
         }
 
         self.holds(svg)?;
-        self.disturbances(svg)?;
+        self.draw_faults(svg)?;
         self.marks(svg)?;
         writeln!(svg, "</svg>")
     }
@@ -146,7 +146,7 @@ impl<'a> Picture<'a> {
         Ok(())
     }
 
-    fn disturbances(&self, svg: &mut String) -> std::fmt::Result {
+    fn draw_faults(&self, svg: &mut String) -> std::fmt::Result {
         for (lane, process) in self.processes.iter().enumerate() {
             for pause in self.history.pauses(process) {
                 let style = r##"fill="#888" fill-opacity="0.6""##;

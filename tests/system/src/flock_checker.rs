@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn checker_detects_overlaps_and_non_rising_tokens() {
+    fn checker_detects_overlaps_and_non_increasing_tokens() {
         let dir = tempfile::tempdir().unwrap();
         let checker = FlockChecker::new(dir.path(), "lock");
         let token = |order| FencingToken::new(0, order, 0);

@@ -20,7 +20,7 @@ use leasehold_testkit::{is_busy, soon};
 use tokio::task::JoinSet;
 
 /// Spawns 1,000 waiters on the same coordinator, which acquire the lock in turn.
-async fn a_thousand_wait(url: &str) -> JoinSet<()> {
+async fn spawn_a_thousand_waiters(url: &str) -> JoinSet<()> {
     const WAITERS: usize = 1_000;
     let coordinator = leasehold::connect(url).await.unwrap();
     let held = coordinator.mutex("one").lock().await.unwrap();
@@ -48,10 +48,10 @@ async fn a_thousand_wait(url: &str) -> JoinSet<()> {
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
+async fn a_thousand_tasks_share_one_etcd_connection_and_watch_stream() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let waiters = a_thousand_wait(&format!("etcd://{}", proxy.endpoint())).await;
+    let waiters = spawn_a_thousand_waiters(&format!("etcd://{}", proxy.endpoint())).await;
     assert_eq!(proxy.connections(), 1);
     assert_eq!(server.metrics().await.sum("etcd_debugging_mvcc_watch_stream_total"), 1.0);
     waiters.join_all().await;
@@ -62,12 +62,13 @@ async fn a_thousand_tasks_share_one_connection_and_one_watch_stream_of_etcd() {
 async fn a_thousand_tasks_share_one_connection_to_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let waiters = a_thousand_wait(&format!("zookeeper://{}", proxy.endpoint())).await;
+    let waiters = spawn_a_thousand_waiters(&format!("zookeeper://{}", proxy.endpoint())).await;
     assert_eq!(proxy.connections(), 1);
     waiters.join_all().await;
 }
 
-/// Lets a task per item take one of four permits. Returns the bytes from the server per permit.
+/// Spawns `tasks` tasks that each take one of four permits. Returns the bytes from the server per
+/// permit.
 async fn bytes_per_permit(url: &str, proxy: &Proxy, tasks: usize) -> usize {
     const PERMITS: u32 = 4;
     const PLACES: usize = 128;
@@ -92,7 +93,7 @@ async fn bytes_per_permit(url: &str, proxy: &Proxy, tasks: usize) -> usize {
     (proxy.counts().reply_bytes - before) / tasks
 }
 
-async fn check_a_task_per_item(scheme: &str, endpoint: &str) {
+async fn check_traffic_per_permit(scheme: &str, endpoint: &str) {
     let proxy = Proxy::start(endpoint).await;
     let url = format!("{scheme}://{}?connect_timeout=60s&request_timeout=60s", proxy.endpoint());
 
@@ -107,16 +108,16 @@ async fn check_a_task_per_item(scheme: &str, endpoint: &str) {
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_task_per_item_costs_a_bounded_traffic_on_etcd() {
+async fn traffic_per_permit_stays_bounded_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    check_a_task_per_item("etcd", &server.endpoint()).await;
+    check_traffic_per_permit("etcd", &server.endpoint()).await;
 }
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_task_per_item_costs_a_bounded_traffic_and_fills_no_session_on_zookeeper() {
+async fn traffic_per_permit_stays_bounded_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
-    check_a_task_per_item("zookeeper", &server.endpoint()).await;
+    check_traffic_per_permit("zookeeper", &server.endpoint()).await;
 }
 
 /// Takes and releases a read lock. `holders` counts the readers whose release hasn't completed.

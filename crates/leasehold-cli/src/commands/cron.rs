@@ -141,7 +141,7 @@ pub(crate) async fn run(connection: &ConnectionArgs, arguments: Arguments) -> Cl
     let schedule = arguments.schedule(&coordinator, timetable);
     report_start(&schedule, &arguments);
 
-    let outcome = take_part(&schedule, &arguments, &mut signals).await;
+    let outcome = run_replica(&schedule, &arguments, &mut signals).await;
     close_session(&coordinator).await;
     outcome
 }
@@ -243,7 +243,7 @@ fn print_next(timetable: &Timetable, count: usize, as_json: bool) -> CliResult {
 }
 
 /// Executes the command for each run that falls to this process, until a signal arrives.
-async fn take_part(schedule: &Schedule, arguments: &Arguments, signals: &mut Signals) -> CliResult {
+async fn run_replica(schedule: &Schedule, arguments: &Arguments, signals: &mut Signals) -> CliResult {
     let (hand_out, mut runs) = mpsc::unbounded_channel();
     let (stop, running) = schedule.run_with_token(async |run| {
         let (finish, result) = oneshot::channel::<Result<(), String>>();

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_cannot_control_the_terminal() {
+    fn control_characters_in_values_are_escaped() {
         assert_eq!(printable("{\"ä\":\n1}".as_bytes()), "{\"ä\":\n1}");
         assert_eq!(printable(b"\x1b[2J\xff\r"), "\\u{1b}[2J\\xff\\r");
     }

@@ -181,7 +181,7 @@ async fn run_within(
             },
         }
 
-        let notes = if is_busy && !arguments.quiet { Some(blocker.keep_noting()) } else { None };
+        let notes = if is_busy && !arguments.quiet { Some(blocker.report_periodically()) } else { None };
         let waiting = async {
             tokio::select! {
                 () = &mut elapsed => {}

@@ -27,7 +27,7 @@ impl AcquireTimeout {
     /// Starts the `--wait` timer.
     pub(crate) fn start(wait: Option<Duration>, no_wait: bool) -> Self {
         match wait {
-            Some(limit) => Self::After(Wait { limit, begun: Instant::now() }),
+            Some(timeout) => Self::After(Wait { timeout, started: Instant::now() }),
             None if no_wait => Self::Immediate,
             None => Self::Never,
         }
@@ -41,13 +41,13 @@ impl AcquireTimeout {
         purpose: &str,
     ) -> Result<Coordinator, CliError> {
         let builder = connection.builder(ttl, Some(purpose))?;
-        let is_patient = matches!(self, Self::Never)
+        let needs_file_timeout = matches!(self, Self::Never)
             && builder.backend_name() == "sqlite"
             && connection.parsed_url()?.connect_timeout().is_none();
-        let limit = if is_patient { Some(FILE_CONNECT_TIMEOUT) } else { self.connect_limit() };
+        let timeout = if needs_file_timeout { Some(FILE_CONNECT_TIMEOUT) } else { self.connect_budget() };
 
-        let coordinator = match limit {
-            Some(limit) => builder.connect_within(limit).await?,
+        let coordinator = match timeout {
+            Some(timeout) => builder.connect_within(timeout).await?,
             None => builder.connect().await?,
         };
 
@@ -56,9 +56,9 @@ impl AcquireTimeout {
     }
 
     /// Returns the time allowed for connecting, or `None` if the connect timeout applies.
-    pub(crate) fn connect_limit(self) -> Option<Duration> {
+    pub(crate) fn connect_budget(self) -> Option<Duration> {
         match self {
-            Self::After(wait) => Some(wait.limit.max(MIN_CONNECT_TIMEOUT)),
+            Self::After(wait) => Some(wait.timeout.max(MIN_CONNECT_TIMEOUT)),
             Self::Immediate | Self::Never => None,
         }
     }
@@ -71,7 +71,7 @@ impl AcquireTimeout {
 
         let message = match self {
             Self::After(wait) => {
-                format!("{name:?} was not acquired within {}", humantime::format_duration(wait.limit))
+                format!("{name:?} was not acquired within {}", humantime::format_duration(wait.timeout))
             }
             Self::Immediate | Self::Never => format!("{name:?} is taken"),
         };
@@ -82,18 +82,18 @@ impl AcquireTimeout {
 /// A time limit for connecting and acquiring together.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Wait {
-    limit: Duration,
-    begun: Instant,
+    timeout: Duration,
+    started: Instant,
 }
 
 impl Wait {
     /// Returns the time left. If connecting was slow, this still allows enough time to acquire an
     /// uncontended lock.
     pub(crate) fn remaining(self) -> Duration {
-        const LAST_TRY: Duration = Duration::from_millis(250);
+        const MIN_ATTEMPT_TIME: Duration = Duration::from_millis(250);
 
-        let left = self.limit.saturating_sub(self.begun.elapsed());
-        let minimum = self.limit.min(LAST_TRY);
+        let left = self.timeout.saturating_sub(self.started.elapsed());
+        let minimum = self.timeout.min(MIN_ATTEMPT_TIME);
         left.max(minimum)
     }
 }
@@ -105,8 +105,8 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_for_connecting_counts_towards_the_wait() {
-        let wait = Wait { limit: Duration::from_secs(3), begun: Instant::now() };
+    async fn connection_time_counts_towards_the_timeout() {
+        let wait = Wait { timeout: Duration::from_secs(3), started: Instant::now() };
         for millis_left in [1000, 250] {
             sleep(Duration::from_secs(2)).await;
             assert_eq!(wait.remaining(), Duration::from_millis(millis_left));

@@ -26,8 +26,8 @@ pub(crate) async fn connect(
         builder = builder.ttl(ttl);
     }
 
-    let client = match timeout.connect_limit() {
-        Some(limit) => builder.connect_within(limit).await?,
+    let client = match timeout.connect_budget() {
+        Some(budget) => builder.connect_within(budget).await?,
         None => builder.connect().await?,
     };
     Ok(client.lock(lock_target.name_or_path()))

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_layout_can_be_written() {
+    fn layout_option_lists_every_client_layout() {
         let queues: Vec<_> = ClientLayout::ALL.iter().map(ClientLayout::to_string).collect();
         assert_eq!(&LAYOUTS[..queues.len()], &queues);
         assert!(LAYOUTS[queues.len()..].iter().all(|word| *word == REDIS_PY));

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_receiver_follows_the_session_in_both_directions() {
+    fn receiver_tracks_extended_and_shortened_deadlines() {
         let (clock, hand) = Clock::manual();
         let session = LivenessCell::new(clock.clone(), clock.now(), HOUR);
         let (mut sender, mut receiver) = connect(Some(&session), &clock);
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_lost_at_the_start_leaves_no_time() {
+    fn deadline_has_passed_if_the_session_is_already_lost() {
         let clock = Clock::system();
         let session = LivenessCell::new(clock.clone(), clock.now(), HOUR);
         session.end(LossReason::SessionEnded);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn no_renewal_moves_the_final_deadline() {
+    fn renewals_do_not_extend_the_final_deadline() {
         let clock = Clock::system();
         let session = LivenessCell::new(clock.clone(), clock.now(), HOUR);
         let (mut sender, mut receiver) = connect(Some(&session), &clock);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_message_counts_although_the_pipe_was_full_of_passed_deadlines() {
+    fn latest_deadline_is_delivered_even_if_the_pipe_is_full() {
         let (clock, hand) = Clock::manual();
         let (sender, mut receiver) = connect(None, &clock);
 
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_deadline_only_the_end_of_the_sender_ends_the_wait() {
+    fn wait_without_a_deadline_blocks_until_the_sender_is_dropped() {
         let (clock, hand) = Clock::manual();
         let (sender, receiver) = connect(None, &clock);
         hand.advance(HOUR * 24 * 365);

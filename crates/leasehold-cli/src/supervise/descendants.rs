@@ -51,7 +51,7 @@ pub(super) struct Descendants {
     /// The subreaper above the job.
     pub(super) root: Option<ProcId>,
     /// Descendants of the root that are not part of the job. Their descendants are spared too.
-    pub(super) strangers: Vec<ProcId>,
+    pub(super) excluded: Vec<ProcId>,
     /// The first process.
     pub(super) first: Pid,
     /// The group in which the first process started. The group witness is its leader.
@@ -97,7 +97,7 @@ impl Descendants {
 
     /// Returns `true` if we aren't permitted to signal one of the processes, for example after
     /// `sudo`.
-    pub(super) fn is_out_of_reach(&self) -> bool {
+    pub(super) fn is_unkillable(&self) -> bool {
         match self.members(&[]) {
             Some(members) => members.iter().any(|member| test_kill_process(member.pid) == Err(Errno::PERM)),
             None => self.groups().any(|group| test_kill_process_group(group) == Err(Errno::PERM)),
@@ -166,14 +166,14 @@ impl Descendants {
         };
         let is_spared = |member: &Member| member.group.is_some_and(|group| spared.contains(&group));
 
-        let ids = walk(&tree, root, &self.strangers)?;
+        let ids = walk(&tree, root, &self.excluded)?;
         Some(ids.into_iter().filter_map(member).filter(|member| !is_spared(member)).collect())
     }
 }
 
-/// Lists the descendants of `root`, parents first, without the trees of `strangers`.
-fn walk(tree: &ProcessTree, root: ProcId, strangers: &[ProcId]) -> Option<Vec<ProcId>> {
-    let mut seen: HashSet<_> = strangers.iter().copied().collect();
+/// Lists the descendants of `root`, parents first, without the trees of `excluded`.
+fn walk(tree: &ProcessTree, root: ProcId, excluded: &[ProcId]) -> Option<Vec<ProcId>> {
+    let mut seen: HashSet<_> = excluded.iter().copied().collect();
     let mut add_new = |children: Vec<ProcId>, found: &mut Vec<ProcId>| {
         for child in children {
             let is_new = seen.insert(child);

@@ -24,10 +24,10 @@
 //!    state is checked first.
 //! 8. When the watchdog kills the job at the [deadline](super::deadline), it reports that before
 //!    the resulting exits. A job that dies this way is therefore always treated as *expired*.
-//! 9. A job that is allowed time to [finish](Finish) is not interrupted by the first SIGTERM. The
-//!    signal is held back until that time runs out, a second signal arrives, or a witness shows
-//!    that the job has already received it. A SIGTERM sent to the watchdog never counts as the
-//!    second signal, because `pkill -f` signals both processes.
+//! 9. A job that is allowed time to [finish](FinishAllowance) is not interrupted by the first
+//!    SIGTERM. The signal is held back until that time runs out, a second signal arrives, or a
+//!    witness shows that the job has already received it. A SIGTERM sent to the watchdog never
+//!    counts as the second signal, because `pkill -f` signals both processes.
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal};
@@ -69,7 +69,7 @@ pub(super) enum JobEvent {
     /// The first process has exited. Call [`Job::handle_exit`].
     Exited { exit: Exit, by_signal: bool },
     /// We were not permitted to send SIGKILL to a process. This is only reported once.
-    OutOfReach,
+    Unkillable,
     /// The watchdog has died, and the job is being killed.
     WatchdogDied,
     /// The last process has exited.
@@ -77,18 +77,18 @@ pub(super) enum JobEvent {
 }
 
 /// How a job ended.
-pub(super) struct JobEnd {
+pub(super) struct JobOutcome {
     /// `true` if the job was told to stop.
     pub(super) is_interrupted: bool,
     /// `true` if the watchdog killed the job at the deadline.
     pub(super) is_expired: bool,
     /// `true` if a process could not be killed.
-    pub(super) is_out_of_reach: bool,
+    pub(super) is_unkillable: bool,
 }
 
 /// Whether a job is allowed to finish after SIGTERM.
 #[derive(Clone, Copy)]
-enum Finish {
+enum FinishAllowance {
     /// No exit signal has arrived yet.
     Allowed(Duration),
     /// SIGTERM is held back until this time.
@@ -96,7 +96,7 @@ enum Finish {
     Denied,
 }
 
-impl Finish {
+impl FinishAllowance {
     fn new(time: Duration) -> Self {
         if time.is_zero() { Self::Denied } else { Self::Allowed(time) }
     }
@@ -111,7 +111,7 @@ struct DelayedSignal {
 
 /// How and when the signal witness terminated.
 #[derive(Clone, Copy)]
-struct WitnessEnd {
+struct WitnessExit {
     /// The signal that killed the witness, or 0 if it exited.
     signal: i32,
     reported_at: Instant,
@@ -125,9 +125,9 @@ pub(super) struct Job {
     /// The descendants of this process that predate the job.
     inherited: Vec<ProcId>,
     grace: Duration,
-    finish: Finish,
+    finish: FinishAllowance,
     witness: Option<Pid>,
-    witness_end: Option<WitnessEnd>,
+    witness_exit: Option<WitnessExit>,
     delayed: Option<DelayedSignal>,
     kill_at: Option<Instant>,
     is_interrupted: bool,
@@ -137,7 +137,7 @@ pub(super) struct Job {
     /// `true` while reports can arrive. Afterwards the remaining processes are polled.
     is_watched: bool,
     is_expired: bool,
-    is_out_of_reach: bool,
+    is_unkillable: bool,
 }
 
 impl Job {
@@ -178,12 +178,12 @@ impl Job {
         let mut job = Self {
             control: JobControl::new(first, group, terminal),
             link,
-            descendants: Descendants { root, strangers: Vec::new(), first, group },
+            descendants: Descendants { root, excluded: Vec::new(), first, group },
             inherited,
             grace: policy.limits.grace,
-            finish: Finish::new(policy.finish_time),
+            finish: FinishAllowance::new(policy.finish_time),
             witness,
-            witness_end: None,
+            witness_exit: None,
             delayed: None,
             kill_at: None,
             is_interrupted: false,
@@ -191,7 +191,7 @@ impl Job {
             is_first_running: true,
             is_watched: true,
             is_expired: false,
-            is_out_of_reach: false,
+            is_unkillable: false,
         };
 
         for report in early_reports {
@@ -206,15 +206,15 @@ impl Job {
 
     /// Returns `true` if a single SIGTERM leaves the job running.
     pub(super) fn may_finish(&self) -> bool {
-        !matches!(self.finish, Finish::Denied) && !self.is_interrupted && !self.is_signalled
+        !matches!(self.finish, FinishAllowance::Denied) && !self.is_interrupted && !self.is_signalled
     }
 
     /// Forwards SIGTERM once the job has had its time to finish.
     pub(super) fn request_stop(&mut self) {
         if !self.may_finish() {
             self.forward(Signal::TERM);
-        } else if let Finish::Allowed(time) = self.finish {
-            self.finish = Finish::Until(Instant::now() + time.min(MAX_GRACE));
+        } else if let FinishAllowance::Allowed(time) = self.finish {
+            self.finish = FinishAllowance::Until(Instant::now() + time.min(MAX_GRACE));
         }
     }
 
@@ -232,8 +232,8 @@ impl Job {
     /// Forwards a signal: SIGTERM and SIGINT to all processes, the rest to the first group.
     pub(super) fn forward(&mut self, signal: Signal) {
         if EXIT_SIGNALS.contains(&signal) {
-            let finish = std::mem::replace(&mut self.finish, Finish::Denied);
-            if matches!(finish, Finish::Until(_)) && signal != Signal::TERM {
+            let finish = std::mem::replace(&mut self.finish, FinishAllowance::Denied);
+            if matches!(finish, FinishAllowance::Until(_)) && signal != Signal::TERM {
                 self.forward(Signal::TERM);
             }
         }
@@ -254,7 +254,7 @@ impl Job {
 
     /// Sends `signal` to all processes now.
     pub(super) fn interrupt(&mut self, signal: Signal) {
-        self.finish = Finish::Denied;
+        self.finish = FinishAllowance::Denied;
         if self.delayed.is_some_and(|delayed| delayed.signal == signal) {
             self.delayed = None;
         }
@@ -337,14 +337,14 @@ impl Job {
             }
 
             let forward_at = self.delayed.map(|delayed| delayed.forward_at);
-            let finish_end = self.finish_end();
+            let finish_deadline = self.finish_deadline();
             tokio::select! {
                 biased;
                 () = sleep_until_some(self.kill_at) => {
                     self.kill();
-                    if !self.is_out_of_reach && self.descendants.is_out_of_reach() {
-                        self.is_out_of_reach = true;
-                        return JobEvent::OutOfReach;
+                    if !self.is_unkillable && self.descendants.is_unkillable() {
+                        self.is_unkillable = true;
+                        return JobEvent::Unkillable;
                     }
                 }
                 report = self.link.next_report(), if self.is_watched => {
@@ -354,7 +354,7 @@ impl Job {
                     }
                 }
                 () = sleep_until_some(forward_at) => self.forward_delayed(),
-                () = sleep_until_some(finish_end) => self.forward(Signal::TERM),
+                () = sleep_until_some(finish_deadline) => self.forward(Signal::TERM),
                 () = sleep(POLL_INTERVAL), if !self.is_watched => {}
             }
         }
@@ -362,14 +362,14 @@ impl Job {
 
     /// Stops supervising and leaves any remaining processes running. `exit` is `None` if this
     /// process terminated the job.
-    pub(super) async fn finish(mut self, exit: Option<Exit>) -> JobEnd {
+    pub(super) async fn finish(mut self, exit: Option<Exit>) -> JobOutcome {
         self.link.dismiss_witness();
 
         // An orphaned witness would stay a zombie in a container without an init process.
         let reaped = async {
             while self.witness.is_some() && self.is_watched {
                 match self.link.next_report().await {
-                    Some(Report::WitnessEnded { signal }) => self.handle_witness_end(signal),
+                    Some(Report::WitnessEnded { signal }) => self.handle_witness_exit(signal),
                     Some(Report::Terminate) if !self.may_finish() => self.is_signalled = true,
                     Some(Report::Expired) => self.is_expired = true,
                     Some(_) => {}
@@ -382,10 +382,10 @@ impl Job {
         self.link.kill_watchdog();
         self.control.finish(exit);
 
-        JobEnd {
+        JobOutcome {
             is_interrupted: self.is_interrupted || self.is_signalled,
             is_expired: self.is_expired,
-            is_out_of_reach: self.is_out_of_reach,
+            is_unkillable: self.is_unkillable,
         }
     }
 
@@ -393,17 +393,17 @@ impl Job {
     /// received it too.
     fn is_delayed_signal_witnessed(&self) -> bool {
         let Some(delayed) = self.delayed else { return false };
-        let Some(end) = self.witness_end else { return false };
+        let Some(end) = self.witness_exit else { return false };
 
         end.signal == delayed.signal.as_raw() && end.reported_at.elapsed() < WITNESS_TIMEOUT
     }
 
     /// Returns when to forward a SIGTERM that is being held back.
-    fn finish_end(&self) -> Option<Instant> {
+    fn finish_deadline(&self) -> Option<Instant> {
         match self.finish {
-            Finish::Until(_) if self.is_signalled => Some(Instant::now()),
-            Finish::Until(end) => Some(end),
-            Finish::Allowed(_) | Finish::Denied => None,
+            FinishAllowance::Until(_) if self.is_signalled => Some(Instant::now()),
+            FinishAllowance::Until(end) => Some(end),
+            FinishAllowance::Allowed(_) | FinishAllowance::Denied => None,
         }
     }
 
@@ -423,7 +423,7 @@ impl Job {
                 self.is_first_running = false;
                 return Some(JobEvent::Exited { exit: Exit::from_signal(signal), by_signal: true });
             }
-            Report::WitnessEnded { signal } => self.handle_witness_end(signal),
+            Report::WitnessEnded { signal } => self.handle_witness_exit(signal),
             Report::GroupSignalled { signal } => return self.handle_group_signal(signal),
             Report::Terminate if self.is_interrupted => {}
             Report::Terminate => self.request_stop(),
@@ -465,19 +465,19 @@ impl Job {
         self.is_watched = false;
 
         self.descendants.root = own_id();
-        self.descendants.strangers = std::mem::take(&mut self.inherited);
+        self.descendants.excluded = std::mem::take(&mut self.inherited);
 
         self.kill();
         JobEvent::WatchdogDied
     }
 
-    fn handle_witness_end(&mut self, signal: i32) {
+    fn handle_witness_exit(&mut self, signal: i32) {
         if matches!(Signal::from_named_raw(signal), Some(Signal::INT | Signal::TERM)) {
             self.is_signalled = true;
         }
 
         self.witness = None;
-        self.witness_end = Some(WitnessEnd { signal, reported_at: Instant::now() });
+        self.witness_exit = Some(WitnessExit { signal, reported_at: Instant::now() });
     }
 
     fn handle_group_signal(&mut self, signal: i32) -> Option<JobEvent> {

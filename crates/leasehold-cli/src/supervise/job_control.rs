@@ -113,12 +113,12 @@ impl JobControl {
         }
 
         // The group may be empty.
-        let _ = kill_process_group(self.present_group(), signal);
+        let _ = kill_process_group(self.current_group(), signal);
     }
 
     /// Passes on a signal from the terminal if the first process has left its group.
     pub(super) fn pass_on(&mut self, signal: Signal) {
-        if self.present_group() == self.group {
+        if self.current_group() == self.group {
             return;
         }
 
@@ -149,7 +149,7 @@ impl JobControl {
     /// Handles the first process being stopped. `requested` is `true` if this process has forwarded
     /// SIGTSTP.
     pub(super) fn handle_stop(&mut self, signal: Option<Signal>, requested: bool) -> StopResponse {
-        let group = self.present_group();
+        let group = self.current_group();
         let Some(terminal) = &self.terminal else {
             return if requested { StopResponse::Follow } else { StopResponse::KeepRunning };
         };
@@ -222,7 +222,7 @@ impl JobControl {
     }
 
     /// Returns the first process's current group.
-    fn present_group(&self) -> Pid {
+    fn current_group(&self) -> Pid {
         let first = unistd::Pid::from_raw(self.first.as_raw_pid());
         let has_own_group = unistd::getpgid(Some(first)) == Ok(first);
         if has_own_group { self.first } else { self.group }

@@ -4,13 +4,13 @@
 //!
 //! 1. The socket is the watchdog's stdin. Only this process has the other end, so each side sees
 //!    EOF when its peer exits.
-//! 2. This process sends a single [`Order`]. The command is kept out of the watchdog's arguments so
-//!    that `pkill -f COMMAND` does not kill the watchdog.
+//! 2. This process sends a single [`JobSpec`]. The command is kept out of the watchdog's arguments
+//!    so that `pkill -f COMMAND` does not kill the watchdog.
 //! 3. The watchdog and the [group witness](super::witness) send a line per [`Report`]. The witness
 //!    exits with the watchdog.
 //! 4. A stopped watchdog would not report anything, so this process resumes it on SIGCHLD.
 //! 5. The [deadlines](super::deadline) have a pipe of their own. The first deadline is sent before
-//!    the order. Later ones are forwarded whenever this process waits for a report, and take
+//!    the spec. Later ones are forwarded whenever this process waits for a report, and take
 //!    priority over reports.
 
 use std::ffi::OsString;
@@ -42,7 +42,7 @@ use super::procfs::ProcId;
 pub(crate) const WATCHDOG_ARG: &str = "__leash";
 
 /// The job that the watchdog must start.
-pub(super) struct Order {
+pub(super) struct JobSpec {
     pub(super) command: Vec<OsString>,
     pub(super) stdin: OwnedFd,
     pub(super) witness_stdin: OwnedFd,
@@ -50,7 +50,7 @@ pub(super) struct Order {
     pub(super) deadlines: OwnedFd,
 }
 
-impl Order {
+impl JobSpec {
     /// Sends a single byte that carries the descriptors, followed by the command's length and its
     /// words.
     fn send(&self, mut socket: &UnixStream) -> io::Result<()> {
@@ -207,13 +207,13 @@ impl Link {
         drop(watchdog);
 
         let stdin = io::stdin().as_fd().try_clone_to_owned()?;
-        let order = Order {
+        let spec = JobSpec {
             command: command.to_vec(),
             stdin,
             witness_stdin: witness_stdin.into(),
             deadlines: deadlines.receiving_end()?,
         };
-        order.send(&socket)?;
+        spec.send(&socket)?;
 
         socket.set_nonblocking(true)?;
         let reports = BufReader::new(tokio::net::UnixStream::from_std(socket)?).lines();

@@ -30,7 +30,7 @@ use tokio::signal::unix::{self, SignalKind, signal};
 
 use super::procfs::{is_ignored_by, status_field};
 use crate::exit::CliError;
-use crate::output::print_notes_aside;
+use crate::output::print_notes_in_background;
 
 /// Signals forwarded to the command. SIGTSTP is Ctrl-Z; SIGWINCH reports a new terminal size.
 const FORWARDED_SIGNALS: [Signal; 8] = [
@@ -70,7 +70,7 @@ impl Signals {
     }
 
     fn install() -> std::io::Result<Self> {
-        print_notes_aside()?;
+        print_notes_in_background()?;
 
         let is_heard = |kind: &Signal| !is_ignored_by("self", *kind);
         let last = Arc::<AtomicUsize>::default();

@@ -5,8 +5,8 @@
 //! 1. A single loop runs until the job is over, so losing the lock or reaching the deadline still
 //!    takes effect during a grace period.
 //! 2. Each branch signals the job first. Its message is printed by a separate thread
-//!    ([`print_notes_aside`](crate::output::print_notes_aside)), which keeps a full stderr from
-//!    causing delays.
+//!    ([`print_notes_in_background`](crate::output::print_notes_in_background)), which keeps a full
+//!    stderr from causing delays.
 //! 3. The next holder may be running once the local deadline has passed. During an outage, the
 //!    grace period therefore comes before the deadline, and SIGKILL is sent at the deadline. The
 //!    early SIGTERM is final, because there is no way to tell the job to carry on.
@@ -35,7 +35,7 @@ use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::hold::Hold;
-use super::job::{Job, JobEnd, JobEvent, sleep_until_some};
+use super::job::{Job, JobEvent, JobOutcome, sleep_until_some};
 use super::limits::{JobPolicy, Limits, OnAsked, OnLost};
 use super::signals::Signals;
 use crate::exit::{CliError, CliResult, Exit, LOST, OS};
@@ -149,7 +149,7 @@ struct Supervisor<'a, H> {
     /// `true` once we have been warned that the deadline is near.
     is_expiring: bool,
     is_lost: bool,
-    is_asked: bool,
+    is_release_requested: bool,
     had_sigterm: bool,
 }
 
@@ -166,7 +166,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             max_hold_at: policy.limits.max_hold.and_then(|time| Instant::now().checked_add(time)),
             is_expiring: false,
             is_lost: false,
-            is_asked: false,
+            is_release_requested: false,
             had_sigterm: false,
         }
     }
@@ -189,7 +189,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
                 loss = &mut lost, if !self.is_lost => self.handle_loss(&loss),
                 () = &mut expiring, if self.awaits_early_warning() => self.handle_early_warning().await,
                 () = sleep_until_some(self.max_hold_at) => self.handle_max_hold(),
-                asker = &mut asked, if !self.is_asked => self.handle_request(&asker),
+                asker = &mut asked, if !self.is_release_requested => self.handle_request(&asker),
                 signal = signals.next() => self.handle_signal(signal),
             }
         }
@@ -203,7 +203,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
             JobEvent::Exited { exit, by_signal } => return self.handle_exit(exit, by_signal, signals).await,
             JobEvent::Gone => return ControlFlow::Break(()),
             JobEvent::Stopped { requested } => self.handle_stop(requested, signals),
-            JobEvent::OutOfReach => note(
+            JobEvent::Unkillable => note(
                 "one of the command's processes belongs to another user and cannot be killed; waiting \
                  for it to exit",
             ),
@@ -272,7 +272,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         if self.is_expiring || *loss == LossReason::DeadlinePassed {
             self.job.kill();
         } else {
-            self.end_job();
+            self.terminate_job();
         }
         self.job.expire_at_kill();
 
@@ -302,7 +302,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
 
     fn handle_max_hold(&mut self) {
         self.max_hold_at = None;
-        self.end_job();
+        self.terminate_job();
 
         let limit = humantime::format_duration(self.policy.limits.max_hold.unwrap_or_default());
         let option = self.policy.max_hold_option;
@@ -310,7 +310,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
     }
 
     fn handle_request(&mut self, asker: &str) {
-        self.is_asked = true;
+        self.is_release_requested = true;
 
         let action = match self.policy.limits.on_asked {
             OnAsked::Term => {
@@ -340,7 +340,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         }
     }
 
-    fn end_job(&mut self) {
+    fn terminate_job(&mut self) {
         if self.policy.limits.on_lost == OnLost::Kill {
             self.job.kill();
         } else {
@@ -369,7 +369,7 @@ impl<'a, H: Hold> Supervisor<'a, H> {
         };
 
         // Repeat the reason: a full-screen command may have erased the first message.
-        Err(CliError::new(status, format!("{message}; {}", describe_end(&end))))
+        Err(CliError::new(status, format!("{message}; {}", describe_outcome(&end))))
     }
 }
 
@@ -395,8 +395,8 @@ async fn explain_expiry(name: &str, guard: &impl Hold) -> CliError {
     CliError::new(LOST, format!("{name:?} was lost: {why}"))
 }
 
-fn describe_end(end: &JobEnd) -> &'static str {
-    if end.is_out_of_reach {
+fn describe_outcome(end: &JobOutcome) -> &'static str {
+    if end.is_unkillable {
         "one of the command's processes could not be killed and ran until it exited"
     } else if end.is_expired {
         // Don't name the watchdog: it shares its deadline with this process, so it often gets there

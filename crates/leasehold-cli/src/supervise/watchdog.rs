@@ -50,7 +50,7 @@ use rustix::process::{Pid, Signal, WaitOptions, getppid, kill_process, wait};
 use super::deadline::{DeadlineReceiver, DeadlineState};
 use super::descendants::{Descendants, POLL_INTERVAL, become_subreaper};
 use super::launch;
-use super::link::{Order, Report};
+use super::link::{JobSpec, Report};
 use super::procfs::{own_id, set_own_name};
 use super::witness::{spawn_group_witness, spawn_signal_witness};
 use crate::exit::{CliError, CliResult, Exit};
@@ -92,7 +92,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::CONT))?;
 
-    let Order { command, stdin, witness_stdin, deadlines } = Order::receive(socket)?;
+    let JobSpec { command, stdin, witness_stdin, deadlines } = JobSpec::receive(socket)?;
     let mut deadlines = DeadlineReceiver::new(deadlines, Clock::system());
 
     let reports = socket.clone();
@@ -127,7 +127,7 @@ fn watch(socket: &Arc<UnixStream>) -> io::Result<()> {
     Report::Started { first, group, witness, watchdog: own_id() }.send(socket);
     let _ = start.send((first, witness, group_witness));
 
-    let job = Descendants { root: own_id(), strangers: Vec::new(), first, group };
+    let job = Descendants { root: own_id(), excluded: Vec::new(), first, group };
     let deadline = deadlines.wait();
 
     // The signal witness outlives a job that exited on its own.

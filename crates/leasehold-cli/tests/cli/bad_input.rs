@@ -2,7 +2,7 @@
 
 use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ZooKeeperServer};
 
-use crate::support::{json_output, output, spawn_holder, status, text};
+use crate::fixture::{json_output, output, spawn_holder, status, text};
 
 /// The last duration overflows while it is parsed.
 const DURATIONS: [&str; 5] =
@@ -16,7 +16,7 @@ async fn assert_no_panic(url: &str, arguments: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn extreme_durations_cause_no_panic() {
+async fn extreme_durations_do_not_panic() {
     let server = RedisServer::start(ServerOptions::default()).await;
     for (round, time) in DURATIONS.into_iter().enumerate() {
         let url = &format!("redis://{}/round{round}", server.endpoint());
@@ -36,7 +36,7 @@ async fn extreme_durations_cause_no_panic() {
 }
 
 #[tokio::test]
-async fn every_duration_with_the_unit_m_is_refused_with_both_spellings() {
+async fn ambiguous_duration_unit_is_rejected_with_suggestions() {
     let assert_refused = async |url: &str, arguments: &[&str]| {
         let ended = output(url, arguments).await;
         let said = text(&ended.stderr);
@@ -84,7 +84,7 @@ async fn only_a_shortened_ttl_causes_a_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn times_after_the_year_9999_are_printed_as_its_end() {
+async fn printed_timestamps_are_clamped_to_the_year_9999() {
     const END: &str = "9999-12-31T23:59:59Z";
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/edited", server.endpoint());

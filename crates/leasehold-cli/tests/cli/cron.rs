@@ -7,12 +7,12 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{
+use crate::fixture::{
     TEST_TIMEOUT, check, is_running, output, spawn_cli, text, wait_for_exit_code, wait_until_exited,
 };
 
 /// Never due during a test, so only `run-now` starts a run.
-pub(crate) const RARELY: &str = "--every 36500d";
+pub(crate) const NEVER_DUE: &str = "--every 36500d";
 
 pub(crate) fn database() -> (TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
@@ -41,7 +41,7 @@ pub(crate) fn spawn_replica(url: &str, options: &str, script: &str) -> Worker {
 
 /// Starts the replica of this position in the queue.
 pub(crate) async fn start_replica(url: &str, position: usize, options: &str, script: &str) -> Worker {
-    let replica = spawn_replica(url, &format!("{RARELY} {options}"), script);
+    let replica = spawn_replica(url, &format!("{NEVER_DUE} {options}"), script);
     wait_for_job(url, |job| job["replicas"] == position).await;
     replica
 }
@@ -52,7 +52,7 @@ pub(crate) async fn stop(mut replica: Worker) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn next_prints_the_local_times_without_a_service() {
+async fn next_option_prints_local_times_without_connecting() {
     let arguments = ["cron", "--schedule", "30 2 1 1,7 *", "--zone", "Europe/Berlin", "--next", "2"];
     let printed = text(&output("", &arguments).await.stdout);
     let mut times: Vec<_> = printed.lines().map(|line| &line[5..]).collect();
@@ -64,7 +64,7 @@ async fn next_prints_the_local_times_without_a_service() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_timetable_fails_at_once_and_names_the_field() {
+async fn invalid_timetable_fails_fast_and_names_the_field() {
     for (options, expected) in [
         (&["--schedule", "0 24 * * *", "--zone", "UTC"][..], "the hour \"24\""),
         (&["--schedule", "0 0 31 4 *", "--zone", "UTC"], "never matches any date"),
@@ -84,7 +84,7 @@ async fn a_wrong_timetable_fails_at_once_and_names_the_field() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_due_time_runs_with_its_environment() {
+async fn each_run_receives_its_due_time_in_the_environment() {
     let (_directory, url) = &database();
     let script = "echo run $LEASEHOLD_NAME $LEASEHOLD_ATTEMPT ${#LEASEHOLD_TOKEN} $LEASEHOLD_DUE";
     let mut replica = spawn_replica(url, "--every 1s --catch-up 1000", script);
@@ -130,7 +130,7 @@ async fn a_failed_command_is_retried_elsewhere_and_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_command_neither_succeeds_nor_spends_an_attempt() {
+async fn interrupted_command_counts_as_neither_success_nor_failure() {
     let (_directory, url) = &database();
     let script = "trap 'exit 0' TERM; echo attempt $LEASEHOLD_ATTEMPT; read line";
     let mut first = start_replica(url, 1, "--quiet", script).await;
@@ -148,11 +148,11 @@ async fn an_interrupted_command_neither_succeeds_nor_spends_an_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kill_and_a_timeout_each_spend_an_attempt() {
+async fn kills_and_timeouts_count_as_failed_attempts() {
     let (_directory, url) = &database();
     let script = "sleep 600 & echo attempt $LEASEHOLD_ATTEMPT $!; wait";
     let mut killed = start_replica(url, 1, "--backoff 0s", script).await;
-    let _hasty = start_replica(url, 2, "--attempts 2 --backoff 0s --timeout 100ms", script).await;
+    let _short_timeout = start_replica(url, 2, "--attempts 2 --backoff 0s --timeout 100ms", script).await;
     check(url, "schedule run-now job", 0).await;
 
     let worker = killed.expect("attempt 1 ").await.parse().unwrap();
@@ -165,7 +165,7 @@ async fn a_kill_and_a_timeout_each_spend_an_attempt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ignored_release_request_excuses_no_failure() {
+async fn failure_still_counts_after_an_ignored_release_request() {
     let (_directory, url) = &database();
     let mut replica =
         start_replica(url, 1, "--on-asked ignore --backoff 1h", "echo in; read line; exit 7").await;
@@ -179,7 +179,7 @@ async fn an_ignored_release_request_excuses_no_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_workers_of_a_failed_command_end_before_the_retry() {
+async fn children_of_a_failed_command_are_terminated_before_the_retry() {
     let (_directory, url) = &database();
     let script = "sleep 600 & echo worker $!; exit 3";
     let mut replica = start_replica(url, 1, "--backoff 1h", script).await;
@@ -196,7 +196,7 @@ async fn the_workers_of_a_failed_command_end_before_the_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_known_job_without_replicas_is_deleted() {
+async fn delete_rejects_unknown_jobs_and_jobs_with_live_replicas() {
     let (_directory, url) = &database();
     let replica = start_replica(url, 1, "--quiet", "true").await;
     for action in ["ls", "run-now", "pause", "resume", "delete"] {
@@ -213,8 +213,8 @@ async fn only_a_known_job_without_replicas_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cron_waits_for_an_unreachable_service_and_says_so() {
-    let mut replica = spawn_replica("redis://127.0.0.1:1/cron?connect_timeout=200ms", RARELY, "true");
+async fn cron_warns_and_keeps_retrying_if_the_service_is_unreachable() {
+    let mut replica = spawn_replica("redis://127.0.0.1:1/cron?connect_timeout=200ms", NEVER_DUE, "true");
     assert!(replica.expect("leasehold: warning: ").await.ends_with("still trying"));
     stop(replica).await;
 }

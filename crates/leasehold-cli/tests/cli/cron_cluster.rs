@@ -12,7 +12,7 @@ use leasehold_fixtures::servers::{EtcdServer, ServerOptions, ZooKeeperServer};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
-use crate::support::{BINARY, wait_for_exit_code};
+use crate::fixture::{BINARY, wait_for_exit_code};
 
 const OCCURRENCES: usize = 300;
 const PERIOD: Duration = Duration::from_millis(400);

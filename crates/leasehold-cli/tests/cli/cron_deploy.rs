@@ -8,14 +8,14 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cron::{database, start_replica, stop, wait_for_job};
+use crate::fixture::{check, spawn_cli, wait_for_exit_code, wait_until_exited};
 use crate::job::{children, send, wait_until};
-use crate::support::{check, spawn_cli, wait_for_exit_code, wait_until_exited};
 
 const UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron.service");
 const TEMPLATE_UNIT: &str = include_str!("../../../../examples/deploy/leasehold-cron@.service");
 
 /// Runs a command read from stdin, and exits with 0 on SIGTERM.
-const OBEDIENT: &str = "trap 'exit 0' TERM; echo pid $$; read end; eval $end";
+const EVAL_STDIN_SCRIPT: &str = "trap 'exit 0' TERM; echo pid $$; read end; eval $end";
 
 /// Starts a run on `replica`, and returns the process id of the command.
 async fn start_run(url: &str, replica: &mut Worker) -> u32 {
@@ -29,7 +29,7 @@ async fn ask_to_finish(replica: &mut Worker) {
 }
 
 /// Waits until the only replica has exited, and returns the listing.
-async fn wait_for_end(url: &str, mut replica: Worker) -> Value {
+async fn wait_for_exit(url: &str, mut replica: Worker) -> Value {
     assert_eq!(wait_for_exit_code(&mut replica).await, Some(0));
     wait_for_job(url, |job| job["replicas"] == 0).await
 }
@@ -41,20 +41,22 @@ fn assert_stopped(job: &Value) {
 
 async fn check_rolling_restart(url: &str) {
     let options = "--finish 1h --attempts 1 --ttl 60s";
-    let mut runner = start_replica(url, 1, options, OBEDIENT).await;
-    let standbys =
-        [start_replica(url, 2, options, OBEDIENT).await, start_replica(url, 3, options, OBEDIENT).await];
+    let mut runner = start_replica(url, 1, options, EVAL_STDIN_SCRIPT).await;
+    let standbys = [
+        start_replica(url, 2, options, EVAL_STDIN_SCRIPT).await,
+        start_replica(url, 3, options, EVAL_STDIN_SCRIPT).await,
+    ];
     start_run(url, &mut runner).await;
 
     ask_to_finish(&mut runner).await;
     let mut replacements = Vec::new();
     for standby in standbys {
         stop(standby).await;
-        replacements.push(start_replica(url, 3, options, OBEDIENT).await);
+        replacements.push(start_replica(url, 3, options, EVAL_STDIN_SCRIPT).await);
     }
     runner.send("exit 0").await;
     assert_eq!(wait_for_exit_code(&mut runner).await, Some(0));
-    replacements.push(start_replica(url, 3, options, OBEDIENT).await);
+    replacements.push(start_replica(url, 3, options, EVAL_STDIN_SCRIPT).await);
 
     // If the job started again, it would block waiting for input.
     let job = wait_for_job(url, |job| job["last_success"]["attempt"] == 1).await;
@@ -62,38 +64,38 @@ async fn check_rolling_restart(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_starts_once_in_a_rolling_restart_on_etcd() {
+async fn rolling_restart_does_not_repeat_a_run_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_rolling_restart(&format!("etcd://{}/cron", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_starts_once_in_a_rolling_restart_on_zookeeper() {
+async fn rolling_restart_does_not_repeat_a_run_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_rolling_restart(&format!("zookeeper://{}/cron?tick=500ms", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_exit_of_a_finishing_run_counts_and_no_run_follows() {
+async fn draining_replica_records_its_result_and_starts_no_new_run() {
     for (end, failures) in [("exit 0", 0), ("exit 3", 1), ("kill -ALRM $$", 1), ("trap - TERM; kill $$", 1)] {
         let (_directory, url) = &database();
-        let mut replica = start_replica(url, 1, "--finish 1h", OBEDIENT).await;
+        let mut replica = start_replica(url, 1, "--finish 1h", EVAL_STDIN_SCRIPT).await;
         start_run(url, &mut replica).await;
         check(url, "schedule run-now job", 0).await;
 
-        // As by `pkill -f leasehold`, which reaches the watchdog too.
+        // Like `pkill -f leasehold`, which reaches the watchdog too.
         send(children(replica.pid().unwrap())[0], Signal::TERM);
         ask_to_finish(&mut replica).await;
         replica.send(end).await;
 
-        let job = wait_for_end(url, replica).await;
+        let job = wait_for_exit(url, replica).await;
         assert!(job["failures"] == failures && job["requested"] == true, "{end}: {job}");
         assert_eq!(job["last_success"].is_object(), failures == 0, "{end}: {job}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_signal_a_request_or_the_time_stops_a_finishing_run() {
+async fn second_signal_release_request_or_timeout_aborts_draining() {
     enum Cause {
         Signal,
         Request,
@@ -102,7 +104,7 @@ async fn a_second_signal_a_request_or_the_time_stops_a_finishing_run() {
 
     for (cause, time) in [(Cause::Signal, "1h"), (Cause::Request, "1h"), (Cause::Time, "100ms")] {
         let (_directory, url) = &database();
-        let mut replica = start_replica(url, 1, &format!("--finish {time}"), OBEDIENT).await;
+        let mut replica = start_replica(url, 1, &format!("--finish {time}"), EVAL_STDIN_SCRIPT).await;
         start_run(url, &mut replica).await;
         ask_to_finish(&mut replica).await;
 
@@ -111,13 +113,13 @@ async fn a_second_signal_a_request_or_the_time_stops_a_finishing_run() {
             Cause::Request => drop(check(url, "ask job", 0).await),
             Cause::Time => {}
         }
-        assert_stopped(&wait_for_end(url, replica).await);
+        assert_stopped(&wait_for_exit(url, replica).await);
     }
 }
 
-/// As under systemd's default, `KillMode=control-group`.
+/// Simulates systemd's default, `KillMode=control-group`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_that_the_signal_reaches_too_never_succeeds() {
+async fn run_that_also_receives_sigterm_is_not_recorded_as_a_success() {
     let (_directory, url) = &database();
     let shielded = "trap '' TERM; echo pid $$; read line";
     let mut replica = start_replica(url, 1, "--finish 1h", shielded).await;
@@ -129,15 +131,15 @@ async fn a_run_that_the_signal_reaches_too_never_succeeds() {
     for process in processes {
         send(process, Signal::TERM);
     }
-    wait_until("the witness has ended", || children(watchdog).len() == 2).await;
+    wait_until("the witness has exited", || children(watchdog).len() == 2).await;
 
     replica.send("").await;
-    assert_stopped(&wait_for_end(url, replica).await);
+    assert_stopped(&wait_for_exit(url, replica).await);
 }
 
-/// As when the kernel kills the job for its memory, and systemd then stops the unit.
+/// Simulates the OOM killer killing the job, after which systemd stops the unit.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stop_excuses_no_kill() {
+async fn sigkill_during_shutdown_counts_as_a_failure() {
     let (_directory, url) = &database();
     let script = "trap 'echo asked' TERM; echo pid $$; while :; do sleep 0.1; done";
     let mut replica = start_replica(url, 1, "--quiet", script).await;
@@ -148,13 +150,13 @@ async fn a_stop_excuses_no_kill() {
     send(command, Signal::KILL);
     wait_until_exited(command).await;
 
-    assert_eq!(wait_for_end(url, replica).await["failures"], 1);
+    assert_eq!(wait_for_exit(url, replica).await["failures"], 1);
     assert!(check(url, "schedule ls", 2).await.contains("SIGKILL"));
 }
 
 /// A password file that appears late causes the same exit status as a mistyped option.
 #[test]
-fn the_units_restart_after_any_exit_status() {
+fn systemd_units_restart_after_any_exit_status() {
     for unit in [UNIT, TEMPLATE_UNIT] {
         assert!(unit.contains("\nRestart=always\n"), "{unit}");
         assert!(!unit.contains("RestartPreventExitStatus"), "{unit}");
@@ -200,13 +202,13 @@ async fn the_template_unit_runs_a_whole_crontab_line() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_can_override_the_finish_time_of_the_template_unit() {
     let (_directory, url) = &database();
-    let mut replica = start_template_unit(url, "--finish 1h", OBEDIENT).await;
+    let mut replica = start_template_unit(url, "--finish 1h", EVAL_STDIN_SCRIPT).await;
     start_run(url, &mut replica).await;
 
     replica.terminate();
     replica.expect("leasehold: \"job\": not starting any more runs; waiting up to 1h").await;
     replica.send("exit 0").await;
 
-    let job = wait_for_end(url, replica).await;
+    let job = wait_for_exit(url, replica).await;
     assert!(job["last_success"].is_object(), "{job}");
 }

@@ -1,17 +1,17 @@
-//! The log of `leasehold cron`, and the remarks of the listing.
+//! What `leasehold cron` logs, and the notes that `leasehold schedule ls` prints.
 
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::cron::{RARELY, database, spawn_replica, start_replica, stop, wait_for_job};
-use crate::support::{check, output, spawn_cli, text};
+use crate::cron::{NEVER_DUE, database, spawn_replica, start_replica, stop, wait_for_job};
+use crate::fixture::{check, output, spawn_cli, text};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_start_names_the_next_due_time_and_a_missing_program() {
+async fn startup_logs_the_next_due_time_and_warns_of_a_missing_program() {
     let (_directory, url) = &database();
-    let line = format!("cron job {RARELY} --attempts 1 -- /bin/reprot");
+    let line = format!("cron job {NEVER_DUE} --attempts 1 -- /bin/reprot");
     let mut replica = spawn_cli(url, &line.split(' ').collect::<Vec<_>>());
     replica.expect("leasehold: \"job\": the next due time is 2069-").await;
     replica.expect("leasehold: warning: \"job\": the program \"/bin/reprot\" was not found").await;
@@ -24,7 +24,7 @@ async fn the_start_names_the_next_due_time_and_a_missing_program() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn six_fields_are_announced_or_refused() {
+async fn six_field_expressions_print_a_notice_or_are_rejected() {
     for (expression, status, message) in [
         ("0/5 * * * *", 0, ""),
         ("30 2 * * * *", 0, "first is interpreted as seconds"),
@@ -43,7 +43,7 @@ async fn six_fields_are_announced_or_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timetable_that_is_not_in_force_is_logged_and_listed() {
+async fn timetable_mismatch_with_the_leader_is_logged_and_listed() {
     let (_directory, url) = &database();
     let _leader = start_replica(url, 1, "--quiet", "true").await;
     let mut standby = spawn_replica(url, "--every 1s", "true");

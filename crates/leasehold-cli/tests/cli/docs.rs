@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::support::{TEST_TIMEOUT, output, text};
+use crate::fixture::{TEST_TIMEOUT, output, text};
 
 const SUBCOMMANDS: [&str; 19] = [
     "run",
@@ -43,7 +43,7 @@ fn assert_fits_80_columns(what: &str, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn help_is_there_for_every_subcommand_in_80_columns() {
+async fn every_subcommand_has_help_that_fits_80_columns() {
     for option in ["-h", "--help"] {
         let help = stdout_of(&[option]).await;
         assert!(help.contains("Exit status"), "{help}");
@@ -86,7 +86,7 @@ async fn the_manual_page_renders_without_warnings_in_80_columns() {
 /// cron fires by local time. With the date in UTC, these firings would share an occurrence, and
 /// `once` would skip the second.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_documented_occurrences_differ_when_summer_time_begins() {
+async fn documented_occurrence_ids_stay_distinct_when_dst_begins() {
     let manual = stdout_of(&["man"]).await.replace("\\-", "-");
     for page in
         [include_str!("../../../leasehold/src/guide/once.md"), include_str!("../../README.md"), &manual]
@@ -107,7 +107,7 @@ async fn the_documented_occurrences_differ_when_summer_time_begins() {
 
 /// Only the Bash script is executed, because the remaining shells may not be installed.
 #[tokio::test(flavor = "multi_thread")]
-async fn completions_load_and_complete() {
+async fn completions_cover_all_subcommands_and_work_in_bash() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = stdout_of(&["completions", shell]).await;
         for subcommand in SUBCOMMANDS {

@@ -6,7 +6,7 @@ use leasehold_fixtures::servers::{
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::support::{TEST_TIMEOUT, output};
+use crate::fixture::{TEST_TIMEOUT, output};
 
 /// Returns the findings and the exit status.
 pub(crate) async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<i32>) {
@@ -19,7 +19,7 @@ pub(crate) async fn run_doctor(url: &str, more: &[&str]) -> (Vec<Value>, Option<
     for finding in &findings {
         let severity = finding["severity"].as_str().unwrap();
         let remedy = &finding["remedy"];
-        assert_eq!(remedy.is_null(), severity == "ok", "each finding has its remedy: {finding}");
+        assert_eq!(remedy.is_null(), severity == "ok", "every problem comes with a fix: {finding}");
         assert!(!finding["what"].as_str().unwrap().is_empty());
     }
     (findings, output.status.code())
@@ -90,7 +90,7 @@ async fn reports_lost_etcd_quorum_and_unreachable_members() {
 }
 
 #[tokio::test]
-async fn two_clusters_in_one_url_are_named() {
+async fn reports_a_url_that_mixes_two_clusters() {
     let servers = [
         EtcdServer::start(ServerOptions::default()).await,
         EtcdServer::start(ServerOptions::default()).await,
@@ -168,7 +168,7 @@ async fn warns_about_redis_without_append_only_file() {
 }
 
 #[tokio::test]
-async fn reports_unusable_redis_with_a_remedy() {
+async fn reports_unusable_redis_and_suggests_a_fix() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = format!("redis://{}/doctor", server.endpoint());
     for (setting, what, remedy) in [

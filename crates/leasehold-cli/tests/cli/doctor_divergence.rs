@@ -6,7 +6,7 @@ use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServ
 use leasehold_testkit::soon;
 
 use crate::doctor::{count, run_doctor};
-use crate::support::TEST_TIMEOUT;
+use crate::fixture::TEST_TIMEOUT;
 
 const NODE: &str = "/diverged";
 const VALUE: &[u8] = b"the original value";

@@ -9,7 +9,7 @@ use leasehold_testkit::soon;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::{check, json_output, spawn_cli, status, wait_for_exit_code};
+use crate::fixture::{check, json_output, spawn_cli, status, wait_for_exit_code};
 
 /// Leaders without a command print their events: the first as text, the second as JSON.
 async fn check_elections(url: &str) {
@@ -62,13 +62,13 @@ async fn check_elections(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leaders_over_etcd() {
+async fn leadership_changes_are_reported_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_elections(&format!("etcd://{}/elections", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leaders_over_zookeeper() {
+async fn leadership_changes_are_reported_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_elections(&format!("zookeeper://{}/elections", server.endpoint())).await;
 }
@@ -88,7 +88,7 @@ async fn check_campaign_during_an_outage(scheme: &str, endpoint: &str) {
     expect_still_trying(&mut candidate).await;
     expect_still_trying(&mut terminated).await;
 
-    // These commands start later, so the candidates have outlasted the connect timeout too.
+    // These commands start later, so the candidates have exceeded the connect timeout too.
     tokio::join!(check(url, "run a -- true", 69), check(url, "once a -- true", 69));
     terminated.terminate();
     assert_eq!(soon(terminated.wait()).await.signal(), Some(Signal::TERM.as_raw()));

@@ -7,7 +7,7 @@ use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::support::{BINARY, TEST_TIMEOUT};
+use crate::fixture::{BINARY, TEST_TIMEOUT};
 
 const TARGET_ARGS: [&str; 4] = ["--path", "/app/lock", "--layout", "etcd-v3"];
 
@@ -31,7 +31,7 @@ fn etcdctl(server: &EtcdServer, arguments: &[&str]) -> Command {
 
 #[tokio::test]
 #[ignore = "needs etcdctl"]
-async fn etcdctl_and_the_command_keep_each_other_out() {
+async fn etcdctl_and_the_cli_exclude_each_other() {
     let server = EtcdServer::start(ServerOptions::default()).await;
 
     // While etcdctl holds the lock, `run` fails and the holder is listed.

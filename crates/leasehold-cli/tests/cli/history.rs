@@ -1,4 +1,4 @@
-//! The records of jobs in `history`, `forget`, `ls` and `who`.
+//! Job records in `history`, `forget`, `ls` and `who`.
 
 use futures_util::{StreamExt, stream};
 use leasehold::Coordinator;
@@ -6,7 +6,7 @@ use leasehold::config::HolderInfo;
 use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, ServerOptions, ZooKeeperServer};
 use serde_json::{Value, json};
 
-use crate::support::{check, spawn_cli, wait_for_exit_code};
+use crate::fixture::{check, spawn_cli, wait_for_exit_code};
 
 async fn documents(url: &str, line: &str, code: i32) -> Vec<Value> {
     let printed = check(url, &format!("{line} --json"), code).await;
@@ -33,7 +33,7 @@ async fn start_redis() -> (RedisServer, String) {
     (server, url)
 }
 
-async fn check_the_life_of_a_record(url: &str) {
+async fn check_record_lifecycle(url: &str) {
     assert!(check(url, "history a/b", 1).await.contains("has no record"));
     check(url, "once a/b --occurrence z -- sleep 0.1", 0).await;
     check(url, "once a/b --occurrence failed -- false", 1).await;
@@ -75,7 +75,7 @@ async fn check_the_life_of_a_record(url: &str) {
 }
 
 /// No later run has the name of an earlier job, so each run must remove the records of any job.
-async fn check_a_job_per_id_leaves_few_records(url: &str) {
+async fn check_expired_records_of_other_jobs_are_removed(url: &str) {
     for id in 1..=20 {
         check(url, &format!("once order-{id} --occurrence x --retention 0s -- true"), 0).await;
     }
@@ -84,31 +84,31 @@ async fn check_a_job_per_id_leaves_few_records(url: &str) {
 }
 
 async fn check_records(url: &str) {
-    check_the_life_of_a_record(url).await;
-    check_a_job_per_id_leaves_few_records(url).await;
+    check_record_lifecycle(url).await;
+    check_expired_records_of_other_jobs_are_removed(url).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_over_etcd() {
+async fn records_can_be_listed_and_forgotten_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_records(&format!("etcd://{}/cron", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn records_over_zookeeper() {
+async fn records_can_be_listed_and_forgotten_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_records(&format!("zookeeper://{}/cron?tick=500ms", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_over_redis() {
+async fn records_can_be_listed_and_forgotten_on_redis() {
     let (_server, url) = &start_redis().await;
     check_records(url).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_over_postgres() {
+async fn records_can_be_listed_and_forgotten_on_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     check(&server.url("cron"), "run creates-the-schema -- true", 0).await;
     check_records(&server.url("cron")).await;
@@ -162,7 +162,7 @@ async fn text_from_another_process_is_escaped() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn many_records_keep_the_output_short() {
+async fn ls_and_who_summarise_long_histories() {
     const RECORDS: usize = 1100;
     let (_server, url) = &start_redis().await;
     let coordinator = &leasehold::connect(url).await.unwrap();

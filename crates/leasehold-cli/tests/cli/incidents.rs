@@ -6,12 +6,12 @@ use leasehold_fixtures::process::Worker;
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use rustix::process::Signal;
 
-use crate::job::{Job, children, send, start_redis};
-use crate::support::{
+use crate::fixture::{
     json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code, wait_until_queued,
 };
+use crate::job::{Job, children, send, start_redis};
 
-/// A TTL that no test outlasts.
+/// A TTL longer than any test.
 const LONG_TTL: &str = "--ttl 10m";
 
 fn with_recovery(url: &str, job: &Job) -> String {
@@ -33,7 +33,7 @@ pub(crate) async fn check_restart(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_record_of_the_watchdog_a_restart_waits_for_the_ttl() {
+async fn lock_is_not_recovered_without_a_watchdog_exit_record() {
     let (_server, url) = &start_redis().await;
     let assert_taken = async |url: &str, name| {
         let ended = output(url, &["run", name, "--wait", "1s", "--", "echo", "ran"]).await;
@@ -56,7 +56,7 @@ async fn without_the_record_of_the_watchdog_a_restart_waits_for_the_ttl() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shared_recovery_directory_is_refused_only_for_holding() {
+async fn shared_recovery_dir_is_rejected_only_when_acquiring_locks() {
     let (_server, url) = &start_redis().await;
     let url = &format!("{url}?recovery_dir=/tmp");
     let refused = output(url, &["run", "a", "--", "true"]).await;
@@ -72,7 +72,7 @@ async fn a_shared_recovery_directory_is_refused_only_for_holding() {
 
 /// Returns the message that the CLI prints when it cannot get the lock. Retries if the machine is
 /// too busy for it to look up the holder.
-pub(crate) async fn message_of_a_refusal(url: &str, arguments: &[&str]) -> String {
+pub(crate) async fn lock_busy_message(url: &str, arguments: &[&str]) -> String {
     let mut message = String::new();
     for _ in 0..5 {
         let refused = output(url, arguments).await;
@@ -91,7 +91,7 @@ async fn start_nested(job: &Job, url: &str, held: &str, awaited: &str) -> Worker
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn why_finds_a_cycle_of_nested_runs_and_prints_a_command_that_ends_it() {
+async fn why_detects_a_deadlock_and_prints_a_command_that_breaks_it() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("");
     for names in [&["self"][..], &["a b", "c"], &["d", "e", "f"]] {
@@ -125,7 +125,7 @@ async fn why_finds_a_cycle_of_nested_runs_and_prints_a_command_that_ends_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn children_of_a_job_that_take_turns_are_no_deadlock() {
+async fn contention_between_child_processes_is_not_a_deadlock() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("for n in 1 2; do $L run inner -- sh -c 'echo ready; sleep 100' & done; wait");
     let _run = job.start(url, "run outer", 1).await;
@@ -135,12 +135,12 @@ async fn children_of_a_job_that_take_turns_are_no_deadlock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_wait_and_a_timeout_name_the_holder() {
+async fn waiting_and_timeout_messages_identify_the_holder() {
     let (_server, url) = &start_redis().await;
     let (holder, _) = spawn_holder(url, "a", &["--purpose", "import", "--ttl", "10m"]).await;
     let named = format!(" pid {} (import)", holder.pid().unwrap());
     let mut waiter = spawn_cli(url, &["run", "a", "--", "true"]);
-    assert!(message_of_a_refusal(url, &["run", "a", "--wait", "2s", "--", "true"]).await.ends_with(&named));
+    assert!(lock_busy_message(url, &["run", "a", "--wait", "2s", "--", "true"]).await.ends_with(&named));
     while !waiter.expect("leasehold: still waiting for \"a\" after ").await.ends_with(&named) {}
     assert!(text(&output(url, &["who", "a"]).await.stdout).contains("WAIT+HOLD"));
 }
@@ -151,7 +151,7 @@ async fn loss_message(run: &mut Worker, name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_loss_names_its_cause() {
+async fn lock_loss_message_includes_the_cause() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/cli", server.endpoint());
     let (mut paused, _) = spawn_holder(url, "paused", &["--ttl", "5s"]).await;

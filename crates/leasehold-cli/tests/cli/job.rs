@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::support::{BINARY, TEST_TIMEOUT};
+use crate::fixture::{BINARY, TEST_TIMEOUT};
 
 /// A worker that needs a moment to stop after SIGTERM or SIGINT, and then logs its argument.
 ///
 /// The write has no buffer: `timeout` repeats the signal, and Perl removes its handlers before the
 /// last flush.
-const TIDY_WORKER: &str = r#"
+const CLEANUP_WORKER: &str = r#"
 $SIG{TERM} = $SIG{INT} = sub { $stop = 1 };
 $SIG{HUP} = "IGNORE" if $ARGV[0] eq "group";
 $| = 1;
@@ -30,7 +30,7 @@ syswrite(LOG, "$ARGV[0]\n");
 
 /// A script with a shell that dies at once. Its workers log `group`, `orphan`, `setsid` and
 /// `timeout`.
-pub(crate) const TIDY_SCRIPT: &str = "
+pub(crate) const CLEANUP_SCRIPT: &str = "
 perl tidy group &
 setsid perl tidy setsid &
 (setsid env -i perl tidy orphan &)
@@ -70,7 +70,7 @@ impl Job {
     pub(crate) fn new(script: &str) -> Self {
         let job = Self { directory: tempfile::tempdir().unwrap() };
         fs::write(job.path("job"), format!("exec 9>alive; flock 9\n{script}\n")).unwrap();
-        fs::write(job.path("tidy"), TIDY_WORKER).unwrap();
+        fs::write(job.path("tidy"), CLEANUP_WORKER).unwrap();
         job
     }
 
@@ -123,9 +123,9 @@ impl Job {
         lines
     }
 
-    /// Checks that all workers of [`TIDY_SCRIPT`] have stopped in an orderly way.
+    /// Checks that all workers of [`CLEANUP_SCRIPT`] have stopped in an orderly way.
     #[track_caller]
-    pub(crate) fn assert_tidied(&self, case: &str) {
+    pub(crate) fn assert_cleaned_up(&self, case: &str) {
         assert_eq!(self.log(), ["group", "orphan", "setsid", "timeout"], "{case}");
     }
 }

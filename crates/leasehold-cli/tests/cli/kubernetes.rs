@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use leasehold_fixtures::servers::{EtcdServer, KubernetesServer, ServerOptions};
 
+use crate::fixture::{check, json_output, output, spawn_cli, spawn_holder, status, text};
 use crate::services::check_common_behaviour;
-use crate::support::{check, json_output, output, spawn_cli, spawn_holder, status, text};
 
-/// A single test, because the server takes long to start.
+/// A single test, because the server is slow to start.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs kube-apiserver"]
-async fn over_kubernetes() {
+async fn subcommands_work_on_kubernetes() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let server = KubernetesServer::over(&etcd).await;
     server.create_namespace("locks").await;

@@ -10,7 +10,7 @@ use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::support::{
+use crate::fixture::{
     BINARY, copy_program, is_running, json_output, output, spawn_cli, spawn_holder, status, text,
     wait_for_exit_code, wait_until_exited, wait_until_queued,
 };
@@ -120,7 +120,7 @@ async fn max_hold_terminates_the_command_and_releases_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_hold_together_and_a_writer_alone() {
+async fn readers_share_the_lock_and_writers_are_exclusive() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     let now = |how: &'static str| async move {
@@ -146,7 +146,7 @@ async fn readers_hold_together_and_a_writer_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn permits_are_shared_under_the_smallest_limit() {
+async fn smallest_permit_limit_applies_when_limits_differ() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     let now = |permits: &'static str| async move {
@@ -170,7 +170,7 @@ async fn permits_are_shared_under_the_smallest_limit() {
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn a_command_of_another_user_is_waited_for() {
+async fn waits_for_a_command_that_runs_as_another_user() {
     const NOBODY: u32 = 65534;
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
@@ -200,7 +200,7 @@ async fn a_command_of_another_user_is_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upgrade_of_the_program_does_a_waiting_run_no_harm() {
+async fn replacing_the_binary_does_not_break_a_waiting_run() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/limits", server.endpoint());
     let directory = tempfile::tempdir().unwrap();

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use leasehold_fixtures::servers::{EtcdCluster, ServerOptions};
 use tokio::process::Command;
 
-use crate::support::*;
+use crate::fixture::*;
 
 const JOBS: usize = 40;
 

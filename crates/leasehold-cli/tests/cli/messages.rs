@@ -2,14 +2,25 @@
 
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 
-use crate::support::{output, text};
+use crate::fixture::{output, text};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_is_one_line_with_cause_and_remedy() {
+async fn errors_give_the_cause_and_fix_on_one_line() {
     let server = RedisServer::start(ServerOptions::default()).await;
-    for (name, rights) in [("reader", "+@read"), ("app", "+@all")] {
-        let user =
-            ["ACL", "SETUSER", name, "on", ">pw", "~{team}*", "&*", "+@connection", "+time", "+info", rights];
+    for (name, permissions) in [("reader", "+@read"), ("app", "+@all")] {
+        let user = [
+            "ACL",
+            "SETUSER",
+            name,
+            "on",
+            ">pw",
+            "~{team}*",
+            "&*",
+            "+@connection",
+            "+time",
+            "+info",
+            permissions,
+        ];
         server.command(&user).await;
     }
 

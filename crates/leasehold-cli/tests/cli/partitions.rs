@@ -7,18 +7,18 @@ use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_fixtures::until;
 use serde_json::json;
 
-use crate::support::{json_output, output, text};
+use crate::fixture::{json_output, output, text};
 
 #[tokio::test]
-async fn the_listing_of_a_group_shows_states_and_claims() {
+async fn who_shows_member_states_and_claims() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = format!("etcd://{}?ttl=60s&connect_timeout=60s&request_timeout=30s", server.endpoint());
-    let node = leasehold::connect(&url).await.unwrap();
-    let _plain = node.group("sync").join("plain").await.unwrap();
+    let coordinator = leasehold::connect(&url).await.unwrap();
+    let _plain = coordinator.group("sync").join("plain").await.unwrap();
 
-    let look = async {
+    let inspect = async {
         until(async || {
-            let members = node.admin().contenders(Recipe::Group, "sync").await.unwrap();
+            let members = coordinator.admin().contenders(Recipe::Group, "sync").await.unwrap();
             let mut claims = members.into_iter().filter_map(|member| member.details?.claims);
             claims.any(|claims| claims.state == MemberState::Offering)
         })
@@ -35,6 +35,7 @@ async fn the_listing_of_a_group_shows_states_and_claims() {
         }
     };
 
-    let partition = node.group("sync").partition(["a", "b", "c"]).unwrap().settling_time(Duration::MAX);
-    partition.run(look, async |_| Err("no database".into())).await.unwrap();
+    let partition =
+        coordinator.group("sync").partition(["a", "b", "c"]).unwrap().settling_time(Duration::MAX);
+    partition.run(inspect, async |_| Err("no database".into())).await.unwrap();
 }

@@ -7,8 +7,8 @@ use leasehold_fixtures::until;
 use tokio::process::Command;
 
 use crate::doctor::{count, run_doctor};
-use crate::doctor_trial::query;
-use crate::support::{output, status, text};
+use crate::doctor_smoke_test::query;
+use crate::fixture::{output, status, text};
 
 const LOCK: [&str; 4] = ["run", "x", "--", "true"];
 
@@ -24,7 +24,7 @@ async fn assert_refused(url: &str, words: [&str; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_healthy_server_has_no_finding() {
+async fn healthy_server_produces_no_warnings() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     assert_eq!(status(&server.url("doctor"), &LOCK).await, Some(0));
     let (findings, status) = run_doctor(&server.url("doctor"), &[]).await;
@@ -52,7 +52,7 @@ async fn settings_that_lose_commits_cause_one_warning() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_standby_is_skipped_and_named() {
+async fn standby_is_skipped_and_reported() {
     let start = || PostgresServer::start(ServerOptions::default());
     let (primary, standby) = tokio::join!(start(), start());
     standby.follow(&primary.endpoint()).await;
@@ -70,7 +70,7 @@ async fn a_standby_is_skipped_and_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn few_and_no_free_connections_are_named() {
+async fn reports_low_or_exhausted_connection_slots() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     query(&server, "CREATE ROLE app LOGIN CONNECTION LIMIT 0").await;
     query(&server, "CREATE DATABASE app OWNER app").await;
@@ -82,7 +82,7 @@ async fn few_and_no_free_connections_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_transaction_is_named() {
+async fn warns_about_a_long_running_transaction() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let mut sleeper = Command::new("psql");
     sleeper.arg(format!("postgres://leasehold@{}/postgres", server.endpoint()));
@@ -97,7 +97,7 @@ async fn an_old_transaction_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sequence_behind_its_rows_is_a_problem() {
+async fn reports_a_sequence_that_lags_behind_stored_versions() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let url = server.url("doctor");
     assert_eq!(status(&url, &LOCK).await, Some(0));
@@ -108,7 +108,7 @@ async fn a_sequence_behind_its_rows_is_a_problem() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pooler_is_noted_and_passes_the_trial() {
+async fn connection_pooler_is_detected_and_passes_the_checks() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let pooler = PgBouncerServer::in_front_of(&server.endpoint(), PoolMode::Transaction, 5).await;
     let url = server.url("doctor").replace(&server.endpoint(), &pooler.endpoint());

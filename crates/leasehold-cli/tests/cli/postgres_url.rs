@@ -13,8 +13,8 @@ use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::doctor_trial::query;
-use crate::support::{BINARY, output, spawn_holder, status, text};
+use crate::doctor_smoke_test::query;
+use crate::fixture::{BINARY, output, spawn_holder, status, text};
 
 const CLIENT_AUTHENTICATION: &str = "
     local all all trust
@@ -31,17 +31,17 @@ const CONNECTIONS: &str = "SELECT DISTINCT concat_ws(' ', usename, datname, curr
     FROM pg_stat_activity JOIN pg_stat_ssl USING (pid) WHERE application_name = '$PGAPPNAME'";
 
 /// Servers named `a`, `b`, …, with a directory for their sockets and files.
-struct Site {
+struct Fixture {
     servers: Vec<PostgresServer>,
     dir: TempDir,
 }
 
-impl Site {
+impl Fixture {
     fn new() -> Self {
-        let site = Self { servers: Vec::new(), dir: TempDir::new().unwrap() };
-        fs::set_permissions(site.dir.path(), Permissions::from_mode(0o777)).unwrap();
-        site.write("hba", CLIENT_AUTHENTICATION);
-        site
+        let fixture = Self { servers: Vec::new(), dir: TempDir::new().unwrap() };
+        fs::set_permissions(fixture.dir.path(), Permissions::from_mode(0o777)).unwrap();
+        fixture.write("hba", CLIENT_AUTHENTICATION);
+        fixture
     }
 
     fn write(&self, name: &str, content: &str) {
@@ -129,127 +129,136 @@ impl Site {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_users_of_a_database_share_its_locks() {
-    let mut site = Site::new();
-    site.start().await;
-    let url = |user: &str, path: &str| site.expand(&format!("postgres://{user}@127.0.0.1:$A/{path}"));
+    let mut fixture = Fixture::new();
+    fixture.start().await;
+    let url = |user: &str, path: &str| fixture.expand(&format!("postgres://{user}@127.0.0.1:$A/{path}"));
     let (_holder, _) = spawn_holder(&url("shop", "shop"), "x", &[]).await;
     let try_lock = ["run", "x", "--no-wait", "--", "true"];
     let second = output(&url("leasehold", "shop"), &try_lock).await;
     assert!(text(&second.stderr).contains("is taken"), "{second:?}");
     assert_eq!(status(&url("leasehold", "shop/team"), &try_lock).await, Some(0), "another namespace");
     let schemas = "SELECT FROM pg_namespace WHERE nspname = 'leasehold'";
-    assert_eq!(query(&site.servers[0], &format!("SELECT EXISTS ({schemas})")).await, ["f"]);
+    assert_eq!(query(&fixture.servers[0], &format!("SELECT EXISTS ({schemas})")).await, ["f"]);
 
     let names = "SELECT DISTINCT application_name FROM pg_stat_activity WHERE usename = 'shop' ORDER BY 1";
     let (_named, _) = spawn_holder(&url("shop", "shop?application_name=cron"), "y", &[]).await;
-    assert_eq!(query(&site.servers[0], names).await, ["cron", "leasehold"]);
+    assert_eq!(query(&fixture.servers[0], names).await, ["cron", "leasehold"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn the_server_user_and_database_are_those_of_psql() {
-    let mut site = Site::new();
-    site.start().await;
-    site.start().await;
-    let me = site.shell("id -un").await;
-    if query(&site.servers[0], &format!("SELECT 1 FROM pg_roles WHERE rolname = '{me}'")).await.is_empty() {
-        query(&site.servers[0], &format!("CREATE ROLE \"{me}\" LOGIN SUPERUSER")).await;
+async fn host_user_and_database_selection_matches_psql() {
+    let mut fixture = Fixture::new();
+    fixture.start().await;
+    fixture.start().await;
+    let me = fixture.shell("id -un").await;
+    if query(&fixture.servers[0], &format!("SELECT 1 FROM pg_roles WHERE rolname = '{me}'")).await.is_empty()
+    {
+        query(&fixture.servers[0], &format!("CREATE ROLE \"{me}\" LOGIN SUPERUSER")).await;
     }
 
-    site.assert_like_psql(&[
-        ("postgresql://shop@127.0.0.1:$A", "shop shop a tcp"),
-        ("postgres://127.0.0.1:$A/shop", &format!("{me} shop a tcp")),
-        ("postgres://shop@localhost:$A/postgres?connect_timeout=10", "shop postgres a tcp"),
-        ("postgres://shop@127.0.0.1:$A/absent", "!createdb"),
-        ("postgres://shop@/shop?host=$DIR&port=$B", "shop shop b socket"),
-        ("postgres://shop@$ENCODED_DIR:$A/shop?sslmode=verify-full", "shop shop a socket"),
-        ("postgres://shop@:$A/shop", "!/var/run/postgresql/.s.PGSQL."),
-        ("postgres://shop@127.0.0.1:1,127.0.0.1:$B/shop", "shop shop b tcp"),
-        ("postgres://shop@/shop?host=/nowhere,127.0.0.1&port=$B", "shop shop b tcp"),
-        ("postgres://shop@/shop?host=127.0.0.1,$DIR&port=1,$A", "shop shop a socket"),
-        ("postgres://shop@/shop?host=127.0.0.1&port=$A,$B", "!2 ports"),
-        (
-            "postgres://x@absent:1/y?user=shop&dbname=z&dbname=postgres&host=$DIR&port=$B",
-            "shop postgres b socket",
-        ),
-        ("PGHOST=$DIR PGPORT=$B PGUSER=shop PGDATABASE=postgres postgres://", "shop postgres b socket"),
-        ("PGHOST=$DIR PGPORT=$B PGUSER=x PGDATABASE=y postgres://shop@127.0.0.1:$A/shop", "shop shop a tcp"),
-        ("PGPORT=$B PGDATABASE=postgres postgres://shop@127.0.0.1?dbname=", "shop shop b tcp"),
-        ("PGPORT=$B postgres://shop@$ENCODED_DIR,$ENCODED_DIR", "!.s.PGSQL.5432"),
-        ("postgres://shop@127.0.0.1:$A?target_session_attrs=read-write", "shop shop a tcp"),
-        ("PGTARGETSESSIONATTRS=standby postgres://shop@127.0.0.1:$A", "!PGTARGETSESSIONATTRS"),
-        ("postgres://scram:p%40ss@127.0.0.1:$A/shop", "scram shop a tcp"),
-        ("PGPASSWORD=p@ss postgres://scram@127.0.0.1:$A/shop", "scram shop a tcp"),
-        ("PGPASSWORD=p@ss postgres://scram:wrong@127.0.0.1:$A/shop", "!password authentication failed"),
-        ("postgres://scram:wrong@127.0.0.1:$A/shop?password=p%40ss", "scram shop a tcp"),
-        ("postgres://scram@127.0.0.1:$A/shop", "!PGPASSWORD"),
-    ])
-    .await;
+    fixture
+        .assert_like_psql(&[
+            ("postgresql://shop@127.0.0.1:$A", "shop shop a tcp"),
+            ("postgres://127.0.0.1:$A/shop", &format!("{me} shop a tcp")),
+            ("postgres://shop@localhost:$A/postgres?connect_timeout=10", "shop postgres a tcp"),
+            ("postgres://shop@127.0.0.1:$A/absent", "!createdb"),
+            ("postgres://shop@/shop?host=$DIR&port=$B", "shop shop b socket"),
+            ("postgres://shop@$ENCODED_DIR:$A/shop?sslmode=verify-full", "shop shop a socket"),
+            ("postgres://shop@:$A/shop", "!/var/run/postgresql/.s.PGSQL."),
+            ("postgres://shop@127.0.0.1:1,127.0.0.1:$B/shop", "shop shop b tcp"),
+            ("postgres://shop@/shop?host=/nowhere,127.0.0.1&port=$B", "shop shop b tcp"),
+            ("postgres://shop@/shop?host=127.0.0.1,$DIR&port=1,$A", "shop shop a socket"),
+            ("postgres://shop@/shop?host=127.0.0.1&port=$A,$B", "!2 ports"),
+            (
+                "postgres://x@absent:1/y?user=shop&dbname=z&dbname=postgres&host=$DIR&port=$B",
+                "shop postgres b socket",
+            ),
+            ("PGHOST=$DIR PGPORT=$B PGUSER=shop PGDATABASE=postgres postgres://", "shop postgres b socket"),
+            (
+                "PGHOST=$DIR PGPORT=$B PGUSER=x PGDATABASE=y postgres://shop@127.0.0.1:$A/shop",
+                "shop shop a tcp",
+            ),
+            ("PGPORT=$B PGDATABASE=postgres postgres://shop@127.0.0.1?dbname=", "shop shop b tcp"),
+            ("PGPORT=$B postgres://shop@$ENCODED_DIR,$ENCODED_DIR", "!.s.PGSQL.5432"),
+            ("postgres://shop@127.0.0.1:$A?target_session_attrs=read-write", "shop shop a tcp"),
+            ("PGTARGETSESSIONATTRS=standby postgres://shop@127.0.0.1:$A", "!PGTARGETSESSIONATTRS"),
+            ("postgres://scram:p%40ss@127.0.0.1:$A/shop", "scram shop a tcp"),
+            ("PGPASSWORD=p@ss postgres://scram@127.0.0.1:$A/shop", "scram shop a tcp"),
+            ("PGPASSWORD=p@ss postgres://scram:wrong@127.0.0.1:$A/shop", "!password authentication failed"),
+            ("postgres://scram:wrong@127.0.0.1:$A/shop?password=p%40ss", "scram shop a tcp"),
+            ("postgres://scram@127.0.0.1:$A/shop", "!PGPASSWORD"),
+        ])
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn encryption_and_verification_are_those_of_psql() {
-    let mut site = Site::new();
+async fn tls_negotiation_and_verification_match_psql() {
+    let mut fixture = Fixture::new();
     let authority = Authority::new("ca");
     let stranger = Authority::new("stranger");
 
-    site.write("ca.crt", &authority.pem);
-    site.write("stranger.crt", &stranger.pem);
-    site.write_identity("a", &authority.sign_for(&["localhost"]));
-    site.write_identity("client", &authority.sign_client("certified"));
-    site.write_identity("forged", &stranger.sign_client("certified"));
-    site.write("home/.postgresql/root.crt", &authority.pem);
-    site.write_identity("home/.postgresql/postgresql", &authority.sign_client("certified"));
-    site.start().await;
-    site.start().await;
+    fixture.write("ca.crt", &authority.pem);
+    fixture.write("stranger.crt", &stranger.pem);
+    fixture.write_identity("a", &authority.sign_for(&["localhost"]));
+    fixture.write_identity("client", &authority.sign_client("certified"));
+    fixture.write_identity("forged", &stranger.sign_client("certified"));
+    fixture.write("home/.postgresql/root.crt", &authority.pem);
+    fixture.write_identity("home/.postgresql/postgresql", &authority.sign_client("certified"));
+    fixture.start().await;
+    fixture.start().await;
 
-    site.assert_like_psql(&[
-        ("postgres://shop@localhost:$A", "shop shop a tls"),
-        ("postgres://shop@localhost:$A?sslmode=disable", "shop shop a tcp"),
-        ("postgres://shop@localhost:$A?sslmode=allow", "shop shop a tcp"),
-        ("postgres://encrypted@localhost:$A/shop?sslmode=allow", "encrypted shop a tls"),
-        ("postgres://encrypted@localhost:$A/shop?sslmode=disable", "!no encryption"),
-        ("postgres://plain@localhost:$A/shop?sslmode=prefer", "plain shop a tcp"),
-        ("postgres://shop@localhost:$A?sslrootcert=stranger.crt", "shop shop a tcp"),
-        ("postgres://plain@localhost:$A/shop?sslmode=require", "!pg_hba.conf"),
-        ("postgres://shop@localhost:$A?sslmode=require", "shop shop a tls"),
-        ("postgres://shop@localhost:$A?sslmode=require&sslrootcert=stranger.crt", "!not trusted"),
-        ("postgres://shop@localhost:$B?sslmode=require", "!does not have TLS enabled"),
-        ("PGREQUIRESSL=1 postgres://shop@localhost:$B", "!does not have TLS enabled"),
-        ("PGSSLMODE=verify-full postgres://shop@localhost:$A", "!sslrootcert"),
-        ("PGSSLMODE=verify-full postgres://shop@localhost:$B?sslmode=prefer", "shop shop b tcp"),
-        ("postgres://shop@127.0.0.1:$A?sslmode=verify-ca&sslrootcert=ca.crt", "shop shop a tls"),
-        ("postgres://shop@127.0.0.1:$A?sslmode=verify-full&sslrootcert=ca.crt", "!another host"),
-        ("PGSSLROOTCERT=ca.crt postgres://shop@localhost:$A?sslmode=verify-full", "shop shop a tls"),
-        (
-            "postgres://certified@localhost:$A/shop?sslcert=client.crt&sslkey=client.key",
-            "certified shop a tls",
-        ),
-        ("PGSSLCERT=forged.crt PGSSLKEY=forged.key postgres://certified@localhost:$A/shop", "!sslcert"),
-        ("postgres://certified@localhost:$A/shop", "!client certificate"),
-        ("HOME=$DIR/home postgres://certified@localhost:$A/shop?sslmode=verify-full", "certified shop a tls"),
-        ("postgres://scram:p%40ss@localhost:$A/shop?channel_binding=require", "scram shop a tls"),
-        ("postgres://scram:p%40ss@localhost:$B/shop?channel_binding=require", "!channel binding"),
-        ("PGCHANNELBINDING=require postgres://shop@localhost:$A", "!channel binding"),
-    ])
-    .await;
+    fixture
+        .assert_like_psql(&[
+            ("postgres://shop@localhost:$A", "shop shop a tls"),
+            ("postgres://shop@localhost:$A?sslmode=disable", "shop shop a tcp"),
+            ("postgres://shop@localhost:$A?sslmode=allow", "shop shop a tcp"),
+            ("postgres://encrypted@localhost:$A/shop?sslmode=allow", "encrypted shop a tls"),
+            ("postgres://encrypted@localhost:$A/shop?sslmode=disable", "!no encryption"),
+            ("postgres://plain@localhost:$A/shop?sslmode=prefer", "plain shop a tcp"),
+            ("postgres://shop@localhost:$A?sslrootcert=stranger.crt", "shop shop a tcp"),
+            ("postgres://plain@localhost:$A/shop?sslmode=require", "!pg_hba.conf"),
+            ("postgres://shop@localhost:$A?sslmode=require", "shop shop a tls"),
+            ("postgres://shop@localhost:$A?sslmode=require&sslrootcert=stranger.crt", "!not trusted"),
+            ("postgres://shop@localhost:$B?sslmode=require", "!does not have TLS enabled"),
+            ("PGREQUIRESSL=1 postgres://shop@localhost:$B", "!does not have TLS enabled"),
+            ("PGSSLMODE=verify-full postgres://shop@localhost:$A", "!sslrootcert"),
+            ("PGSSLMODE=verify-full postgres://shop@localhost:$B?sslmode=prefer", "shop shop b tcp"),
+            ("postgres://shop@127.0.0.1:$A?sslmode=verify-ca&sslrootcert=ca.crt", "shop shop a tls"),
+            ("postgres://shop@127.0.0.1:$A?sslmode=verify-full&sslrootcert=ca.crt", "!another host"),
+            ("PGSSLROOTCERT=ca.crt postgres://shop@localhost:$A?sslmode=verify-full", "shop shop a tls"),
+            (
+                "postgres://certified@localhost:$A/shop?sslcert=client.crt&sslkey=client.key",
+                "certified shop a tls",
+            ),
+            ("PGSSLCERT=forged.crt PGSSLKEY=forged.key postgres://certified@localhost:$A/shop", "!sslcert"),
+            ("postgres://certified@localhost:$A/shop", "!client certificate"),
+            (
+                "HOME=$DIR/home postgres://certified@localhost:$A/shop?sslmode=verify-full",
+                "certified shop a tls",
+            ),
+            ("postgres://scram:p%40ss@localhost:$A/shop?channel_binding=require", "scram shop a tls"),
+            ("postgres://scram:p%40ss@localhost:$B/shop?channel_binding=require", "!channel binding"),
+            ("PGCHANNELBINDING=require postgres://shop@localhost:$A", "!channel binding"),
+        ])
+        .await;
 
     // `psql` has this value only since version 16.
-    let system = async |case| site.run(case, BINARY, &["run", "x", "--", "true"]).await.status.success();
+    let system = async |case| fixture.run(case, BINARY, &["run", "x", "--", "true"]).await.status.success();
     assert!(system("SSL_CERT_FILE=ca.crt postgres://shop@localhost:$A?sslrootcert=system").await);
     assert!(!system("SSL_CERT_FILE=ca.crt postgres://shop@127.0.0.1:$A?sslrootcert=system").await);
     assert!(!system("SSL_CERT_FILE=stranger.crt postgres://shop@localhost:$A?sslrootcert=system").await);
 
     let connect = async |host| {
-        let config = PostgresConfig::new([site.expand(host)]).user("encrypted", "").database("shop");
+        let config = PostgresConfig::new([fixture.expand(host)]).user("encrypted", "").database("shop");
         let backend = PostgresBackend::new(config.tls(Tls::new().authorities(&*authority.pem))).unwrap();
         Coordinator::builder(backend).connect().await.map(drop).map_err(|error| error.kind())
     };
     assert_eq!(connect("localhost:$A").await, Ok(()));
     assert_eq!(connect("127.0.0.1:$A").await, Err(ErrorKind::Untrusted));
 
-    let doctor = site.run("postgres://shop@localhost:$A?sslmode=require", BINARY, &["doctor"]).await;
+    let doctor = fixture.run("postgres://shop@localhost:$A?sslmode=require", BINARY, &["doctor"]).await;
     assert!(doctor.status.success() && !text(&doctor.stdout).contains("pooler"), "{doctor:?}");
 }
 
@@ -257,35 +266,37 @@ async fn encryption_and_verification_are_those_of_psql() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
 async fn certificates_from_the_manual_work_as_with_psql() {
-    let mut site = Site::new();
+    let mut fixture = Fixture::new();
     let authority = Authority::new("ca");
-    site.write("ca.crt", &authority.pem);
-    site.write_identity("c", &authority.sign_flawed(Flaw::Expired));
-    site.shell(
-        "new='openssl req -new -nodes -subj /CN=localhost'
+    fixture.write("ca.crt", &authority.pem);
+    fixture.write_identity("c", &authority.sign_flawed(Flaw::Expired));
+    fixture
+        .shell(
+            "new='openssl req -new -nodes -subj /CN=localhost'
         $new -x509 -addext subjectAltName=DNS:localhost -keyout a.key -out a.crt
-        $new -x509 -addext subjectAltName=DNS:localhost -keyout twin.key -out twin.crt
+        $new -x509 -addext subjectAltName=DNS:localhost -keyout other.key -out other.crt
         $new -keyout b.key | openssl x509 -req -CA a.crt -CAkey a.key -CAcreateserial -out b.crt
-        openssl x509 -in twin.crt -signkey twin.key -days -1 -out d.crt
-        cp twin.key d.key",
-    )
-    .await;
+        openssl x509 -in other.crt -signkey other.key -days -1 -out d.crt
+        cp other.key d.key",
+        )
+        .await;
 
     for _ in 0..4 {
-        site.start().await;
+        fixture.start().await;
     }
 
-    site.assert_like_psql(&[
-        ("postgres://shop@localhost:$A?sslmode=verify-full&sslrootcert=a.crt", "shop shop a tls"),
-        ("postgres://shop@127.0.0.1:$A?sslmode=verify-full&sslrootcert=a.crt", "!another host"),
-        ("postgres://shop@localhost:$A?sslmode=verify-ca&sslrootcert=twin.crt", "!sslrootcert"),
-        (
-            "postgres://scram:p%40ss@localhost:$B/shop?sslmode=require&channel_binding=require",
-            "scram shop b tls",
-        ),
-        ("postgres://shop@localhost:$C?sslmode=require", "shop shop c tls"),
-        ("postgres://shop@localhost:$C?sslmode=verify-ca&sslrootcert=ca.crt", "!expired"),
-        ("postgres://shop@localhost:$D?sslmode=verify-ca&sslrootcert=d.crt", "!expired"),
-    ])
-    .await;
+    fixture
+        .assert_like_psql(&[
+            ("postgres://shop@localhost:$A?sslmode=verify-full&sslrootcert=a.crt", "shop shop a tls"),
+            ("postgres://shop@127.0.0.1:$A?sslmode=verify-full&sslrootcert=a.crt", "!another host"),
+            ("postgres://shop@localhost:$A?sslmode=verify-ca&sslrootcert=other.crt", "!sslrootcert"),
+            (
+                "postgres://scram:p%40ss@localhost:$B/shop?sslmode=require&channel_binding=require",
+                "scram shop b tls",
+            ),
+            ("postgres://shop@localhost:$C?sslmode=require", "shop shop c tls"),
+            ("postgres://shop@localhost:$C?sslmode=verify-ca&sslrootcert=ca.crt", "!expired"),
+            ("postgres://shop@localhost:$D?sslmode=verify-ca&sslrootcert=d.crt", "!expired"),
+        ])
+        .await;
 }

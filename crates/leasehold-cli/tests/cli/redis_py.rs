@@ -9,7 +9,7 @@ use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions};
 use tokio::process::Command;
 use tokio::time::Instant;
 
-use crate::support::{command, json_output, output, spawn_cli, text, wait_for_exit_code, wait_until_exited};
+use crate::fixture::{command, json_output, output, spawn_cli, text, wait_for_exit_code, wait_until_exited};
 
 const TARGET_ARGS: [&str; 4] = ["--path", "reports:nightly", "--layout", "redis-py"];
 
@@ -40,7 +40,7 @@ async fn request(python: &mut Worker, line: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs redis-py"]
-async fn python_and_the_command_keep_each_other_out() {
+async fn redis_py_and_the_cli_exclude_each_other() {
     let requirements = include_str!("../../../../ci/peers/python-requirements.txt");
     let version = requirements.lines().find_map(|line| line.strip_prefix("redis=="));
     let mut met =
@@ -86,7 +86,7 @@ async fn python_and_the_command_keep_each_other_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn a_key_is_kept_lost_and_given_up() {
+async fn single_key_lock_handles_forced_release_crashes_and_pauses() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let url = &format!("redis://{}/3?ttl=2s", server.endpoint());
     let hold = ["--", "sh", "-c", "echo pid $$; sleep 60; true"];

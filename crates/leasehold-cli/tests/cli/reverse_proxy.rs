@@ -5,8 +5,8 @@ use leasehold_fixtures::servers::{
     EtcdServer, HaProxyServer, NginxServer, ProgramServer, ReverseProxy, ServerOptions,
 };
 
+use crate::fixture::wait_for_exit_code;
 use crate::job::Job;
-use crate::support::wait_for_exit_code;
 
 /// The first job, after the restart. It runs until its input is closed.
 struct Restarted {
@@ -37,11 +37,11 @@ impl Restarted {
         match wait_for_exit_code(&mut next).await {
             Some(0) => assert!(self.job.is_gone()),
             Some(75) => assert!(!self.job.is_gone(), "the lock is held without a job"),
-            code => panic!("the second command has ended with {code:?}"),
+            code => panic!("the second command exited with {code:?}"),
         }
     }
 
-    async fn check_command_ends(mut self) {
+    async fn check_cli_exits(mut self) {
         self.run.close_input();
 
         // `read` fails at the end of its input, unless the lock was lost before.
@@ -77,12 +77,12 @@ async fn no_jobs_overlap_behind_haproxy() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs nginx"]
-async fn the_command_ends_with_its_job_behind_nginx() {
-    behind_nginx(Restarted::check_command_ends).await;
+async fn cli_exits_when_its_job_finishes_behind_nginx() {
+    behind_nginx(Restarted::check_cli_exits).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs HAProxy"]
-async fn the_command_ends_with_its_job_behind_haproxy() {
-    behind_haproxy(Restarted::check_command_ends).await;
+async fn cli_exits_when_its_job_finishes_behind_haproxy() {
+    behind_haproxy(Restarted::check_cli_exits).await;
 }

@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use leasehold::config::HolderInfo;
 
-use crate::incidents::message_of_a_refusal;
+use crate::fixture::{output, spawn_cli, status, text, wait_for_exit_code};
+use crate::incidents::lock_busy_message;
 use crate::job::start_redis;
-use crate::support::{output, spawn_cli, status, text, wait_for_exit_code};
 
 fn job<'a>(options: &'a str, script: &'a str) -> Vec<&'a str> {
     options.split(' ').chain(["--", "sh", "-c", script]).collect()
@@ -26,7 +26,7 @@ async fn once_takes_over_after_a_failure_and_skips_after_a_success() {
     failing.expect("in").await;
     let host = HolderInfo::this_process().host;
     let pid = failing.pid().unwrap();
-    let message = message_of_a_refusal(url, &job("once a --no-wait", "echo ran")).await;
+    let message = lock_busy_message(url, &job("once a --no-wait", "echo ran")).await;
     assert_eq!(message, format!("leasehold: \"a\" is taken; held by {host} pid {pid} (sh)"));
     check(url, "once a --quiet --wait 1s", 75, "").await;
     let mut waiter = spawn_cli(url, &job("once a", "echo in"));
@@ -40,7 +40,7 @@ async fn once_takes_over_after_a_failure_and_skips_after_a_success() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_forgets_an_occurrence_after_the_retention() {
+async fn once_forgets_an_occurrence_after_the_retention_period() {
     let (_server, url) = &start_redis().await;
     for _ in 0..2 {
         check(url, "once a --retention 0s --occurrence 1", 0, "ran").await;
@@ -48,7 +48,7 @@ async fn once_forgets_an_occurrence_after_the_retention() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_ends_the_command_gracefully_after_a_loss_and_records_nothing() {
+async fn once_sends_sigterm_and_records_nothing_when_the_lock_is_lost() {
     let (_server, url) = &start_redis().await;
     let script = "trap 'echo tidied; exit 0' TERM; echo in; read line";
     let mut runner = spawn_cli(url, &job("once a --occurrence 1", script));
@@ -75,7 +75,7 @@ async fn once_does_not_record_an_interrupted_command_that_exits_with_0() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_runs_again_after_an_outage_between_its_end_and_the_record() {
+async fn job_runs_again_if_an_outage_prevents_recording_its_completion() {
     let (server, url) = &start_redis().await;
     let mut runner = spawn_cli(url, &job("once a --quiet --ttl 2s --on-lost warn", "echo in; read line"));
     runner.expect("in").await;
@@ -87,7 +87,7 @@ async fn a_job_runs_again_after_an_outage_between_its_end_and_the_record() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn min_hold_keeps_the_lock_until_its_end_a_request_or_a_signal() {
+async fn min_hold_keeps_the_lock_unless_signalled_or_asked_to_release() {
     let (_server, url) = &start_redis().await;
     let begun = Instant::now();
     assert_eq!(status(url, &job("run a --shared --min-hold 1s", "exit 7")).await, Some(7));

@@ -5,8 +5,8 @@ use std::process::Output;
 use leasehold_fixtures::servers::{PostgresServer, RedisServer, ServerOptions};
 use tokio::process::Command;
 
-use crate::doctor_trial::query;
-use crate::support::{BINARY, output, status, text};
+use crate::doctor_smoke_test::query;
+use crate::fixture::{BINARY, output, status, text};
 
 const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/psql.sql");
 
@@ -39,7 +39,7 @@ fn assert_names_remedy(ended: &Output, code: i32, remedy: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn the_sql_completes_any_earlier_state_and_keeps_the_data() {
+async fn schema_sql_completes_partial_installs_and_preserves_data() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let fence_alone = text(&output("", &["schema", "--fence-only"]).await.stdout);
     for before in ["SELECT", "CREATE SCHEMA leasehold", &fence_alone] {
@@ -57,7 +57,7 @@ async fn the_sql_completes_any_earlier_state_and_keeps_the_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_remedy_for_missing_rights_works() {
+async fn suggested_grant_fixes_missing_permissions() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     query(&server, "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC").await;
     // The schema is missing for the first role, and exists for the second role.
@@ -75,14 +75,14 @@ async fn the_remedy_for_missing_rights_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_owner_of_an_empty_schema_needs_no_right_on_the_database() {
+async fn owner_of_an_empty_schema_needs_no_database_privileges() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     query(&server, "CREATE ROLE app LOGIN; CREATE SCHEMA leasehold AUTHORIZATION app").await;
     assert_eq!(status(&url(&server, "app"), &["run", "a", "--", "true"]).await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_of_roles_are_quoted() {
+async fn role_names_are_quoted() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     query(&server, r#"CREATE ROLE "Shop-App"; CREATE ROLE "a""; \q :x $schema$ 'ü""#).await;
     install(&server, &["--grant", "Shop-App", "--grant", r#"a"; \q :x $schema$ 'ü"#], "").await;
@@ -97,7 +97,7 @@ async fn names_of_roles_are_quoted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_fence_alone_rejects_a_stale_script() {
+async fn fence_only_schema_rejects_stale_tokens() {
     let options = ServerOptions::default;
     let (server, redis) = tokio::join!(PostgresServer::start(options()), RedisServer::start(options()));
     query(&server, "CREATE ROLE app LOGIN; GRANT CREATE ON SCHEMA public TO app").await;
@@ -122,7 +122,7 @@ async fn the_fence_alone_rejects_a_stale_script() {
 
 /// A new table would stop the subscribers of a publication `FOR ALL TABLES`.
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_without_a_lock_of_the_user_create_nothing() {
+async fn inspection_and_admin_commands_do_not_create_the_schema() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let plain = server.url("cli");
     let separator = if plain.contains('?') { '&' } else { '?' };
@@ -159,7 +159,7 @@ async fn token(url: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tokens_rise_although_the_schema_is_created_again() {
+async fn tokens_keep_increasing_after_the_schema_is_recreated() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let before = token(&server.url("cli")).await;
     query(&server, "DROP SCHEMA leasehold CASCADE").await;
@@ -167,7 +167,7 @@ async fn tokens_rise_although_the_schema_is_created_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_guides_restore_keeps_jobs_out_and_loses_no_record() {
+async fn documented_restore_procedure_blocks_jobs_and_preserves_records() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     query(&server, "CREATE ROLE app LOGIN; ALTER DATABASE postgres OWNER TO app").await;
     let old = url(&server, "app");

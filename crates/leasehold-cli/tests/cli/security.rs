@@ -27,7 +27,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn a_password_is_in_no_process_list() {
+async fn password_does_not_appear_in_the_process_list() {
     let server = RedisServer::start(ServerOptions::default()).await;
     server
         .command(&["ACL", "SETUSER", "app", "reset", "on", ">hunter2-of-the-command", "~*", "&*", "+@all"])

@@ -8,7 +8,7 @@ use leasehold_fixtures::servers::{EtcdServer, PostgresServer, RedisServer, Serve
 use leasehold_testkit::proxy::Proxy;
 use tokio::time::{Instant, timeout};
 
-use crate::support::{
+use crate::fixture::{
     BINARY, TEST_TIMEOUT, json_output, output, spawn_cli, spawn_holder, status, text, wait_for_exit_code,
     wait_until_exited, wait_until_queued,
 };
@@ -117,38 +117,38 @@ pub(crate) async fn check_common_behaviour(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_etcd() {
+async fn locking_and_supervision_work_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_common_behaviour(&format!("etcd://{}/cli", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_zookeeper() {
+async fn locking_and_supervision_work_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_common_behaviour(&format!("zookeeper://{}/cli?tick=500ms", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_redis() {
+async fn locking_and_supervision_work_on_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     check_common_behaviour(&format!("redis://{}/cli", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_postgres() {
+async fn locking_and_supervision_work_on_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     check_common_behaviour(&server.url("cli")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn over_sqlite() {
+async fn locking_and_supervision_work_on_sqlite() {
     let directory = tempfile::tempdir().unwrap();
     check_common_behaviour(&format!("sqlite://{}/locks.db?namespace=cli", directory.path().display())).await;
 }
 
 /// `--wait` also covers an outage of the service.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_comes_back_is_waited_for() {
+async fn wait_option_retries_until_the_service_is_back() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = format!("etcd://{}", server.endpoint());
     server.kill().await;
@@ -163,7 +163,7 @@ async fn a_service_that_comes_back_is_waited_for() {
 
 /// Opening a session takes several round trips, which together exceed the connect timeout.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_service_is_waited_for() {
+async fn wait_option_extends_the_connect_timeout() {
     let assert_runs = async |endpoint: String, url: String| {
         let link = Proxy::start(&endpoint).await;
         link.delay(Duration::from_millis(150));

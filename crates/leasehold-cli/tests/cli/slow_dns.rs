@@ -1,4 +1,4 @@
-//! A slow resolver of the operating system, which ZooKeeper's client crate asks by itself.
+//! A slow system resolver, which the ZooKeeper client crate queries directly.
 
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -13,7 +13,7 @@ use leasehold_testkit::soon;
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 
-use crate::support::{check, command, is_running, text};
+use crate::fixture::{check, command, is_running, text};
 
 const JOB: [&str; 4] = ["run", "job", "--", "true"];
 
@@ -30,7 +30,7 @@ async fn run_with(dns: &SlowDns, url: &str, arguments: &[&str]) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zookeeper_is_reached_although_each_lookup_is_slow() {
+async fn connects_to_zookeeper_even_if_every_lookup_is_slow() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let dns = SlowDns::start().await;
     dns.slow_down();
@@ -55,7 +55,7 @@ async fn zookeeper_with_tls() -> (ZooKeeperServer, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn with_tls_on_zookeeper_a_loss_names_dns() {
+async fn lock_loss_message_mentions_dns_on_zookeeper_with_tls() {
     let (server, url) = zookeeper_with_tls().await;
     let dns = SlowDns::start().await;
     let url = format!("{url}&ttl=15s&connect_timeout=30s");
@@ -72,7 +72,7 @@ async fn with_tls_on_zookeeper_a_loss_names_dns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_tls_on_zookeeper_a_lookup_must_fit_into_the_ttl() {
+async fn slow_lookups_require_a_longer_ttl_on_zookeeper_with_tls() {
     let (_server, url) = zookeeper_with_tls().await;
     let dns = SlowDns::start().await;
     dns.slow_down();
@@ -86,7 +86,7 @@ async fn with_tls_on_zookeeper_a_lookup_must_fit_into_the_ttl() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn no_single_lost_query_skips_a_job_or_fails_the_doctor() {
+async fn run_and_doctor_tolerate_one_dropped_dns_query() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let zookeeper = ZooKeeperServer::start(ServerOptions::default()).await;
     let dns = SlowDns::start().await;
@@ -109,7 +109,7 @@ async fn no_single_lost_query_skips_a_job_or_fails_the_doctor() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn jobs_outlive_the_restart_of_a_zookeeper_server() {
+async fn jobs_survive_a_zookeeper_server_restart() {
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let dns = SlowDns::start().await;
     let url = format!("zookeeper://{}/dns?ttl=10s&tick=500ms", names_of(&cluster.endpoints()));

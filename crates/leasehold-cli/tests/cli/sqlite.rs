@@ -8,7 +8,7 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
-use crate::support::{
+use crate::fixture::{
     TEST_TIMEOUT, check, command, is_running, json_output, output, spawn_cli, spawn_holder, status, text,
     wait_for_exit_code, wait_until_exited, wait_until_queued,
 };
@@ -46,7 +46,7 @@ async fn once_history_and_doctor_need_no_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_lock_of_a_killed_run_is_free_only_after_its_job() {
+async fn lock_stays_held_after_sigkill_until_the_job_exits() {
     let (_directory, url) = new_file();
     // The job closes all inherited descriptors, so only the watchdog can keep the lock.
     let job =
@@ -81,7 +81,7 @@ async fn a_job_that_survives_leasehold_and_the_watchdog_keeps_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_daemon_of_a_finished_job_does_not_keep_the_lock() {
+async fn daemon_left_by_a_finished_job_does_not_keep_the_lock() {
     let (_directory, url) = new_file();
     let started = output(&url, &["run", "a", "--", "sh", "-c", "sleep 60 >/dev/null 2>&1 & echo $!"]).await;
     assert_eq!(status(&url, &["run", "a", "--no-wait", "--", "true"]).await, Some(0));
@@ -89,7 +89,7 @@ async fn a_daemon_of_a_finished_job_does_not_keep_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleting_the_file_ends_the_job() {
+async fn deleting_the_database_file_terminates_the_job() {
     let (directory, url) = new_file();
     let (mut holder, job) = spawn_holder(&url, "a", &[]).await;
     fs::remove_file(directory.path().join("locks.db")).unwrap();
@@ -109,7 +109,7 @@ async fn two_hundred_simultaneous_jobs_all_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watch_finds_the_recipe_of_a_name() {
+async fn watch_detects_which_recipe_uses_a_name() {
     let (_directory, url) = new_file();
     let mut leader =
         spawn_cli(&url, &["elect", "boss", "--value", "me", "--", "sh", "-c", "echo leads; sleep 60"]);
@@ -125,7 +125,7 @@ async fn watch_finds_the_recipe_of_a_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn get_prints_a_register_and_ls_names_an_empty_namespace() {
+async fn get_prints_a_register_and_ls_reports_an_empty_namespace() {
     let (_directory, url) = new_file();
     let coordinator = leasehold::builder(&url).unwrap().connect_within(TEST_TIMEOUT).await.unwrap();
     let version = coordinator.register("checkpoint").write("row 17").await.unwrap();

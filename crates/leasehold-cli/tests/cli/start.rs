@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use crate::fixture::{BINARY, copy_program, wait_for_exit_code};
 use crate::job::{Job, start_redis};
-use crate::support::{BINARY, copy_program, wait_for_exit_code};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_can_start_a_new_session() {
@@ -21,7 +21,7 @@ async fn the_command_can_start_a_new_session() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_without_an_occurrence_hides_an_outer_occurrence() {
+async fn nested_once_does_not_inherit_the_occurrence_variable() {
     let (_server, url) = &start_redis().await;
     let line = "$L once a --occurrence x -- $L once b -- sh -c 'echo got ${LEASEHOLD_OCCURRENCE-nothing}'";
     let job = Job::new("");
@@ -30,7 +30,7 @@ async fn once_without_an_occurrence_hides_an_outer_occurrence() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn a_job_starts_without_proc_and_through_the_loader() {
+async fn job_starts_without_procfs_or_via_the_dynamic_loader() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("exit 3");
     for line in [
@@ -43,7 +43,7 @@ async fn a_job_starts_without_proc_and_through_the_loader() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn a_lack_of_descriptors_or_threads_gives_an_error_before_the_job_starts() {
+async fn descriptor_or_thread_exhaustion_fails_before_the_job_starts() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("");
     copy_program(BINARY, job.path("leasehold"));

@@ -5,11 +5,11 @@ use std::os::unix::process::ExitStatusExt;
 
 use rustix::process::Signal;
 
-use crate::job::{send, start_redis};
-use crate::support::{
+use crate::fixture::{
     is_running, json_output, output, spawn_cli, spawn_holder, text, wait_for_exit_code, wait_until_exited,
     wait_until_queued,
 };
+use crate::job::{send, start_redis};
 use crate::tty::{CTRL_C, CTRL_Z, Shell};
 
 /// Returns a command that prints `word` and sleeps in a single process. A shell about to start a
@@ -30,7 +30,7 @@ fn wait_for_reader(shell: &mut Shell) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
+async fn ctrl_c_is_delivered_once_and_the_exit_status_is_propagated() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let trapping = r#"sh -c 'trap "echo int-$((1+1))" INT; echo has-$((1+1)); sleep 1; sleep 1; exit 5'"#;
@@ -49,7 +49,7 @@ async fn ctrl_c_reaches_the_command_once_and_its_status_is_ours() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_also_ends_a_worker_in_another_session() {
+async fn ctrl_c_also_interrupts_a_worker_in_another_session() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let worker = r#"perl -e "\$SIG{INT} = sub { die qq(tidy-2\n) }; print STDERR qq(has-2\n); sleep 60""#;
@@ -71,7 +71,7 @@ async fn once_records_nothing_after_a_handled_ctrl_c() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_at_the_prompt_of_a_shell_below_the_lock_spares_its_jobs() {
+async fn ctrl_c_in_a_nested_shell_leaves_its_background_jobs_running() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line("PS1='inner$ ' leasehold run a --grace 0s -- bash --norc --noediting -i");
@@ -86,7 +86,7 @@ async fn ctrl_c_at_the_prompt_of_a_shell_below_the_lock_spares_its_jobs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stopped_command_is_ended_by_the_shells_kill() {
+async fn killing_a_suspended_job_from_the_shell_releases_the_lock() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line(&format!("leasehold run a --ttl 1h -- {READER}"));
@@ -111,7 +111,7 @@ async fn a_command_in_a_new_pid_namespace_reads_the_terminal() {
 }
 
 /// Checks that Ctrl-C breaks out of a shell loop, just as it would without leasehold.
-async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
+async fn check_ctrl_c_breaks_loop(start: &str, end: &str) {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let rounds =
@@ -124,18 +124,18 @@ async fn check_ctrl_c_ends_loop(start: &str, end: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_ends_a_loop_in_the_shell() {
-    check_ctrl_c_ends_loop("", "").await;
+async fn ctrl_c_breaks_a_loop_in_an_interactive_shell() {
+    check_ctrl_c_breaks_loop("", "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_ends_a_loop_in_a_script_of_bash() {
-    check_ctrl_c_ends_loop("bash -c '", "'").await;
+async fn ctrl_c_breaks_a_loop_in_a_bash_script() {
+    check_ctrl_c_breaks_loop("bash -c '", "'").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ctrl_c_ends_a_loop_in_a_script_of_sh() {
-    check_ctrl_c_ends_loop("sh -c '", "'").await;
+async fn ctrl_c_breaks_a_loop_in_an_sh_script() {
+    check_ctrl_c_breaks_loop("sh -c '", "'").await;
 }
 
 /// Checks that Ctrl-Z stops the whole job, and the command can read the terminal after `fg`.
@@ -218,7 +218,7 @@ async fn a_pipeline_shares_the_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shell_below_the_lock_has_jobs_of_its_own() {
+async fn job_control_works_in_a_nested_shell() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold run a -- bash --norc --noediting -i");
@@ -254,7 +254,7 @@ async fn a_background_command_stops_on_terminal_read_until_fg() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_is_shown_and_can_be_stopped_and_ended() {
+async fn waiter_shows_progress_and_handles_ctrl_z_and_ctrl_c() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     let (mut first, child) = spawn_holder(&url, "a", &[]).await;
@@ -350,7 +350,7 @@ async fn force_release_prompts_for_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_queue_is_watched_live() {
+async fn watch_shows_live_queue_updates() {
     let (_server, url) = start_redis().await;
     let mut shell = Shell::start(&url);
     shell.type_line("leasehold watch a");

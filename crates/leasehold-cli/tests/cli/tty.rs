@@ -12,8 +12,8 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{Winsize, tcgetpgrp, tcsetwinsize};
 use tokio::runtime::Handle;
 
+use crate::fixture::{BINARY, TEST_TIMEOUT};
 use crate::job::wait_until;
-use crate::support::{BINARY, TEST_TIMEOUT};
 
 pub(crate) const CTRL_C: &str = "\x03";
 pub(crate) const CTRL_Z: &str = "\x1a";

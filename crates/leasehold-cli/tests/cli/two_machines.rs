@@ -13,7 +13,7 @@ use leasehold_fixtures::servers::{
 use tokio::process::Command;
 use tokio::time::sleep;
 
-use crate::support::{BINARY, wait_for_exit_code, wait_until_exited};
+use crate::fixture::{BINARY, wait_for_exit_code, wait_until_exited};
 
 const OCCURRENCES: u64 = 200;
 
@@ -111,28 +111,28 @@ async fn check_each_occurrence_completes_once(url: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn each_occurrence_completes_once_over_etcd() {
+async fn each_occurrence_completes_once_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&format!("etcd://{}/cron", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn each_occurrence_completes_once_over_zookeeper() {
+async fn each_occurrence_completes_once_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&format!("zookeeper://{}/cron?tick=500ms", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn each_occurrence_completes_once_over_redis() {
+async fn each_occurrence_completes_once_on_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&format!("redis://{}/cron", server.endpoint())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn each_occurrence_completes_once_over_postgres() {
+async fn each_occurrence_completes_once_on_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     check_each_occurrence_completes_once(&server.url("cron")).await;
 }

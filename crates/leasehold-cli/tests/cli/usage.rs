@@ -8,7 +8,7 @@ use std::process::{Output, Stdio};
 use leasehold_fixtures::servers::{RedisServer, ServerOptions};
 use tokio::time::timeout;
 
-use crate::support::{TEST_TIMEOUT, command, output, text};
+use crate::fixture::{TEST_TIMEOUT, command, output, text};
 
 const UNREACHABLE_URL: &str = "redis://127.0.0.1:1";
 
@@ -182,14 +182,14 @@ async fn broken_pipe_exits_silently_and_write_error_exits_71() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bare_call_prints_the_help() {
+async fn running_without_arguments_prints_help() {
     let bare = output(UNREACHABLE_URL, &[]).await;
     assert_eq!((bare.status.code(), text(&bare.stderr)), (Some(64), String::new()));
     assert_eq!(text(&bare.stdout), text(&output("", &["-h"]).await.stdout));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unreachable_service_is_not_reported_as_a_register() {
+async fn ls_connection_error_does_not_mention_registers() {
     for url in
         ["etcd://127.0.0.1:1/a", "zookeeper://127.0.0.1:1/a", UNREACHABLE_URL, "postgres://a@127.0.0.1:1/a"]
     {

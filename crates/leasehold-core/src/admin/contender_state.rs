@@ -87,7 +87,7 @@ mod tests {
         );
 
         let most = permits(u32::MAX, u32::MAX);
-        assert_eq!(states_of(Recipe::Semaphore, &[most, most]), [Holding, Waiting], "without an overflow");
+        assert_eq!(states_of(Recipe::Semaphore, &[most, most]), [Holding, Waiting], "no overflow");
 
         for recipe in [Recipe::Group, Recipe::DoubleBarrier] {
             assert_eq!(states_of(recipe, &[s, s]), [Holding, Holding]);

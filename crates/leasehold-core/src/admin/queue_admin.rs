@@ -12,7 +12,7 @@
 //!    on conflict. The mode is written back unchanged. The holder merges its changes in the same
 //!    way (see [`crate::engine::hold_task`]), so neither side overwrites the other. If the holder
 //!    keeps changing its entry, every attempt to write the flag may conflict. The task gives up
-//!    once the request timeout has elapsed and it has tried at least [`MIN_FLAG_TRIES`] times.
+//!    once the request timeout has elapsed and it has tried at least [`MIN_FLAG_ATTEMPTS`] times.
 //!
 //! A forced release takes up to three steps, and finishes as soon as the service reports that the
 //! entry has been deleted:
@@ -404,7 +404,7 @@ impl QueueAdmin {
 
 /// The minimum number of attempts to write a flag, so that a slow service is not mistaken for a
 /// holder that keeps changing its entry.
-const MIN_FLAG_TRIES: u32 = 16;
+const MIN_FLAG_ATTEMPTS: u32 = 16;
 
 /// Merges the flag into the entry's value.
 async fn write_flag(
@@ -435,7 +435,7 @@ async fn write_flag(
             Ok(UpdateEntryOutcome::Done { .. }) => return Ok(FlagOutcome::Written),
             Ok(UpdateEntryOutcome::VersionDiffers) => {
                 let may_retry =
-                    tries < MIN_FLAG_TRIES || deadline.is_none_or(|deadline| Instant::now() < deadline);
+                    tries < MIN_FLAG_ATTEMPTS || deadline.is_none_or(|deadline| Instant::now() < deadline);
                 if !may_retry {
                     let message = "the holder keeps changing its entry";
                     return Err(BackendError::new(BackendErrorKind::Unavailable, message));

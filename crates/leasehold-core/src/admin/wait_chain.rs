@@ -33,7 +33,7 @@ use crate::error::Error;
 const BLOCKING: [Recipe; 4] = [Recipe::Mutex, Recipe::RwLock, Recipe::Semaphore, Recipe::Once];
 
 /// How long to wait before checking a cycle again.
-const SECOND_LOOK: Duration = Duration::from_secs(2);
+const RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 const CONCURRENT_READS: usize = 16;
 
@@ -131,7 +131,8 @@ impl Admin {
         }
 
         // The timer runs on the driver so that the caller doesn't need a runtime.
-        let _ = self.coordinator.engine().driver.spawn(async { tokio::time::sleep(SECOND_LOOK).await }).await;
+        let _ =
+            self.coordinator.engine().driver.spawn(async { tokio::time::sleep(RECHECK_DELAY).await }).await;
 
         let names = suspects.iter().map(|lock| (locks[*lock].recipe, locks[*lock].name.clone()));
         let mut again = self.read_locks(names.collect()).await?;
@@ -199,9 +200,9 @@ enum Step {
 }
 
 /// How the cycle search reached a holder.
-struct Arrival {
+struct IncomingEdge {
     /// The holder that depends on `waiter`.
-    former: Node,
+    previous: Node,
     /// A waiter queued behind the holder that was reached.
     waiter: Node,
 }
@@ -349,9 +350,9 @@ impl<'a> Graph<'a> {
         let waiters = self.stuck_waiters(&holders);
 
         for start in &holders {
-            let arrivals = self.search_from(*start, &holders, &waiters);
-            if arrivals.contains_key(start) {
-                return self.trace_cycle(*start, &arrivals);
+            let incoming = self.search_from(*start, &holders, &waiters);
+            if incoming.contains_key(start) {
+                return self.trace_cycle(*start, &incoming);
             }
         }
         Vec::new()
@@ -364,39 +365,39 @@ impl<'a> Graph<'a> {
         start: Node,
         holders: &BTreeSet<Node>,
         waiters: &HashSet<Node>,
-    ) -> HashMap<Node, Arrival> {
-        let mut arrivals = HashMap::new();
+    ) -> HashMap<Node, IncomingEdge> {
+        let mut incoming = HashMap::new();
         let mut pending = VecDeque::from([start]);
 
-        while let Some(former) = pending.pop_front() {
-            for waiter in self.stuck_waits_of(former, waiters) {
+        while let Some(previous) = pending.pop_front() {
+            for waiter in self.stuck_waits_of(previous, waiters) {
                 for holder in holders.range(Node::all_of(waiter.lock)) {
-                    if let Entry::Vacant(slot) = arrivals.entry(*holder) {
-                        slot.insert(Arrival { former, waiter });
+                    if let Entry::Vacant(slot) = incoming.entry(*holder) {
+                        slot.insert(IncomingEdge { previous, waiter });
                         pending.push_back(*holder);
                     }
                 }
             }
 
-            if arrivals.contains_key(&start) {
+            if incoming.contains_key(&start) {
                 break;
             }
         }
-        arrivals
+        incoming
     }
 
     /// Returns the links in the cycle that led the search back to `start`.
-    fn trace_cycle(&self, start: Node, arrivals: &HashMap<Node, Arrival>) -> Vec<WaitLink> {
+    fn trace_cycle(&self, start: Node, incoming: &HashMap<Node, IncomingEdge>) -> Vec<WaitLink> {
         let mut cycle = Vec::new();
-        let mut holder = arrivals[&start].former;
+        let mut holder = incoming[&start].previous;
         while holder != start {
             cycle.push(holder);
-            holder = arrivals[&holder].former;
+            holder = incoming[&holder].previous;
         }
         cycle.push(start);
         cycle.reverse();
 
-        let link = |(depth, holder)| self.link(depth, Some(arrivals[&holder].waiter), holder);
+        let link = |(depth, holder)| self.link(depth, Some(incoming[&holder].waiter), holder);
         cycle.into_iter().enumerate().map(link).collect()
     }
 }

@@ -17,8 +17,8 @@ use crate::contract::backend_error::BackendError;
 use crate::contract::holder_info::HolderInfo;
 use crate::contract::key_path::Namespace;
 use crate::contract::server_report::ServerReport;
-use crate::endpoints::awaited_names::AwaitedNames;
 use crate::endpoints::connect_retry::ConnectLimit;
+use crate::endpoints::dns_observer::DnsObserver;
 use crate::engine::driver::{Driver, driver_runtime};
 use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::session_manager::{FirstSession, SessionManager};
@@ -405,7 +405,7 @@ impl CoordinatorBuilder {
         let (driver, _) = self.prepare(OPERATION)?;
         let name = self.backend.name();
 
-        let asking = driver.spawn(self.ask_servers());
+        let asking = driver.spawn(self.query_servers());
         let reports = match AbortOnDropHandle::new(asking).await {
             Ok(reports) => reports.map_err(|error| Error::from_backend(OPERATION, Arc::new(error))),
             Err(_) => Err(Error::new(ErrorKind::DriverGone, OPERATION, "the driver's runtime is gone")),
@@ -414,20 +414,20 @@ impl CoordinatorBuilder {
     }
 
     /// Returns the servers' reports. Waits for DNS like [`connect`](Self::connect).
-    async fn ask_servers(self) -> Result<Vec<ServerReport>, BackendError> {
+    async fn query_servers(self) -> Result<Vec<ServerReport>, BackendError> {
         let limit = self.request_timeout;
-        let names = AwaitedNames::new();
+        let dns = DnsObserver::new();
 
         loop {
-            let delay_before = names.delay();
-            let reports = names.observe(self.backend.server_reports(limit)).await;
-            let has_waited = names.delay() > delay_before + limit / 2;
+            let delay_before = dns.delay();
+            let reports = dns.observe(self.backend.server_reports(limit)).await;
+            let has_waited = dns.delay() > delay_before + limit / 2;
             if !has_waited || matches!(self.connect_limit, ConnectLimit::Total(_)) {
                 return reports;
             }
 
             // A server can refer us to other hosts, but we only wait for DNS once per host name.
-            names.wait().await;
+            dns.wait().await;
         }
     }
 

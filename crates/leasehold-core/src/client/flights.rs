@@ -3,10 +3,10 @@
 //! # Implementation
 //!
 //! 1. A single lock protects the table, and is never held across an await.
-//! 2. Each name has a row that counts its [`Seat`]s, and the last seat to leave removes it. This
-//!    way, concurrent callers share a [`Flight`] and unused names don't take up memory.
-//! 3. Only seats have receivers, and a seat drops its receiver after leaving the row. A flight's
-//!    channel therefore closes when the last seat leaves, and never reopens.
+//! 2. Each name has a row that counts its [`FlightHandle`]s, and the last handle to leave removes
+//!    it. This way, concurrent callers share a [`Flight`] and unused names don't take up memory.
+//! 3. Only handles have receivers, and a handle drops its receiver after leaving the row. A
+//!    flight's channel therefore closes when the last handle leaves, and never reopens.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ pub(crate) struct Flights {
 
 #[derive(Default)]
 struct Row {
-    seats: usize,
+    handles: usize,
     flight: watch::Sender<Flight>,
 }
 
@@ -49,12 +49,12 @@ pub(crate) struct Flight {
     pub(crate) next_ticket: u64,
     /// How many attempts have found the lock busy. This is reset by a grant, or by a cache hit
     /// while no waiter is overdue.
-    pub(crate) busy_tries: u32,
-    /// When the first attempt counted in `busy_tries` was made.
+    pub(crate) busy_attempts: u32,
+    /// When the first attempt counted in `busy_attempts` was made.
     pub(crate) busy_since: Option<Instant>,
     /// The time from `busy_since` to the last grant.
     pub(crate) waited: Duration,
-    pub(crate) events: Events,
+    pub(crate) events: EventCounts,
     pub(crate) last_reply: Option<Instant>,
     pub(crate) last_error: Option<Error>,
 }
@@ -73,7 +73,7 @@ pub(crate) enum Phase {
 
 /// A flight's event counts so far.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Events {
+pub(crate) struct EventCounts {
     pub(crate) replies: u64,
     pub(crate) errors: u64,
     pub(crate) ended_holds: u64,
@@ -81,8 +81,8 @@ pub(crate) struct Events {
     pub(crate) hits: u64,
 }
 
-/// A caller's share of a [`Flight`].
-pub(crate) struct Seat<'a> {
+/// A caller's handle to a [`Flight`].
+pub(crate) struct FlightHandle<'a> {
     flights: &'a Flights,
     pub(crate) path: KeyPath,
     pub(crate) flight: watch::Sender<Flight>,
@@ -90,21 +90,21 @@ pub(crate) struct Seat<'a> {
 }
 
 impl Flights {
-    pub(crate) fn join(&self, path: KeyPath) -> Seat<'_> {
+    pub(crate) fn join(&self, path: KeyPath) -> FlightHandle<'_> {
         let mut table = self.table.lock();
-        let Row { seats, flight } = table.entry(path.clone()).or_default();
-        *seats += 1;
-        Seat { flights: self, path, flight: flight.clone(), changes: flight.subscribe() }
+        let Row { handles, flight } = table.entry(path.clone()).or_default();
+        *handles += 1;
+        FlightHandle { flights: self, path, flight: flight.clone(), changes: flight.subscribe() }
     }
 }
 
-impl Drop for Seat<'_> {
+impl Drop for FlightHandle<'_> {
     fn drop(&mut self) {
         let mut table = self.flights.table.lock();
         let Entry::Occupied(mut row) = table.entry(self.path.clone()) else { return };
 
-        row.get_mut().seats -= 1;
-        if row.get().seats == 0 {
+        row.get_mut().handles -= 1;
+        if row.get().handles == 0 {
             row.remove();
         }
     }
@@ -116,16 +116,16 @@ mod tests {
     use crate::contract::key_path::{KeyKind, Namespace};
 
     #[test]
-    fn a_flight_lasts_as_long_as_its_seats() {
+    fn flight_is_removed_when_its_last_handle_is_dropped() {
         let flights = Flights::default();
         let join = |name| flights.join(KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap());
 
         let first = join("a");
         let second = join("a");
-        let stranger = join("b");
-        assert!(!first.flight.same_channel(&stranger.flight));
+        let unrelated = join("b");
+        assert!(!first.flight.same_channel(&unrelated.flight));
 
-        drop((first, stranger));
+        drop((first, unrelated));
         assert!(second.flight.same_channel(&join("a").flight));
         assert_eq!(flights.table.lock().len(), 1);
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::client::coordinator::Coordinator;
 use crate::client::held_guard::HeldGuard;
-use crate::client::update_turns::{Active, Activity, UpdateTurn};
+use crate::client::update_turns::{Activity, ActivityGuard, UpdateTurn};
 use crate::contract::key_path::{KeyKind, KeyPath, NameError};
 use crate::contract::loss::LossReason;
 use crate::engine::acquisition::{AcquireOptions, AcquireRequest};
@@ -51,7 +51,7 @@ impl KeyHandle {
     }
 
     /// Keeps the handle's turn, if any, until the result is dropped.
-    pub(super) fn keep_turn(&self) -> Option<Active> {
+    pub(super) fn keep_turn(&self) -> Option<ActivityGuard> {
         self.activity.as_ref().map(Activity::begin)
     }
 

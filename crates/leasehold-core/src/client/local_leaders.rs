@@ -93,7 +93,7 @@ mod tests {
     use crate::engine::fake_backend::FakeBackend;
 
     #[tokio::test]
-    async fn a_slot_ends_with_its_last_guard_or_waiter() {
+    async fn slot_is_freed_when_its_last_guard_or_waiter_is_dropped() {
         let coordinator = FakeBackend::new().coordinator().await;
         let slots = || coordinator.local_leaders().0.all().len();
         let election = coordinator.election("one");

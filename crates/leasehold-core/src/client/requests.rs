@@ -9,14 +9,14 @@
 //! 3. A *write* is retried only if it definitely wasn't applied, and a lost reply results in
 //!    [`ErrorKind::Indeterminate`]. If the caller's future is dropped, the write carries on until
 //!    its timeout, with an unknown outcome, and a shutdown waits for it. The exception is a write
-//!    that is still waiting for the [window](crate::engine::window), which is cancelled to keep
+//!    that is still waiting for the [limiter](crate::engine::limiter), which is cancelled to keep
 //!    abandoned writes out of the backlog.
 //! 4. A *wait* lasts until its condition is met, its timeout expires, the caller drops it, or the
 //!    coordinator drains. It survives outages.
 //! 5. A draining coordinator serves reads and writes for as long as its session lasts, so that
 //!    holders can save their final state. It doesn't open a new session.
 //! 6. Once the timeout expires, no more retries start, and a read that is being retried is dropped.
-//!    The first attempt is allowed to finish, since it may have to wait for the window or send
+//!    The first attempt is allowed to finish, since it may have to wait for the limiter or send
 //!    several requests, each with its own timeout.
 //! 7. A dropped read or wait leaves nothing behind. A write task is dropped only with its runtime,
 //!    and its outcome is then unknown.
@@ -37,8 +37,8 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::loss::LossReason;
 use crate::contract::queue::Entry;
 use crate::contract::session::Session;
+use crate::engine::limiter::Lane;
 use crate::engine::queue_entry::transient_backoff;
-use crate::engine::window::Lane;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
 use crate::util::environment::{deadline_after, sleep_until_deadline};
@@ -129,7 +129,7 @@ impl KeyHandle {
             let send = |live: Arc<LiveSession>| async move {
                 let slot = tokio::select! {
                     biased;
-                    slot = live.window.admit(Lane::New) => slot?,
+                    slot = live.limiter.admit(Lane::New) => slot?,
                     () = caller_gone.cancelled() => {
                         return Err(BackendError::new(BackendErrorKind::Withdrawn, "the caller is gone"));
                     }

@@ -5,15 +5,15 @@
 //!
 //! # Implementation
 //!
-//! 1. The callers for a path form an [`UpdateLine`], which is a fair lock. A task on the driver
+//! 1. The callers for a path form a [`TurnQueue`], which is a fair lock. A task on the driver
 //!    holds the lock for each caller, because the caller's own future may never be polled again.
 //! 2. The caller's requests count as its [`Activity`]. The turn ends when the caller is gone and
 //!    its last request has ended.
-//! 3. A caller that is inactive for [`MAX_IDLE_TIME`] or doesn't get a reply *dissolves* the line.
-//!    Everyone in it then goes ahead at the same time, and joins a new line after a conflict.
+//! 3. A caller that is inactive for [`MAX_IDLE_TIME`] or doesn't get a reply *abandons* the queue.
+//!    Everyone in it then goes ahead at the same time, and joins a new queue after a conflict.
 //!    However many callers block or requests fail, the others are only delayed once.
 //! 4. A waiting task exits when its caller is dropped, the caller's deadline passes or the driver
-//!    stops. The caller then goes ahead without a turn. The last task removes the line.
+//!    stops. The caller then goes ahead without a turn. The last task removes the queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,18 +30,18 @@ use crate::util::sync::Mutex;
 
 const MAX_IDLE_TIME: Duration = Duration::from_millis(250);
 
-/// The current line of each register.
+/// The current queue of each register.
 #[derive(Default)]
-pub(crate) struct UpdateTurns(PathCache<Mutex<Arc<UpdateLine>>>);
+pub(crate) struct UpdateTurns(PathCache<Mutex<Arc<TurnQueue>>>);
 
 #[derive(Default)]
-struct UpdateLine {
+struct TurnQueue {
     lock: Arc<tokio::sync::Mutex<()>>,
-    dissolved: CancellationToken,
+    abandoned: CancellationToken,
 }
 
-impl UpdateLine {
-    /// Waits until the caller whose activity is tracked by `counts` is gone, or dissolves the line
+impl TurnQueue {
+    /// Waits until the caller whose activity is tracked by `counts` is gone, or abandons the queue
     /// if that caller stays inactive.
     async fn wait_for_end_of_turn(&self, counts: &mut watch::Receiver<usize>) {
         loop {
@@ -52,7 +52,7 @@ impl UpdateLine {
                     return;
                 },
                 () = sleep(MAX_IDLE_TIME), if is_idle => {
-                    self.dissolved.cancel();
+                    self.abandoned.cancel();
                     return;
                 }
             }
@@ -65,16 +65,16 @@ impl UpdateLine {
 pub(crate) struct Activity(watch::Sender<usize>);
 
 /// A guard that counts towards an [`Activity`] until it is dropped.
-pub(crate) struct Active(Activity);
+pub(crate) struct ActivityGuard(Activity);
 
 impl Activity {
-    pub(crate) fn begin(&self) -> Active {
+    pub(crate) fn begin(&self) -> ActivityGuard {
         self.0.send_modify(|count| *count += 1);
-        Active(self.clone())
+        ActivityGuard(self.clone())
     }
 }
 
-impl Drop for Active {
+impl Drop for ActivityGuard {
     fn drop(&mut self) {
         let Self(Activity(count)) = self;
         count.send_modify(|count| *count -= 1);
@@ -83,17 +83,17 @@ impl Drop for Active {
 
 /// A caller's turn.
 pub(crate) struct UpdateTurn {
-    line: Arc<UpdateLine>,
+    queue: Arc<TurnQueue>,
     pub(crate) activity: Activity,
 }
 
 impl UpdateTurn {
-    pub(crate) fn dissolve_line(&self) {
-        self.line.dissolved.cancel();
+    pub(crate) fn abandon_queue(&self) {
+        self.queue.abandoned.cancel();
     }
 
     pub(crate) fn is_over(&self) -> bool {
-        self.line.dissolved.is_cancelled()
+        self.queue.abandoned.is_cancelled()
     }
 }
 
@@ -106,18 +106,18 @@ impl UpdateTurns {
         deadline: Option<Instant>,
     ) -> UpdateTurn {
         let current = self.0.get_or_insert_with(path, Mutex::default);
-        let line = {
-            let mut line = current.lock();
-            if line.dissolved.is_cancelled() {
-                *line = Arc::default();
+        let queue = {
+            let mut queue = current.lock();
+            if queue.abandoned.is_cancelled() {
+                *queue = Arc::default();
             }
-            line.clone()
+            queue.clone()
         };
 
         let (activity, mut counts) = watch::channel(0);
         let (mut go, may_go) = oneshot::channel::<()>();
-        let turn = UpdateTurn { line: line.clone(), activity: Activity(activity) };
-        let free = line.lock.clone().try_lock_owned();
+        let turn = UpdateTurn { queue: queue.clone(), activity: Activity(activity) };
+        let free = queue.lock.clone().try_lock_owned();
         let must_wait = free.is_err();
 
         driver.spawn(async move {
@@ -127,14 +127,14 @@ impl UpdateTurns {
                 Err(_) => tokio::select! {
                     biased;
                     () = go.closed() => return,
-                    () = line.dissolved.cancelled() => return,
+                    () = queue.abandoned.cancelled() => return,
                     () = sleep_until_deadline(deadline) => return,
-                    turn = line.lock.clone().lock_owned() => turn,
+                    turn = queue.lock.clone().lock_owned() => turn,
                 },
             };
             drop(go);
 
-            line.wait_for_end_of_turn(&mut counts).await;
+            queue.wait_for_end_of_turn(&mut counts).await;
         });
 
         if must_wait {

@@ -26,7 +26,7 @@ use crate::util::panic::panic_message;
 const MAX_CAUSES: usize = 16;
 
 /// How a run ended.
-pub(crate) enum Ending<T, E> {
+pub(crate) enum WorkOutcome<T, E> {
     /// The work returned without being asked to stop.
     Returned(Result<T, E>),
     /// The work returned after a stop request.
@@ -37,7 +37,7 @@ pub(crate) enum Ending<T, E> {
 }
 
 /// Runs `work` while the hold lasts.
-pub(crate) fn run_work<F, W, T, E>(held: &Held, work: F) -> impl Future<Output = Ending<T, E>>
+pub(crate) fn run_work<F, W, T, E>(held: &Held, work: F) -> impl Future<Output = WorkOutcome<T, E>>
 where
     F: FnOnce(Held) -> W,
     W: Future<Output = Result<T, E>>,
@@ -45,10 +45,10 @@ where
     // The work is never resumed after a panic. As with a spawned task, it may leave shared state
     // partly updated.
     AssertUnwindSafe(work_ignoring_stop(held, work)).catch_unwind().map(|outcome| match outcome {
-        Ok(Ok(result)) if held.state().stop_token().is_cancelled() => Ending::Stopped(result),
-        Ok(Ok(result)) => Ending::Returned(result),
-        Ok(Err(lost)) => Ending::Lost(lost),
-        Err(panic) => Ending::Panicked(panic),
+        Ok(Ok(result)) if held.state().stop_token().is_cancelled() => WorkOutcome::Stopped(result),
+        Ok(Ok(result)) => WorkOutcome::Returned(result),
+        Ok(Err(lost)) => WorkOutcome::Lost(lost),
+        Err(panic) => WorkOutcome::Panicked(panic),
     })
 }
 

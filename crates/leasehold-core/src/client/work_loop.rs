@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::client::guard::Guard;
 use crate::client::key_handle::KeyHandle;
-use crate::client::work::{Ending, describe_chain, report_error, report_panic, run_work};
+use crate::client::work::{WorkOutcome, describe_chain, report_error, report_panic, run_work};
 use crate::engine::held::Held;
 use crate::error::{BoxError, Error, ErrorKind};
 use crate::util::environment::{Backoff, RandomSource};
@@ -43,17 +43,17 @@ use crate::util::environment::{Backoff, RandomSource};
 /// stop.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(20);
 
-const FIRST_PAUSE: Duration = Duration::from_millis(200);
-const MAX_PAUSE: Duration = Duration::from_secs(30);
+const FIRST_RESTART_DELAY: Duration = Duration::from_millis(200);
+const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 
 /// Runs up to this long are followed by the full pause.
 const SHORT_RUN: Duration = Duration::from_secs(1);
 
 /// The pause is halved each time a run lasts this much longer.
-const HALVING_TIME: Duration = Duration::from_secs(2);
+const DELAY_HALF_LIFE: Duration = Duration::from_secs(2);
 
 /// A run of at least this length resets the backoff.
-const LONG_RUN: Duration = MAX_PAUSE;
+const LONG_RUN: Duration = MAX_RESTART_DELAY;
 
 /// Runs `work` under each guard from `acquire`, until `stop` is cancelled. Calls `on_end` after
 /// each run.
@@ -75,7 +75,7 @@ where
     F: FnOnce(Held) -> W + Clone,
     W: Future<Output = Result<(), BoxError>>,
 {
-    let mut pauses = Pauses::new(lock.coordinator().engine().random_source.clone());
+    let mut backoff = RestartBackoff::new(lock.coordinator().engine().random_source.clone());
     loop {
         let guard = tokio::select! {
             biased;
@@ -89,7 +89,7 @@ where
 
         let begun = Instant::now();
         let end = run_and_report(lock, &guard, work.clone()).await;
-        let pause = pauses.after(end, begun.elapsed());
+        let pause = backoff.after(end, begun.elapsed());
         on_end(end);
 
         // A failed release only delays the next holder.
@@ -110,19 +110,19 @@ where
     let work = async move |held| work(held).await.map_err(|error| describe_chain(&*error));
 
     let engine = lock.coordinator().engine();
-    let ending = run_work(held, work).await;
-    let end = RunEnd::of(&ending);
+    let outcome = run_work(held, work).await;
+    let end = RunEnd::of(&outcome);
 
-    match ending {
-        Ending::Returned(Ok(())) => held.state().reporter().work_returned_early(held.fencing_token()),
-        Ending::Returned(Err(description)) => report_error(engine, held, description),
-        Ending::Panicked(panic) => report_panic(engine, held, &*panic),
-        Ending::Stopped(Err(description)) => {
+    match outcome {
+        WorkOutcome::Returned(Ok(())) => held.state().reporter().work_returned_early(held.fencing_token()),
+        WorkOutcome::Returned(Err(description)) => report_error(engine, held, description),
+        WorkOutcome::Panicked(panic) => report_panic(engine, held, &*panic),
+        WorkOutcome::Stopped(Err(description)) => {
             held.state().reporter().work_stopped(held.fencing_token(), description)
         }
-        Ending::Stopped(Ok(())) => {}
+        WorkOutcome::Stopped(Ok(())) => {}
         // The hold has already reported that the lock was lost.
-        Ending::Lost(_) => {}
+        WorkOutcome::Lost(_) => {}
     }
     end
 }
@@ -157,27 +157,28 @@ pub(crate) enum RunEnd {
 }
 
 impl RunEnd {
-    fn of<E>(ending: &Ending<(), E>) -> Self {
-        match ending {
-            Ending::Returned(Ok(())) => Self::Success,
-            Ending::Returned(Err(_)) | Ending::Panicked(_) => Self::Failure,
-            Ending::Stopped(_) => Self::Stop,
-            Ending::Lost(_) => Self::Loss,
+    fn of<E>(outcome: &WorkOutcome<(), E>) -> Self {
+        match outcome {
+            WorkOutcome::Returned(Ok(())) => Self::Success,
+            WorkOutcome::Returned(Err(_)) | WorkOutcome::Panicked(_) => Self::Failure,
+            WorkOutcome::Stopped(_) => Self::Stop,
+            WorkOutcome::Lost(_) => Self::Loss,
         }
     }
 }
 
-/// The pauses between the runs of a loop.
-struct Pauses {
+/// Decides how long a loop waits before restarting its work.
+struct RestartBackoff {
     random_source: RandomSource,
     backoff: Backoff,
     /// How the previous run ended, if there has been one since the backoff was reset.
     previous: Option<RunEnd>,
 }
 
-impl Pauses {
+impl RestartBackoff {
     fn new(random_source: RandomSource) -> Self {
-        let backoff = Backoff::with_random_source(FIRST_PAUSE, MAX_PAUSE, random_source.clone());
+        let backoff =
+            Backoff::with_random_source(FIRST_RESTART_DELAY, MAX_RESTART_DELAY, random_source.clone());
         Self { random_source, backoff, previous: None }
     }
 
@@ -194,7 +195,7 @@ impl Pauses {
         }
 
         let full = self.backoff.next_delay();
-        let halvings = duration.saturating_sub(SHORT_RUN).div_duration_f64(HALVING_TIME);
-        Some(full.mul_f64(0.5_f64.powf(halvings)).max(FIRST_PAUSE / 2))
+        let halvings = duration.saturating_sub(SHORT_RUN).div_duration_f64(DELAY_HALF_LIFE);
+        Some(full.mul_f64(0.5_f64.powf(halvings)).max(FIRST_RESTART_DELAY / 2))
     }
 }

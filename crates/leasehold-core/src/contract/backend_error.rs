@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_message_keeps_its_operation_cause_and_remedy_in_one_short_line() {
+    fn truncated_message_keeps_the_operation_cause_and_remedy() {
         let kind = BackendErrorKind::Unavailable;
         for middle in [["größe.example:2379"; 50].join(","), "ä".repeat(1000), "a\nb\r".repeat(100)] {
             let error = BackendError::new(kind, format!("write: at {middle}: no space"))
@@ -278,7 +278,7 @@ mod tests {
 
     /// When Redis has reached `maxclients`, it resets the connection during the handshake.
     #[test]
-    fn a_reset_during_the_tls_handshake_names_the_connection_limit() {
+    fn tls_handshake_reset_hints_at_the_connection_limit() {
         let message = "the connection ended before it was secured: Connection reset by peer";
         let error = BackendError::new(BackendErrorKind::Unavailable, message).with_connect_remedy();
         assert!(error.remedy.unwrap().contains("more connections"));

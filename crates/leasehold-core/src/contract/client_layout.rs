@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_reads_back_and_nothing_else_is_accepted() {
+    fn layout_round_trips_and_invalid_text_is_rejected() {
         for &client in ClientLayout::ALL {
             assert_eq!(client.to_string().parse(), Ok(client));
         }

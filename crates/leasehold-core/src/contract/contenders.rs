@@ -347,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contenders_keep_order_membership_and_predecessors() {
+    fn contenders_stay_sorted_across_inserts_and_removals() {
         let ids = AttemptIds::new().unwrap();
         let a = ids.next();
         let b = ids.next();
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn text_reads_back_and_nothing_else_is_accepted() {
+    fn mode_round_trips_and_invalid_text_is_rejected() {
         let permits = |marked| Mode::Permits { count: 3, limit: 8, marked };
         for mode in [Mode::Exclusive, Mode::Shared, permits(false), permits(true)] {
             assert_eq!(mode.to_string().parse(), Ok(mode));
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn admission_by_mode() {
+    fn queue_admits_only_compatible_modes() {
         let permits = |count| Mode::Permits { count, limit: 3, marked: false };
         assert!(queue(&[]).admits(Mode::Exclusive));
         assert!(!queue(&[Mode::Shared]).admits(Mode::Exclusive));
@@ -426,17 +426,21 @@ mod tests {
 
     #[test]
     fn foreign_entry_id_depends_on_key_and_order() {
-        let stranger = AttemptId::for_foreign_entry;
-        assert_eq!(stranger(b"/a/1", 7), stranger(b"/a/1", 7));
-        assert_ne!(stranger(b"/a/1", 7), stranger(b"/a/1", 8), "the key was created again");
-        assert_ne!(stranger(b"/a/1", 7), stranger(b"/a/2", 7), "by one transaction");
+        let foreign_id = AttemptId::for_foreign_entry;
+        assert_eq!(foreign_id(b"/a/1", 7), foreign_id(b"/a/1", 7));
+        assert_ne!(foreign_id(b"/a/1", 7), foreign_id(b"/a/1", 8), "the key was created again");
+        assert_ne!(foreign_id(b"/a/1", 7), foreign_id(b"/a/2", 7), "two keys created in one transaction");
 
-        let known = stranger(b"/a/1", 7);
-        assert_eq!(known.to_string(), "cc61805e9606c4920000000000000007", "in every process and version");
+        let known = foreign_id(b"/a/1", 7);
+        assert_eq!(
+            known.to_string(),
+            "cc61805e9606c4920000000000000007",
+            "the id must be stable across versions"
+        );
     }
 
     #[test]
-    fn an_attempt_reads_back_and_nothing_else_is_accepted() {
+    fn attempt_id_round_trips_and_invalid_text_is_rejected() {
         let ids = AttemptIds::new().unwrap();
         let a = ids.next();
         let b = ids.next();

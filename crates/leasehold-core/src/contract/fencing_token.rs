@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_and_bytes_sort_like_the_token() {
+    fn text_and_byte_encodings_preserve_token_order() {
         let parts = [0, 1, 9, 10, 255, u32::MAX];
         let mut tokens = Vec::new();
         for epoch in parts {
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn i64_only_where_it_fits() {
+    fn as_i64_returns_none_if_the_token_does_not_fit() {
         assert_eq!(FencingToken::new(0, 7, 0).as_i64(), Some(7));
         assert_eq!(FencingToken::new(0, u64::MAX, 0).as_i64(), None);
         assert_eq!(FencingToken::new(1, 7, 0).as_i64(), None);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_refused() {
+    fn malformed_token_text_is_rejected() {
         for bad in ["", "7", "+0000000000000000000126700000000", &"A".repeat(32), &"0".repeat(33)] {
             assert_eq!(bad.parse::<FencingToken>(), Err(ParseTokenError), "{bad}");
         }

@@ -448,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_names_become_one_segment_each_and_read_back() {
+    fn hostile_names_round_trip_as_a_single_segment() {
         let names = [
             "a",
             "a/b",
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_has_a_stable_hash_and_reads_back() {
+    fn once_record_path_has_a_stable_hash_and_round_trips() {
         let namespace = Namespace::default();
         let path = KeyPath::new(&namespace, KeyKind::Once, "job/1!").unwrap();
         assert_eq!((path.as_str(), path.name().as_str()), ("leasehold/once/da5da2b3!job%2F1%21", "job/1!"));
@@ -521,7 +521,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_names_are_refused_with_the_reason() {
+    fn invalid_names_are_rejected_with_a_reason() {
         let new = |name: &str| KeyPath::new(&Namespace::default(), KeyKind::Mutex, name);
         assert_eq!(new(""), Err(NameError::Empty));
         assert_eq!(new(&"x".repeat(256)), Err(NameError::TooLong(256)));
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verbatim_path_is_kept_as_it_is_and_apart_from_the_namespace() {
+    fn verbatim_path_is_not_escaped_and_cannot_overlap_the_namespace() {
         let namespace = Namespace::parse("team/prod").unwrap();
         let verbatim = |layout, path| {
             KeyPath::verbatim(&namespace, ForeignQueueLayout::new(layout, KeyKind::Mutex), path)
@@ -564,7 +564,7 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_keep_their_segments() {
+    fn namespace_is_validated_and_escaped_per_segment() {
         assert_eq!(Namespace::parse("/team/prod/").unwrap().as_str(), "team/prod");
         assert_eq!(Namespace::parse("a/../b").unwrap().as_str(), "a/%2E./b");
         assert_eq!(Namespace::parse(""), Err(NameError::Empty));

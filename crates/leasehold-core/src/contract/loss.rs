@@ -134,11 +134,11 @@ impl LossCause {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Loss {
     reason: LossReason,
-    facts: Option<Arc<Facts>>,
+    details: Option<Arc<LossDetails>>,
 }
 
 #[derive(Default, PartialEq, Eq)]
-struct Facts {
+struct LossDetails {
     cause: Option<(LossCause, Duration)>,
     released_by: Option<String>,
     description: String,
@@ -157,16 +157,16 @@ impl Loss {
     ) -> Self {
         let cause = Some((cause, duration));
         let remedy = remedy.map(str::to_owned);
-        let facts = Facts { cause, description, remedy, released_by: None };
-        Self { reason, facts: Some(Arc::new(facts)) }
+        let details = LossDetails { cause, description, remedy, released_by: None };
+        Self { reason, details: Some(Arc::new(details)) }
     }
 
     pub(crate) fn forced(requester: &str) -> Self {
         let reason = LossReason::ForceReleased;
         let description = format!("{reason} by {requester:?}");
         let released_by = Some(requester.to_owned());
-        let facts = Facts { released_by, description, ..Facts::default() };
-        Self { reason, facts: Some(Arc::new(facts)) }
+        let details = LossDetails { released_by, description, ..LossDetails::default() };
+        Self { reason, details: Some(Arc::new(details)) }
     }
 
     /// Returns the category of the loss.
@@ -177,7 +177,7 @@ impl Loss {
     /// Returns the reason why the session could not be renewed, or `None` if the loss wasn't caused
     /// by a renewal failure.
     pub fn cause(&self) -> Option<LossCause> {
-        let (cause, _) = self.facts.as_ref()?.cause?;
+        let (cause, _) = self.details.as_ref()?.cause?;
         Some(cause)
     }
 
@@ -187,20 +187,20 @@ impl Loss {
     /// or how long the process or driver was paused. A pause may have lasted up to a second longer
     /// than reported.
     pub fn duration(&self) -> Option<Duration> {
-        let (_, duration) = self.facts.as_ref()?.cause?;
+        let (_, duration) = self.details.as_ref()?.cause?;
         Some(duration)
     }
 
     /// Returns the name of whoever forced the release. The name is self-reported and is not
     /// verified.
     pub fn released_by(&self) -> Option<&str> {
-        self.facts.as_ref()?.released_by.as_deref()
+        self.details.as_ref()?.released_by.as_deref()
     }
 
     /// Returns a suggested fix for the operator, or `None` if the lock was released normally.
     pub fn remedy(&self) -> Option<&str> {
-        if let Some(facts) = &self.facts
-            && let Some(of_backend) = &facts.remedy
+        if let Some(details) = &self.details
+            && let Some(of_backend) = &details.remedy
         {
             return Some(of_backend);
         }
@@ -212,8 +212,8 @@ impl Loss {
     }
 
     pub(crate) fn to_backend_error(&self) -> BackendError {
-        let description = match &self.facts {
-            Some(facts) => facts.description.clone(),
+        let description = match &self.details {
+            Some(details) => details.description.clone(),
             None => self.reason.to_string(),
         };
 
@@ -224,7 +224,7 @@ impl Loss {
 
 impl From<LossReason> for Loss {
     fn from(reason: LossReason) -> Self {
-        Self { reason, facts: None }
+        Self { reason, details: None }
     }
 }
 

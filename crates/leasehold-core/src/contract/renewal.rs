@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_outlives_answers_that_take_long() {
+    async fn session_survives_slow_renewal_replies() {
         for seconds in [0, 2, 4, 9] {
             let (lived, _) = session_lifetime(async |_| {
                 sleep(Duration::from_secs(seconds)).await;
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_is_lost_as_soon_as_a_renewal_reports_that_it_has_ended() {
+    async fn session_is_lost_as_soon_as_a_renewal_reports_it_gone() {
         let (lived, sent) = session_lifetime(async |_| Ok(Renewal::Ended(LossReason::SessionEnded))).await;
 
         assert!(lived <= TTL / 3, "{lived:?}");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn frequent_resends_reach_a_service_that_renews_only_at_some_moments() {
+    async fn frequent_resends_keep_the_session_alive_on_a_flaky_service() {
         for (resend_interval, survives) in [(renewal_timeout(TTL), false), (TTL / 30, true)] {
             let start = Instant::now();
             let (lived, _) = session_lifetime_with(TTL, resend_interval, async |_| {
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_second_renewal_may_get_no_answer() {
+    async fn session_survives_losing_every_other_renewal() {
         let (lived, _) = session_lifetime(async |number| {
             if number % 2 == 0 { std::future::pending().await } else { Ok(Renewal::Granted(TTL)) }
         })
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_without_answers_is_lost_after_a_ttl() {
+    async fn session_is_lost_within_a_ttl_if_no_renewal_succeeds() {
         let (lived, _) = session_lifetime(async |_| std::future::pending().await).await;
         assert!(lived <= TTL && lived > TTL * 9 / 10, "{lived:?}");
 
@@ -277,13 +277,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_renewal_is_sent_each_third_of_the_ttl() {
+    async fn renewals_are_sent_three_times_per_ttl() {
         let (_, sent) = session_lifetime(async |_| Ok(Renewal::Granted(TTL))).await;
         assert!((3600 / 5..3600 / 4).contains(&sent), "{sent}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_reply_with_only_the_remaining_time_extends_nothing() {
+    async fn granting_only_the_remaining_ttl_does_not_extend_the_session() {
         let expiry = Instant::now() + TTL;
         let (lived, sent) = session_lifetime(async |_| Ok(Renewal::Granted(expiry - Instant::now()))).await;
         assert!(lived < TTL && sent < 10, "{lived:?}, {sent} renewals");

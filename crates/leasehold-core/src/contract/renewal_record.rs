@@ -36,8 +36,8 @@ pub(super) enum Thread {
 pub(super) struct RenewalRecord {
     ttl: Duration,
     pub(super) endpoint: String,
-    driver: Runs,
-    timer: Runs,
+    driver: Heartbeat,
+    timer: Heartbeat,
     answered_at: Timestamp,
     /// `true` if less than half of the TTL remained after the last reply.
     is_answered_late: bool,
@@ -46,13 +46,13 @@ pub(super) struct RenewalRecord {
 
 /// A thread's heartbeat.
 #[derive(Debug)]
-struct Runs {
+struct Heartbeat {
     ttl: Duration,
     last: Timestamp,
     pause: Option<Period>,
 }
 
-impl Runs {
+impl Heartbeat {
     fn new(now: Timestamp, ttl: Duration) -> Self {
         Self { ttl, last: now, pause: None }
     }
@@ -86,8 +86,8 @@ impl RenewalRecord {
         Self {
             ttl,
             endpoint,
-            driver: Runs::new(now, ttl),
-            timer: Runs::new(now, ttl),
+            driver: Heartbeat::new(now, ttl),
+            timer: Heartbeat::new(now, ttl),
             answered_at: now,
             is_answered_late: false,
             failure: None,
@@ -95,15 +95,15 @@ impl RenewalRecord {
     }
 
     /// Records that `thread` is running, and returns how soon it must run again.
-    pub(super) fn record_run(&mut self, thread: Thread, now: Timestamp, until: Timestamp) -> Duration {
-        let runs = match thread {
+    pub(super) fn record_heartbeat(&mut self, thread: Thread, now: Timestamp, until: Timestamp) -> Duration {
+        let heartbeat = match thread {
             Thread::Driver => &mut self.driver,
             Thread::Timer => &mut self.timer,
         };
 
-        runs.pause = runs.longest_pause(now, until);
-        runs.last = now;
-        runs.interval()
+        heartbeat.pause = heartbeat.longest_pause(now, until);
+        heartbeat.last = now;
+        heartbeat.interval()
     }
 
     pub(super) fn record_answer(&mut self, now: Timestamp, until: Timestamp) {
@@ -224,7 +224,7 @@ mod tests {
         for letter in script.chars() {
             now = now + Duration::from_secs(1);
             if letter != ' ' {
-                record.record_run(Thread::Timer, now, start + ttl);
+                record.record_heartbeat(Thread::Timer, now, start + ttl);
             }
 
             let error = match letter {
@@ -235,7 +235,7 @@ mod tests {
                 'p' => Some(BackendError::new(PermissionDenied, "NOPERM")),
                 _ => None,
             };
-            record.record_run(Thread::Driver, now, start + ttl);
+            record.record_heartbeat(Thread::Driver, now, start + ttl);
             if let Some(error) = error {
                 record.record_failure(now, &error);
             }
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_obstacle_that_took_most_time_is_the_cause() {
+    fn loss_is_attributed_to_the_longest_lasting_fault() {
         for (script, cause, seconds) in [
             ("..                  ", LossCause::Paused, 17),
             ("..           tt", LossCause::Paused, 11),

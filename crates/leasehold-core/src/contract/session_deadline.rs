@@ -316,7 +316,7 @@ impl LivenessCell {
             };
 
             let now = self.clock.now();
-            let interval = self.record.lock().record_run(thread, now, until);
+            let interval = self.record.lock().record_heartbeat(thread, now, until);
             let remaining = until.saturating_since(now).min(interval);
 
             let ends_earlier = states.wait_for(|state| match *state {
@@ -470,13 +470,13 @@ mod tests {
     const TTL: Duration = Duration::from_secs(10);
 
     #[test]
-    fn a_late_renewal_does_not_revive() {
-        let (clock, hand) = Clock::manual();
+    fn late_renewal_does_not_revive_an_expired_session() {
+        let (clock, manual) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
 
-        hand.advance(Duration::from_secs(9));
+        manual.advance(Duration::from_secs(9));
         let sent_at = clock.now();
-        hand.advance(Duration::from_secs(1));
+        manual.advance(Duration::from_secs(1));
 
         assert!(!cell.record_renewal(sent_at, TTL), "the answer came after the deadline");
         assert_eq!(cell.current(), Liveness::Lost(LossReason::DeadlinePassed));
@@ -484,11 +484,11 @@ mod tests {
     }
 
     #[test]
-    fn renewals_only_ever_extend_and_count_from_the_sending() {
-        let (clock, hand) = Clock::manual();
+    fn renewals_count_from_send_time_and_never_shorten_the_deadline() {
+        let (clock, manual) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let early = clock.now();
-        hand.advance(Duration::from_secs(3));
+        manual.advance(Duration::from_secs(3));
         let late = clock.now();
 
         assert!(cell.record_renewal(late, TTL) && cell.record_renewal(early, TTL));
@@ -497,17 +497,17 @@ mod tests {
         cell.mark_suspect(None);
         assert_eq!(cell.current(), Liveness::Suspect { until: local_deadline(late, TTL) });
 
-        hand.advance(TTL - Duration::from_millis(111));
+        manual.advance(TTL - Duration::from_millis(111));
         assert!(cell.is_alive());
-        hand.advance(Duration::from_millis(1));
+        manual.advance(Duration::from_millis(1));
         assert!(!cell.is_alive(), "1 % and 10 ms before the service's own expiry");
     }
 
     #[test]
     fn the_first_deadline_is_measured_from_the_opening_request() {
-        let (clock, hand) = Clock::manual();
+        let (clock, manual) = Clock::manual();
         let sent_at = clock.now();
-        hand.advance(TTL / 2);
+        manual.advance(TTL / 2);
 
         let cell = LivenessCell::new(clock, sent_at, TTL);
 
@@ -517,11 +517,11 @@ mod tests {
     #[test]
     fn every_liveness_check_notices_a_missed_deadline_without_a_timer() {
         for is_alive in [LivenessCell::is_alive, LivenessCell::is_alive_unchecked] {
-            let (clock, hand) = Clock::manual();
+            let (clock, manual) = Clock::manual();
             let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
             assert!(is_alive(&cell));
 
-            hand.advance(TTL);
+            manual.advance(TTL);
             assert!(!is_alive(&cell));
         }
     }
@@ -543,12 +543,12 @@ mod tests {
     }
 
     #[test]
-    fn the_first_reason_stays() {
-        let (clock, hand) = Clock::manual();
+    fn first_loss_reason_is_not_overwritten() {
+        let (clock, manual) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
 
         cell.end(LossReason::SessionEnded);
-        hand.advance(TTL * 2);
+        manual.advance(TTL * 2);
         cell.end(LossReason::ShutDown);
         assert_eq!(cell.current(), Liveness::Lost(LossReason::SessionEnded));
     }
@@ -574,7 +574,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn passive_waiter_wakes_when_another_caller_notices_the_loss() {
-        let (clock, hand) = Clock::manual();
+        let (clock, manual) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let wakes = Arc::new(WakeCounter::default());
         let waker = Waker::from(wakes.clone());
@@ -583,9 +583,9 @@ mod tests {
 
         assert!(cell.record_renewal(clock.now(), TTL));
         cell.mark_suspect(None);
-        assert_eq!(wakes.0.load(Ordering::SeqCst), 0, "the session lives");
+        assert_eq!(wakes.0.load(Ordering::SeqCst), 0, "the session is still alive");
 
-        hand.advance(TTL);
+        manual.advance(TTL);
         assert!(!cell.is_alive());
         assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
         assert_eq!(noticed.await, LossReason::DeadlinePassed);
@@ -597,18 +597,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_ran_on_during_suspend_is_noticed_within_a_second_of_waking() {
-        let (clock, hand) = Clock::manual();
+    async fn expiry_during_suspend_is_detected_within_a_second_of_resuming() {
+        let (clock, manual) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let awake = tokio::time::Instant::now();
 
-        hand.advance(TTL);
+        manual.advance(TTL);
         assert_eq!(cell.lost().await, LossReason::DeadlinePassed);
 
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let (reason, ()) = tokio::join!(cell.lost(), async {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            hand.advance(TTL);
+            manual.advance(TTL);
         });
         assert_eq!(reason, LossReason::DeadlinePassed);
         assert!(awake.elapsed() <= MAX_SLEEP + Duration::from_millis(20));

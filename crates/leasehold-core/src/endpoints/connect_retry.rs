@@ -10,7 +10,7 @@
 //!    dead connection would never be replaced, and backends spend a fraction of the timeout waiting
 //!    for an unresponsive server.
 //! 4. Resolvers resend a lost query after 5 s, which is also the default connect timeout. The
-//!    default limit therefore only starts once the [names are resolved](AwaitedNames). An attempt
+//!    default limit therefore only starts once the [names are resolved](DnsObserver). An attempt
 //!    may time out before then, but its lookups keep running and the next attempt uses their
 //!    results.
 //! 5. Dropping the future cancels the current attempt.
@@ -21,17 +21,17 @@ use tokio::time::{Instant, sleep};
 
 use crate::contract::backend::MAX_SESSION_TIME;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
-use crate::endpoints::awaited_names::AwaitedNames;
+use crate::endpoints::dns_observer::DnsObserver;
 use crate::util::environment::{Backoff, RandomSource};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The maximum time to reserve for the last attempt.
-const LAST_TRY: Duration = Duration::from_millis(500);
+const LAST_ATTEMPT_RESERVE: Duration = Duration::from_millis(500);
 
 /// How far the connect timeout may grow between attempts.
-const MAX_GROWN_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long to keep trying to make the initial connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +59,7 @@ impl ConnectLimit {
 struct Countdown {
     limit: ConnectLimit,
     begun: Instant,
-    names: AwaitedNames,
+    dns: DnsObserver,
 }
 
 impl Countdown {
@@ -67,7 +67,7 @@ impl Countdown {
         let uncounted = match self.limit {
             ConnectLimit::Total(_) => Duration::ZERO,
             // A client crate may repeat the lookups internally.
-            ConnectLimit::AfterLookups(limit) => self.names.delay() + self.names.delay().min(limit),
+            ConnectLimit::AfterLookups(limit) => self.dns.delay() + self.dns.delay().min(limit),
         };
         (self.limit.duration() + uncounted).saturating_sub(self.begun.elapsed())
     }
@@ -106,13 +106,13 @@ pub async fn retry_connect<T, F>(
 where
     F: Future<Output = Result<T, BackendError>>,
 {
-    let countdown = Countdown { limit, begun: Instant::now(), names: AwaitedNames::new() };
-    let tries = repeat(endpoint, &countdown, connect_timeout, random_source, attempt);
-    let connected = countdown.names.observe(tries).await;
-    connected.map_err(|error| countdown.names.explain(error))
+    let countdown = Countdown { limit, begun: Instant::now(), dns: DnsObserver::new() };
+    let tries = retry_loop(endpoint, &countdown, connect_timeout, random_source, attempt);
+    let connected = countdown.dns.observe(tries).await;
+    connected.map_err(|error| countdown.dns.explain(error))
 }
 
-async fn repeat<T, F>(
+async fn retry_loop<T, F>(
     endpoint: &str,
     countdown: &Countdown,
     mut connect_timeout: Duration,
@@ -123,8 +123,8 @@ where
     F: Future<Output = Result<T, BackendError>>,
 {
     let limit = countdown.limit.duration();
-    let max_pause = (limit / 10).clamp(FIRST_PAUSE, MAX_PAUSE);
-    let mut backoff = Backoff::with_random_source(FIRST_PAUSE, max_pause, random_source);
+    let max_delay = (limit / 10).clamp(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+    let mut backoff = Backoff::with_random_source(FIRST_RETRY_DELAY, max_delay, random_source);
     let silence = || {
         let message = format!("the service at {endpoint} did not answer within {limit:?}");
         BackendError::new(BackendErrorKind::Unavailable, message)
@@ -144,14 +144,14 @@ where
             () = countdown.expired(), if !is_bounded => return Err(last_error.unwrap_or_else(silence)),
         };
 
-        let reserved = LAST_TRY.min(limit / 20);
+        let reserved = LAST_ATTEMPT_RESERVE.min(limit / 20);
         let spare = countdown.remaining().saturating_sub(reserved);
         if spare.is_zero() {
             return Err(error);
         }
 
         last_error = Some(error);
-        let grown_timeout = (begun.elapsed() * 2).min(MAX_GROWN_TIMEOUT);
+        let grown_timeout = (begun.elapsed() * 2).min(MAX_CONNECT_TIMEOUT);
         connect_timeout = connect_timeout.max(grown_timeout);
         sleep(backoff.next_delay().min(spare)).await;
     }
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_grow_and_are_random_and_the_whole_limit_is_used() {
+    async fn retries_back_off_with_jitter_until_the_time_limit() {
         let (kind, starts) = attempts(async |_| Err(Unavailable)).await;
         assert_eq!(kind, Some(Unavailable));
         assert!(
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_slower_than_the_timeout_is_completed_within_the_limit() {
+    async fn connect_timeout_grows_to_fit_a_slow_connection() {
         for (seconds, expected) in [(18, (None, 3)), (30, (Some(Unavailable), 4))] {
             let slow = async |limit| timeout(limit, sleep(SECOND * seconds)).await.map_err(|_| Unavailable);
             let (kind, starts) = attempts(slow).await;
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_refused_password_is_not_tried_again() {
+    async fn authentication_failure_is_not_retried() {
         assert_eq!(
             attempts(async |_| Err(Unauthenticated)).await,
             (Some(Unauthenticated), vec![Duration::ZERO])
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_default_limit_starts_after_the_lookups() {
+    async fn default_time_limit_excludes_dns_lookups() {
         for names in [&["a.4.9"][..], &["a.5.1"], &["a.15"], &["b.0", "a.5.1"]] {
             assert_eq!(connect_through(&[slow_names(names)], DEFAULT).await.0, None, "{names:?}");
         }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_explicit_limit_includes_the_lookups_and_the_error_names_dns() {
+    async fn explicit_time_limit_includes_lookups_and_the_error_blames_dns() {
         for (names, expected) in [
             (&["a.5.1"][..], "DNS has not resolved a.5.1:1 within 5.0s"),
             (&["b.0", "a.5.1"], "DNS has not resolved a.5.1:1, and no answer"),
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn dns_is_not_blamed_for_a_server_and_delays_only_once() {
+    async fn slow_dns_extends_the_limit_once_and_does_not_mask_server_errors() {
         let (message, seconds) = connect_through(&[slow_names(&["b.5.1"])], DEFAULT).await;
         assert_eq!(message.as_deref(), Some("a standby"));
         assert!(seconds <= 15, "{seconds}");

@@ -16,8 +16,8 @@
 //! 4. [`Endpoints::connect`] owns its connection attempts, at most one per endpoint, and dropping
 //!    its future cancels them. The lookups keep running for the benefit of the next caller.
 
-pub(crate) mod awaited_names;
 pub(crate) mod connect_retry;
+pub(crate) mod dns_observer;
 mod host;
 mod reports;
 mod resolver;
@@ -36,7 +36,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use self::awaited_names::AwaitedNames;
+use self::dns_observer::DnsObserver;
 pub use self::host::{Endpoint, Host};
 pub use self::resolver::Resolver;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -98,7 +98,7 @@ struct Row {
     /// The duration of the last lookup.
     lookup_time: Duration,
     /// The callers that are waiting for the current lookup to provide an address.
-    observers: Vec<AwaitedNames>,
+    observers: Vec<DnsObserver>,
 }
 
 impl Row {
@@ -107,7 +107,7 @@ impl Row {
     }
 
     /// Returns `false` if a lookup is already running.
-    fn begin_lookup(&mut self, host: &Host, observer: Option<&AwaitedNames>) -> bool {
+    fn begin_lookup(&mut self, host: &Host, observer: Option<&DnsObserver>) -> bool {
         if let Some(observer) = observer {
             self.add_observer(host, observer);
         }
@@ -120,7 +120,7 @@ impl Row {
         true
     }
 
-    fn add_observer(&mut self, host: &Host, observer: &AwaitedNames) {
+    fn add_observer(&mut self, host: &Host, observer: &DnsObserver) {
         if !self.addresses.is_empty() {
             observer.note_address();
             return;
@@ -336,7 +336,7 @@ impl Endpoints {
     }
 
     fn start_lookups(&self) {
-        let observer = AwaitedNames::current();
+        let observer = DnsObserver::current();
         for (row, host) in self.hosts.iter().enumerate() {
             let has_begun =
                 self.table.send_if_modified(|table| table.rows[row].begin_lookup(host, observer.as_ref()));

@@ -37,7 +37,7 @@ async fn connect(
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_endpoints_cost_a_delay_each_and_only_once() {
+async fn unresponsive_endpoints_delay_only_the_first_connection() {
     let endpoints = one_name(&[1, 2, 3]);
     let attempt = async |port| if port == 3 { Ok(()) } else { pending().await };
     assert_eq!(connect(&endpoints, attempt).await, (Ok(3), ATTEMPT_DELAY * 2));
@@ -46,7 +46,7 @@ async fn silent_endpoints_cost_a_delay_each_and_only_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_attempt_is_awaited_and_not_repeated() {
+async fn slow_attempt_is_awaited_rather_than_retried() {
     let started = AtomicU32::new(0);
     let attempt = async |_| {
         started.fetch_add(1, Ordering::Relaxed);
@@ -58,7 +58,7 @@ async fn a_slow_attempt_is_awaited_and_not_repeated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn failures_are_skipped_at_once() {
+async fn failing_endpoints_are_skipped_immediately() {
     let unavailable = || failed(BackendErrorKind::Unavailable);
     let attempt = async |port| if port == 3 { Ok(()) } else { unavailable() };
     assert_eq!(connect(&one_name(&[1, 2, 3]), attempt).await, (Ok(3), Duration::ZERO));
@@ -67,7 +67,7 @@ async fn failures_are_skipped_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarting_server_is_tried_again_beside_a_silent_server() {
+async fn restarting_server_is_retried_while_another_is_unresponsive() {
     let begun = Instant::now();
     let tries = AtomicU32::new(0);
     let attempt = async |port| {
@@ -78,11 +78,11 @@ async fn a_restarting_server_is_tried_again_beside_a_silent_server() {
         if begun.elapsed().as_secs() < 20 { failed(BackendErrorKind::Unavailable) } else { Ok(()) }
     };
     assert_eq!(connect(&one_name(&[1, 2]), attempt).await.0, Ok(2));
-    assert!(tries.into_inner() < 25, "the pauses grow");
+    assert!(tries.into_inner() < 25, "retries back off");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_not_hidden_by_silent_or_failing_servers() {
+async fn authentication_error_is_not_masked_by_unreachable_servers() {
     let attempt = async |port| match port {
         1 => failed(BackendErrorKind::Unauthenticated),
         2 => failed(BackendErrorKind::Unavailable),
@@ -94,11 +94,15 @@ async fn a_refusal_is_not_hidden_by_silent_or_failing_servers() {
         assert_eq!(result, Err(BackendErrorKind::Unauthenticated));
         assert!(took <= REFUSAL_GRACE + ATTEMPT_DELAY, "{took:?}");
     }
-    assert_eq!(connect(&one_name(&[1, 3, 4]), attempt).await.0, Ok(4), "a refusal of a single server");
+    assert_eq!(
+        connect(&one_name(&[1, 3, 4]), attempt).await.0,
+        Ok(4),
+        "only one server rejects the credentials"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn names_are_resolved_again_and_outlive_a_failing_resolver() {
+async fn addresses_are_refreshed_and_survive_resolver_failures() {
     let step = Arc::new(AtomicU8::new(0));
     let resolver = Resolver::new(move |_| {
         let step = step.fetch_add(1, Ordering::Relaxed);
@@ -122,7 +126,7 @@ async fn names_are_resolved_again_and_outlive_a_failing_resolver() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_address_is_tried_while_the_old_address_is_silent() {
+async fn new_address_is_tried_while_the_old_one_is_unresponsive() {
     let begun = Instant::now();
     let moved = move |_| async move { addresses(if begun.elapsed().as_secs() < 5 { &[1] } else { &[2] }) };
     let attempt = async |port| if port == 2 { Ok(()) } else { pending().await };
@@ -130,7 +134,7 @@ async fn a_new_address_is_tried_while_the_old_address_is_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_name_neither_delays_the_others_nor_is_left_out() {
+async fn host_with_slow_dns_is_tried_without_blocking_the_others() {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let resolver = Resolver::new({
         let asked = asked.clone();
@@ -151,7 +155,7 @@ async fn a_slow_name_neither_delays_the_others_nor_is_left_out() {
 }
 
 #[tokio::test]
-async fn the_system_resolves_names_and_an_unknown_name_is_reported() {
+async fn localhost_resolves_and_unknown_hosts_are_reported() {
     let local = names(&["localhost"], Resolver::system()).resolve().await.unwrap();
     assert!(local.iter().all(|endpoint| endpoint.address().ip().is_loopback()), "{local:?}");
     let unknown = Resolver::new(|_| async { Err(io::Error::other("no such name")) });
@@ -160,7 +164,7 @@ async fn the_system_resolves_names_and_an_unknown_name_is_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reports_name_each_server_and_each_unknown_name_but_no_unused_family() {
+async fn reports_include_unresolved_hosts_but_skip_unused_ip_families() {
     let resolver = Resolver::new(async |host: Host| match host.name() {
         "svc" => Ok(["[::1]:1", "10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap()).into()),
         _ => pending().await,
@@ -176,7 +180,7 @@ async fn reports_name_each_server_and_each_unknown_name_but_no_unused_family() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_vote_waits_for_each_name_once() {
+async fn resolve_all_waits_only_for_the_first_lookup_of_each_host() {
     let resolver = Resolver::new(async |host: Host| match host.name() {
         "fast" => addresses(&[1]),
         "slow" => sleep(Duration::from_secs(5)).then(async |()| addresses(&[2])).await,

@@ -33,7 +33,7 @@ impl MemberState {
     pub(crate) const ALL: [Self; 5] = [Self::Healthy, Self::Offering, Self::Probing, Self::Full, Self::Empty];
 
     /// Returns `true` if the member's work has failed and not yet recovered.
-    pub(crate) fn is_sick(self) -> bool {
+    pub(crate) fn is_unhealthy(self) -> bool {
         matches!(self, Self::Offering | Self::Probing)
     }
 
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_is_stable_across_versions() {
+    fn claims_encoding_is_stable_across_versions() {
         // The key of the empty item follows from SipHash's value 0x1e924b9d737700d7.
         let keys = [ItemKey::of("")].into();
         let claims = Claims { state: MemberState::Offering, is_new: true, stamp: 7, keys };
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_claims_are_rejected() {
+    fn malformed_claims_are_rejected() {
         for text in [
             "",
             "healthy.new.1",

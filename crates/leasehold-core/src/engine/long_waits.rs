@@ -124,12 +124,12 @@ fn report(
     let own_holder = engine.holder.clone();
     let waiters = waiter.waiters.clone();
     let attempt = own.attempt;
-    let limit = engine.request_timeout;
+    let request_timeout = engine.request_timeout;
     let (since, _) = *waiters.lock().by_age.first().unwrap_or(&waiter.key);
 
     async move {
         // Under every rule, the first entry is a holder.
-        let first = match timeout(limit, async move { queue.entries().await }).await {
+        let first = match timeout(request_timeout, async move { queue.entries().await }).await {
             Ok(Ok(entries)) => entries.into_iter().next(),
             Ok(Err(_)) | Err(_) => None,
         };

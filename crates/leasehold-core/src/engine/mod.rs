@@ -10,6 +10,7 @@ pub(crate) mod fake_backend;
 pub(crate) mod held;
 pub(crate) mod hold;
 pub(crate) mod hold_task;
+pub(crate) mod limiter;
 mod long_waits;
 mod open_holds;
 pub(crate) mod queue_entry;
@@ -17,12 +18,11 @@ pub(crate) mod queue_places;
 pub(crate) mod reconciliation;
 pub(crate) mod recovery;
 pub(crate) mod register_view;
+pub(crate) mod semaphore_waiters;
 mod session_end;
 pub(crate) mod session_manager;
 pub(crate) mod shutdown;
 pub(crate) mod stall;
-pub(crate) mod waiting_line;
-pub(crate) mod window;
 
 use std::fmt;
 use std::sync::Arc;
@@ -45,17 +45,17 @@ use crate::contract::session_deadline::{Liveness, LivenessCell};
 use crate::endpoints::connect_retry::ConnectLimit;
 use crate::engine::driver::Driver;
 use crate::engine::entry_budget::EntryBudget;
+use crate::engine::limiter::ConcurrencyLimiter;
 use crate::engine::long_waits::LongWaits;
 use crate::engine::open_holds::OpenHolds;
 use crate::engine::queue_places::QueuePlaces;
-use crate::engine::reconciliation::Beliefs;
+use crate::engine::reconciliation::ExpectedState;
 use crate::engine::recovery::{Recovery, RecoveryOptions};
 use crate::engine::register_view::RegisterView;
-use crate::engine::window::Window;
 use crate::observability::status::{SessionState, Status, set_state};
 use crate::observability::{AlertSink, Origin};
 use crate::util::environment::RandomSource;
-use crate::util::line::Line;
+use crate::util::wait_list::WaitList;
 use crate::util::withdrawals::Withdrawals;
 
 /// The shared state of a coordinator's tasks. It has no coordinator handle, so it does not keep the
@@ -100,15 +100,15 @@ pub(crate) struct Engine {
 
 /// A session in use.
 pub(crate) struct LiveSession {
-    /// The session, wrapped so that every request except an enqueue takes a slot in the window.
+    /// The session, wrapped so that every request except an enqueue takes a limiter slot.
     pub(crate) session: Arc<dyn Session>,
     /// The same session, for callers that have taken a slot themselves.
     pub(crate) admitted: Arc<dyn Session>,
-    pub(crate) window: Arc<Window>,
-    pub(crate) beliefs: Arc<Beliefs>,
+    pub(crate) limiter: Arc<ConcurrencyLimiter>,
+    pub(crate) expected: Arc<ExpectedState>,
     pub(crate) register_views: PathCache<RegisterView>,
-    /// Each semaphore's [waiters](waiting_line), sorted by entry order and attempt id.
-    waiting_lines: PathCache<Line<(u64, AttemptId)>>,
+    /// Each semaphore's [waiters](semaphore_waiters), sorted by entry order and attempt id.
+    wait_lists: PathCache<WaitList<(u64, AttemptId)>>,
     pub(crate) driver: Driver,
     pub(crate) random_source: RandomSource,
 }

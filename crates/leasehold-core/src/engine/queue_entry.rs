@@ -82,7 +82,7 @@ pub(crate) enum ReleaseOutcome {
 impl QueueEntry {
     /// Creates a new attempt without sending a request.
     pub(crate) fn new(live: Arc<LiveSession>, path: &KeyPath, mode: Mode, rule: &dyn GrantRule) -> Self {
-        let ownership = live.beliefs.begin_attempt();
+        let ownership = live.expected.begin_attempt();
         Self {
             queue: live.session.queue(path),
             path: path.clone(),

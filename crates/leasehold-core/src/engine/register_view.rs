@@ -12,7 +12,7 @@
 //!    over. A read runs in a task that belongs to the view and is inherited by the next follower.
 //!    Otherwise, a series of waiters that each time out before the reply would keep restarting it
 //!    forever.
-//! 5. The view is dropped with its last user. A stream [keeps](KeptView) the view alive while it
+//! 5. The view is dropped with its last user. A stream [keeps](CachedView) the view alive while it
 //!    isn't waiting, and if the register changes during that time, the next call that waits for a
 //!    new version returns immediately.
 
@@ -27,7 +27,7 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::key_path::KeyPath;
 use crate::contract::session::VersionedValue;
 use crate::engine::LiveSession;
-use crate::engine::window::Lane;
+use crate::engine::limiter::Lane;
 use crate::util::sync;
 
 /// The state shared by a register's waiters.
@@ -57,9 +57,9 @@ impl RegisterView {
         let lane = if is_first_read { Lane::New } else { Lane::Upkeep };
 
         let session = live.admitted.clone();
-        let window = live.window.clone();
+        let limiter = live.limiter.clone();
         let path = path.clone();
-        let task = live.driver.spawn(async move { window.run(lane, session.read(&path)).await });
+        let task = live.driver.spawn(async move { limiter.run(lane, session.read(&path)).await });
         PendingRead { ticket, task: AbortOnDropHandle::new(task) }
     }
 
@@ -115,14 +115,14 @@ pub(crate) enum Freshness {
     NewRead,
     /// The latest content of the `view` that a stream kept, given what it has already `seen`. Falls
     /// back to a new read if that view belongs to another session or may be outdated.
-    Continued { view: KeptView, seen: Option<VersionedValue> },
+    Continued { view: CachedView, seen: Option<VersionedValue> },
 }
 
 /// The view that a stream last waited on, shared between clones.
 #[derive(Clone, Default)]
-pub(crate) struct KeptView(Arc<sync::Mutex<Option<Arc<RegisterView>>>>);
+pub(crate) struct CachedView(Arc<sync::Mutex<Option<Arc<RegisterView>>>>);
 
-impl KeptView {
+impl CachedView {
     fn is(&self, view: &Arc<RegisterView>) -> bool {
         self.0.lock().as_ref().is_some_and(|kept| Arc::ptr_eq(kept, view))
     }

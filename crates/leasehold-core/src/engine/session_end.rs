@@ -73,8 +73,8 @@ impl SessionEnd {
         let Some(status) = self.status.upgrade() else { return };
         let loss = self.liveness.explain(reason);
 
-        let is_news = status.send_if_modified(|status| self.record(status, &loss));
-        if is_news {
+        let has_changed = status.send_if_modified(|status| self.record(status, &loss));
+        if has_changed {
             observability::session_lost(self.origin, &self.alerts, self.session_id.clone(), loss);
         }
     }

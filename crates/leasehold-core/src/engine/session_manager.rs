@@ -44,12 +44,12 @@ use crate::contract::path_cache::PathCache;
 use crate::contract::server_report::Finding;
 use crate::contract::session::Session;
 use crate::contract::session_deadline::Liveness;
-use crate::endpoints::awaited_names::AwaitedNames;
 use crate::endpoints::connect_retry::{ConnectLimit, retry_connect};
-use crate::engine::reconciliation::{Beliefs, ReconciledSession, Reconciler};
+use crate::endpoints::dns_observer::DnsObserver;
+use crate::engine::limiter::ConcurrencyLimiter;
+use crate::engine::reconciliation::{ExpectedState, ReconciledSession, Reconciler};
 use crate::engine::recovery::Recovery;
 use crate::engine::session_end::SessionEnd;
-use crate::engine::window::Window;
 use crate::engine::{CurrentSession, Engine, LiveSession};
 use crate::observability::status::SessionState;
 use crate::observability::{self, SessionObserver};
@@ -356,8 +356,8 @@ async fn open(engine: &Engine, limit: Option<ConnectLimit>) -> Result<Arc<LiveSe
     let timeout = engine.options.connect_timeout;
 
     let Some(limit) = limit else {
-        let names = AwaitedNames::new();
-        return names.observe(try_once(timeout)).await.map_err(|error| names.explain(error));
+        let dns = DnsObserver::new();
+        return dns.observe(try_once(timeout)).await.map_err(|error| dns.explain(error));
     };
     retry_connect(&engine.backend.endpoint(), limit, timeout, engine.random_source.clone(), try_once).await
 }
@@ -398,23 +398,23 @@ async fn try_open(engine: &Engine, connect_timeout: Duration) -> Result<Arc<Live
     })?;
     session.liveness().set_endpoint(engine.backend.endpoint());
 
-    let beliefs = Arc::new(Beliefs::new(attempts));
+    let expected = Arc::new(ExpectedState::new(attempts));
     let request_timeout = engine.request_timeout;
     let reconciler =
-        Reconciler::new(session.clone(), beliefs.clone(), request_timeout, engine.abandon.clone());
+        Reconciler::new(session.clone(), expected.clone(), request_timeout, engine.abandon.clone());
     engine.driver.spawn(reconciler.run());
 
     let max_size = engine.backend.capabilities().max_concurrent_requests;
-    let window = Arc::new(Window::new(request_timeout, session.ttl(), max_size));
-    let session = ReconciledSession::new(session, beliefs.clone(), window.clone(), request_timeout);
+    let limiter = Arc::new(ConcurrencyLimiter::new(request_timeout, session.ttl(), max_size));
+    let session = ReconciledSession::new(session, expected.clone(), limiter.clone(), request_timeout);
 
     Ok(Arc::new(LiveSession {
         admitted: Arc::new(session.admitted()),
         session: Arc::new(session),
-        window,
-        beliefs,
+        limiter,
+        expected,
         register_views: PathCache::default(),
-        waiting_lines: PathCache::default(),
+        wait_lists: PathCache::default(),
         driver: engine.driver.clone(),
         random_source: engine.random_source.clone(),
     }))

@@ -29,7 +29,7 @@ use crate::util::environment::{deadline_after, sleep_until_deadline};
 pub(crate) fn begin(engine: &Engine, grace: Duration) {
     engine.begin_draining();
 
-    let limit = Limit {
+    let timeout = ShutdownTimeout {
         duration: grace.saturating_add(engine.request_timeout),
         result: engine.shutdown_result.clone(),
         acquisitions: engine.acquisitions.clone(),
@@ -38,11 +38,11 @@ pub(crate) fn begin(engine: &Engine, grace: Duration) {
         status: Arc::downgrade(&engine.status),
         delivery: engine.origin().delivery,
     };
-    engine.timer.spawn(limit.enforce());
+    engine.timer.spawn(timeout.enforce());
 }
 
 /// The timer's task for a shutdown.
-struct Limit {
+struct ShutdownTimeout {
     duration: Duration,
     result: Arc<SetOnce<usize>>,
     acquisitions: TaskTracker,
@@ -52,7 +52,7 @@ struct Limit {
     delivery: Delivery,
 }
 
-impl Limit {
+impl ShutdownTimeout {
     async fn enforce(self) {
         let deadline = deadline_after(Instant::now(), self.duration);
         tokio::select! {

@@ -5,7 +5,7 @@
 //! 1. Each loop owns a [`Stall`] and passes every failed request to it.
 //! 2. If a coordinator has ever had a session, it was configured correctly. A later refusal is
 //!    therefore something that an operator can fix, so the loop backs off and tries again.
-//! 3. Refusals are reported immediately, and transient errors after [`QUIET_TIME`]. We log a
+//! 3. Refusals are reported immediately, and transient errors after [`REPORT_DELAY`]. We log a
 //!    warning and count the loop in the status until it succeeds or is dropped.
 
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use crate::error::{Error, ErrorKind};
 use crate::observability;
 use crate::util::environment::Backoff;
 
-const QUIET_TIME: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A loop's current series of failures.
 pub(crate) struct Stall {
@@ -33,8 +33,8 @@ pub(crate) struct Stall {
 
 impl Stall {
     pub(crate) fn new(engine: &Arc<Engine>) -> Self {
-        let max_pause = (engine.options.ttl / 3).clamp(FIRST_PAUSE, MAX_PAUSE);
-        let backoff = Backoff::with_random_source(FIRST_PAUSE, max_pause, engine.random_source.clone());
+        let max_delay = (engine.options.ttl / 3).clamp(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
+        let backoff = Backoff::with_random_source(FIRST_RETRY_DELAY, max_delay, engine.random_source.clone());
         Self { engine: engine.clone(), backoff, since: None, is_reported: false }
     }
 
@@ -42,7 +42,7 @@ impl Stall {
     ///
     /// # Errors
     /// Returns `error` if the loop must exit.
-    pub(crate) fn pause_after(&mut self, error: Error) -> Result<Duration, Error> {
+    pub(crate) fn retry_delay(&mut self, error: Error) -> Result<Duration, Error> {
         use ErrorKind::{Corrupt, InvalidConfig, PermissionDenied, Unauthenticated, Unavailable, Untrusted};
 
         let can_be_undone = match error.kind() {
@@ -62,11 +62,11 @@ impl Stall {
         }
 
         self.record(&error);
-        Ok(self.next_pause())
+        Ok(self.next_delay())
     }
 
     /// Returns the delay before the next attempt.
-    pub(crate) fn next_pause(&mut self) -> Duration {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         self.backoff.next_delay()
     }
 
@@ -74,7 +74,7 @@ impl Stall {
     pub(crate) fn record(&mut self, error: &Error) {
         let is_transient = error.is_retryable() || error.kind() == ErrorKind::Indeterminate;
         let since = self.since.get_or_insert_with(Instant::now);
-        if since.elapsed() < QUIET_TIME && is_transient {
+        if since.elapsed() < REPORT_DELAY && is_transient {
             return;
         }
 

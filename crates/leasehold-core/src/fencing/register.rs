@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_are_accepted_in_an_order_of_rising_tokens_and_rejected_ones_change_nothing() {
+    fn concurrent_updates_apply_in_token_order_or_not_at_all() {
         const HOLDERS: u64 = 8;
         const ROUNDS: usize = 2000;
 
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fence_is_handed_over_by_a_holder_of_both_locks_only() {
+    fn hand_over_requires_current_tokens_for_both_locks() {
         let other = |order| FencingToken::new(1, order, 0);
         let register = FencedRegister::new("value");
         assert_eq!(register.read(token(6)), Ok("value"));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_panic_leaves_the_register_usable_and_its_token_seen() {
+    fn panicking_update_raises_the_fence_and_leaves_the_register_usable() {
         let register = FencedRegister::new(1);
         let change = |value: &mut i32| {
             *value = 2;

@@ -175,13 +175,13 @@ pub(super) fn schedule_event(reporter: &Reporter, event: &ScheduleEvent) {
 }
 
 /// Adds one to a gauge until it is dropped.
-pub(crate) struct Tracked {
+pub(crate) struct GaugeGuard {
     name: &'static str,
     origin: Origin,
     kind: Option<&'static str>,
 }
 
-impl Tracked {
+impl GaugeGuard {
     fn begin(name: &'static str, origin: Origin, kind: Option<&'static str>) -> Self {
         let tracked = Self { name, origin, kind };
         tracked.add(1);
@@ -198,22 +198,22 @@ impl Tracked {
     }
 }
 
-impl Drop for Tracked {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.add(-1);
     }
 }
 
-pub(super) fn track_withdrawal(origin: Origin) -> Tracked {
-    Tracked::begin(WITHDRAWALS, origin, None)
+pub(super) fn track_withdrawal(origin: Origin) -> GaugeGuard {
+    GaugeGuard::begin(WITHDRAWALS, origin, None)
 }
 
-pub(super) fn track_waiter(reporter: &Reporter) -> Tracked {
-    Tracked::begin(WAITERS, reporter.origin, Some(reporter.kind))
+pub(super) fn track_waiter(reporter: &Reporter) -> GaugeGuard {
+    GaugeGuard::begin(WAITERS, reporter.origin, Some(reporter.kind))
 }
 
-pub(super) fn track_long_waiter(reporter: &Reporter) -> Tracked {
-    Tracked::begin(LONG_WAITERS, reporter.origin, Some(reporter.kind))
+pub(super) fn track_long_waiter(reporter: &Reporter) -> GaugeGuard {
+    GaugeGuard::begin(LONG_WAITERS, reporter.origin, Some(reporter.kind))
 }
 
 pub(super) fn add_late_schedules(reporter: &Reporter, change: i64) {

@@ -71,7 +71,7 @@ use crate::contract::key_path::KeyPath;
 use crate::contract::loss::{Loss, LossReason};
 use crate::error::{Error, ErrorKind};
 
-pub(crate) use self::metrics::Tracked;
+pub(crate) use self::metrics::GaugeGuard;
 #[cfg(feature = "metrics")]
 pub use self::metrics::describe_metrics;
 pub use crate::contract::server_report::{ClockSkew, Finding, ServerReport, Severity};
@@ -91,7 +91,7 @@ pub(crate) use session::{
 pub use status::{SessionState, Status, StatusReceiver, WorkFailure};
 
 /// Counts a pending withdrawal until the returned value is dropped.
-pub(crate) fn track_withdrawal(origin: Origin) -> Tracked {
+pub(crate) fn track_withdrawal(origin: Origin) -> GaugeGuard {
     metrics::track_withdrawal(origin)
 }
 
@@ -253,12 +253,12 @@ impl Reporter {
     }
 
     /// Counts a waiter until the returned value is dropped.
-    pub(crate) fn track_waiter(&self) -> Tracked {
+    pub(crate) fn track_waiter(&self) -> GaugeGuard {
         metrics::track_waiter(self)
     }
 
     /// Counts a long waiter until the returned value is dropped.
-    pub(crate) fn track_long_waiter(&self) -> Tracked {
+    pub(crate) fn track_long_waiter(&self) -> GaugeGuard {
         metrics::track_long_waiter(self)
     }
 

@@ -17,18 +17,18 @@ pub(super) fn work_failed(_: &Reporter, _: &WorkFailure) {}
 
 pub(super) fn schedule_event(_: &Reporter, _: &ScheduleEvent) {}
 
-pub(crate) struct Tracked;
+pub(crate) struct GaugeGuard;
 
-pub(super) fn track_withdrawal(_: Origin) -> Tracked {
-    Tracked
+pub(super) fn track_withdrawal(_: Origin) -> GaugeGuard {
+    GaugeGuard
 }
 
-pub(super) fn track_waiter(_: &Reporter) -> Tracked {
-    Tracked
+pub(super) fn track_waiter(_: &Reporter) -> GaugeGuard {
+    GaugeGuard
 }
 
-pub(super) fn track_long_waiter(_: &Reporter) -> Tracked {
-    Tracked
+pub(super) fn track_long_waiter(_: &Reporter) -> GaugeGuard {
+    GaugeGuard
 }
 
 pub(super) fn add_late_schedules(_: &Reporter, _: i64) {}

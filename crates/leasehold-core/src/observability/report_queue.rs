@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_cuts_the_pause_short() {
+    fn burst_of_reports_wakes_the_delivery_thread_early() {
         static QUEUE: ReportQueue = ReportQueue::new("test", Duration::from_secs(3_600));
         let (sender, delivered) = mpsc::channel();
         let mut backlog = 0;

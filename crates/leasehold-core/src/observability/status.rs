@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rounded_or_raised_ttl_is_not_shortened() {
+    fn rounded_or_raised_ttl_is_not_reported_as_shortened() {
         let shortened = |requested_micros, granted_millis| {
             let status = Status {
                 state: SessionState::Live,

@@ -60,7 +60,7 @@ mod tests {
         let a = ids.next();
         let b = ids.next();
         let c = ids.next();
-        let stranger = ids.next();
+        let not_queued = ids.next();
         let mode = Mode::Exclusive;
         let queue: Contenders = [(a, 5), (b, 6), (c, 9)]
             .map(|(attempt, position)| Contender { attempt, position, mode })
@@ -71,6 +71,6 @@ mod tests {
         assert_eq!(FifoRule.decide(&queue, a), Decision::Granted);
         assert_eq!(FifoRule.decide(&queue, b), wait_for(a));
         assert_eq!(FifoRule.decide(&queue, c), wait_for(b));
-        assert_eq!(FifoRule.decide(&queue, stranger), Decision::NotQueued);
+        assert_eq!(FifoRule.decide(&queue, not_queued), Decision::NotQueued);
     }
 }

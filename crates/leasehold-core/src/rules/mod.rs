@@ -43,10 +43,10 @@ pub(crate) enum Decision {
     /// Wait until the target changes.
     WaitFor(WatchTarget),
     /// The entry may be granted when any entry ahead is removed, so it should wait in the session's
-    /// [line](crate::engine::waiting_line).
+    /// [wait list](crate::engine::semaphore_waiters).
     ///
     /// A rule that returns this must grant entries in queue order.
-    WaitInLine,
+    JoinWaitList,
 }
 
 /// Returns the recipe's grant rule, or `None` if all of its entries are granted.

@@ -48,8 +48,8 @@ enum ContenderPhase {
     NotEnqueued,
     /// The contender has just enqueued or woken, and must read the queue.
     Evaluating,
-    /// The contender is in its session's line and must check whether it is the follower and can be
-    /// granted.
+    /// The contender is in its session's wait list and must check whether it is the follower and
+    /// can be granted.
     Observing,
     Waiting(WaitTarget),
     Granted,
@@ -60,9 +60,9 @@ enum ContenderPhase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum WaitTarget {
-    /// A change to the queue, for a line's follower.
+    /// A change to the queue, for a wait list's follower.
     Queue,
-    /// Its turn to follow the queue, for any other waiter in a line.
+    /// Its turn to follow the queue, for any other waiter in a wait list.
     Turn,
     /// A change to the entry with this index.
     Entry(usize),
@@ -182,7 +182,7 @@ impl Model {
     fn evaluate(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
         let phase = match self.decide(state, index, attempts) {
             Decision::Granted => ContenderPhase::Granted,
-            Decision::WaitInLine => ContenderPhase::Observing,
+            Decision::JoinWaitList => ContenderPhase::Observing,
             Decision::WaitFor(WatchTarget::Entry { attempt, mode, version: None }) => {
                 let other = attempts.iter().position(|other| *other == attempt).expect("a known attempt");
                 assert!(other < index && mode == state.modes[other], "{state:?}");
@@ -196,12 +196,12 @@ impl Model {
         state
     }
 
-    /// Advances a waiter in a line after it has been woken.
+    /// Advances a waiter in a wait list after it has been woken.
     fn observe(&self, state: &ModelState, index: usize, attempts: &[AttemptId]) -> ModelState {
         let mut next = state.clone();
         if self.follower(state, index) != Some(index) {
             next.phases[index] = ContenderPhase::Waiting(WaitTarget::Turn);
-        } else if self.decide(state, index, attempts) == Decision::WaitInLine {
+        } else if self.decide(state, index, attempts) == Decision::JoinWaitList {
             next.phases[index] = ContenderPhase::Waiting(WaitTarget::Queue);
         } else {
             next.phases[index] = ContenderPhase::Evaluating;
@@ -210,13 +210,13 @@ impl Model {
         next
     }
 
-    /// Returns the earliest waiter in the line for contender `index`'s session.
+    /// Returns the earliest waiter in the wait list for contender `index`'s session.
     fn follower(&self, state: &ModelState, index: usize) -> Option<usize> {
         let mut of_session = (index % self.sessions..state.phases.len()).step_by(self.sessions);
-        of_session.find(|other| state.phases[*other].is_in_line())
+        of_session.find(|other| state.phases[*other].is_on_wait_list())
     }
 
-    /// Wakes the new follower, after `index` has left its line.
+    /// Wakes the new follower, after `index` has left its wait list.
     fn pass_turn(&self, state: &mut ModelState, index: usize) {
         if let Some(follower) = self.follower(state, index)
             && state.phases[follower] == ContenderPhase::Waiting(WaitTarget::Turn)
@@ -227,7 +227,7 @@ impl Model {
 }
 
 impl ContenderPhase {
-    fn is_in_line(self) -> bool {
+    fn is_on_wait_list(self) -> bool {
         matches!(self, Self::Observing | Self::Waiting(WaitTarget::Queue | WaitTarget::Turn))
     }
 }

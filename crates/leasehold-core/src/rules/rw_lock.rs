@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn every_history_of_small_queues_excludes_and_makes_progress() {
+    fn all_small_histories_preserve_exclusion_and_make_progress() {
         for modes in queues_of(&[Mode::Shared, Mode::Exclusive, PERMITS], 4) {
             let model = Model {
                 rule: &RwLockRule,

@@ -37,17 +37,17 @@
 //!
 //! A waiter cannot just watch a single entry, because any holder may release first and a release
 //! may make any number of waiters fit. Instead, it waits in its session's
-//! [line](crate::engine::waiting_line), where only the earliest waiter, the *follower*, watches the
-//! queue.
+//! [wait list](crate::engine::semaphore_waiters), where only the earliest waiter, the *follower*,
+//! watches the queue.
 //!
 //! *No lost wake-up:*
 //!
 //! 1. Let P be an entry that fits but is still waiting, and let F be its session's follower.
 //! 2. F is either P or ahead of P. Since a prefix contains the prefixes of all entries ahead,
 //!    either F fits too or its entry was removed.
-//! 3. F applies the rule to every new state of the queue. In either case it leaves the line, and
-//!    the next waiter becomes the follower. Only finitely many waiters are ahead of P, so P
-//!    eventually leaves the line.
+//! 3. F applies the rule to every new state of the queue. In either case it leaves the wait list,
+//!    and the next waiter becomes the follower. Only finitely many waiters are ahead of P, so P
+//!    eventually leaves the wait list.
 //!
 //! None of these steps depends on another session, so a frozen process keeps its own permits but
 //! doesn't delay any other grant.
@@ -79,7 +79,7 @@ impl GrantRule for SemaphoreRule {
 
         let ahead = queue.iter().take_while(|other| other.attempt != me);
         let prefix = ahead.map(|other| other.mode).chain([mode]);
-        if permits_fit(prefix) { Decision::Granted } else { Decision::WaitInLine }
+        if permits_fit(prefix) { Decision::Granted } else { Decision::JoinWaitList }
     }
 }
 

@@ -31,14 +31,14 @@ fn model(sessions: usize) -> Model {
         compatible,
         downgrades: false,
         sessions,
-        // If waiters join a line in reverse order, each acts as a follower until the next change.
-        // We leave counting wake-ups to the conformance suite.
+        // If waiters join a wait list in reverse order, each acts as a follower until the next
+        // change. We leave counting wake-ups to the conformance suite.
         max_woken_by_withdrawal: |_, _| usize::MAX,
     }
 }
 
 #[test]
-fn every_history_of_small_queues_keeps_the_limit_and_makes_progress() {
+fn all_small_histories_respect_the_limit_and_make_progress() {
     for modes in queues_of(&[permits(1), permits(2), permits(3)], 4) {
         model(2).explore(&modes);
     }
@@ -48,7 +48,7 @@ fn every_history_of_small_queues_keeps_the_limit_and_makes_progress() {
 }
 
 #[test]
-fn every_history_with_mixed_limits_keeps_the_smallest_and_makes_progress() {
+fn mixed_limit_histories_respect_the_smallest_and_make_progress() {
     for modes in queues_of(&MIXED, 4) {
         model(1).explore(&modes);
         model(2).explore(&modes);
@@ -59,7 +59,7 @@ fn every_history_with_mixed_limits_keeps_the_smallest_and_makes_progress() {
 }
 
 #[test]
-fn the_flag_of_version_0_1_changes_no_decision() {
+fn legacy_marked_flag_does_not_affect_decisions() {
     let flagged = |count| Mode::Permits { count, limit: 3, marked: true };
     for modes in queues_of(&[permits(1), permits(2), flagged(1), flagged(2)], 3) {
         model(2).explore(&modes);
@@ -67,7 +67,7 @@ fn the_flag_of_version_0_1_changes_no_decision() {
 }
 
 #[test]
-fn entries_of_other_modes_take_all_permits() {
+fn non_semaphore_entries_take_all_permits() {
     for modes in queues_of(&[permits(1), permits(2), Mode::Exclusive, Mode::Shared], 4) {
         model(2).explore(&modes);
     }
@@ -101,7 +101,7 @@ fn a_grant_survives_the_removal_of_any_other_entry() {
 }
 
 #[test]
-fn a_try_is_admitted_exactly_where_the_rule_grants() {
+fn try_acquire_admission_agrees_with_the_grant_rule() {
     let all = [permits(1), permits(2), permits(3), Mode::Exclusive, Mode::Shared, permits_of(1, 5)];
     for modes in queues_of(&all, 4) {
         let (Some(last), (mut queue, attempts)) = (modes.last(), queue(&modes)) else { continue };
@@ -116,10 +116,10 @@ fn a_try_is_admitted_exactly_where_the_rule_grants() {
 }
 
 #[test]
-fn the_largest_numbers_are_counted_right() {
+fn maximum_permit_counts_do_not_overflow() {
     let all = permits_of(u32::MAX, u32::MAX);
     let (queue, attempts) = queue(&[all, all, Mode::Exclusive, all]);
     assert_eq!(SemaphoreRule.decide(&queue, attempts[0]), Decision::Granted);
-    assert_eq!(SemaphoreRule.decide(&queue, attempts[1]), Decision::WaitInLine);
-    assert_eq!(SemaphoreRule.decide(&queue, attempts[3]), Decision::WaitInLine);
+    assert_eq!(SemaphoreRule.decide(&queue, attempts[1]), Decision::JoinWaitList);
+    assert_eq!(SemaphoreRule.decide(&queue, attempts[3]), Decision::JoinWaitList);
 }

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_unit_m_is_refused_with_both_spellings() {
+    fn uppercase_m_is_rejected_with_hints_for_minutes_and_months() {
         for (text, minutes, months) in [
             ("5M", "5m", "5months"),
             ("1h5M", "1h5m", "1h5months"),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn no_invalid_spelling_is_suggested() {
+    fn malformed_durations_get_no_unit_hint() {
         for text in ["M", "5Ms", "5MS", "5Min", "5M5"] {
             assert_eq!(parse_duration(text), Err(ParseDurationError(Reason::Malformed)), "{text:?}");
         }

@@ -28,8 +28,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// error points to the callback.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
-const MIN_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(60);
+const MIN_CALL_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(super) struct PasswordCallback {
@@ -63,7 +63,7 @@ impl PasswordCallback {
                     Ok(runtime) => break runtime,
                     Err(_) if sender.is_closed() => return,
                     // The process may be out of file descriptors.
-                    Err(_) => std::thread::sleep(MIN_PAUSE),
+                    Err(_) => std::thread::sleep(MIN_CALL_INTERVAL),
                 }
             };
 
@@ -117,12 +117,12 @@ async fn keep_calling(
     state: &watch::Sender<State>,
     mut demand: watch::Receiver<u64>,
 ) {
-    let new_backoff = || Backoff::new(MIN_PAUSE, MAX_PAUSE_AFTER_FAILURE);
+    let new_backoff = || Backoff::new(MIN_CALL_INTERVAL, MAX_RETRY_DELAY);
     let mut due_in = Duration::MAX;
     let mut backoff = new_backoff();
 
     for calls in 1.. {
-        let until_due = due_in.saturating_sub(MIN_PAUSE);
+        let until_due = due_in.saturating_sub(MIN_CALL_INTERVAL);
         let _ = timeout(until_due, demand.wait_for(|demand| *demand >= calls)).await;
 
         let outcome = match timeout(CALL_TIMEOUT, AssertUnwindSafe(callback()).catch_unwind()).await {
@@ -144,13 +144,13 @@ async fn keep_calling(
             }
         });
 
-        sleep(MIN_PAUSE).await;
+        sleep(MIN_CALL_INTERVAL).await;
     }
 }
 
 #[cfg(test)]
 #[tokio::test(start_paused = true)]
-async fn calls_follow_the_due_time_and_outlive_a_panic_and_a_hang() {
+async fn callback_runs_when_due_and_is_retried_after_a_panic_or_hang() {
     let state = watch::Sender::<State>::default();
     let (_demand, demanded) = watch::channel(1);
     let begun = tokio::time::Instant::now();

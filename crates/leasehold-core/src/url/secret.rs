@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_gives_its_text_without_the_last_line_feed() {
+    fn from_file_strips_one_trailing_newline() {
         for (name, bytes, text) in [
             ("a", &b"pass word\n"[..], "pass word"),
             ("b", b" x\n\n", " x\n"),
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn env_variable_is_read_or_named_in_the_error() {
+    fn from_env_reads_the_variable_or_names_it_in_the_error() {
         assert_eq!(Secret::from_env("PATH").unwrap(), std::env::var("PATH").unwrap().into());
         for name in ["LEASEHOLD_NO_SUCH_VARIABLE", "", "a=b", "a\0b"] {
             let error = Secret::from_env(name).unwrap_err();

@@ -363,7 +363,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_system_clock_counts_suspend() {
+    fn system_clock_includes_time_spent_suspended() {
         // The kernel documents /proc/uptime as "including time spent in suspend" (proc(5)).
         let uptime = || {
             let text = std::fs::read_to_string("/proc/uptime").unwrap();
@@ -379,24 +379,24 @@ mod tests {
     }
 
     #[test]
-    fn a_manual_clock_moves_only_by_hand() {
-        let (clock, hand) = Clock::manual();
+    fn manual_clock_moves_only_when_advanced() {
+        let (clock, manual) = Clock::manual();
         let start = clock.now();
-        hand.advance(Duration::from_secs(3));
+        manual.advance(Duration::from_secs(3));
         assert_eq!(clock.now(), start + Duration::from_secs(3));
         assert_eq!(start.saturating_since(clock.now()), Duration::ZERO);
     }
 
     #[test]
-    fn a_set_wall_time_runs_on_and_moves_no_deadline() {
-        let (base, hand) = Clock::manual();
+    fn overridden_wall_time_keeps_ticking_and_does_not_affect_deadlines() {
+        let (base, manual) = Clock::manual();
         let (shared, shared_wall) = base.clone().settable();
         let (skewed, skewed_wall) = shared.settable();
         let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
 
         shared_wall.set(at(100));
         skewed_wall.set(at(90));
-        hand.advance(Duration::from_secs(3));
+        manual.advance(Duration::from_secs(3));
         assert_eq!(skewed.wall_time(), at(93));
 
         let set = skewed.wall_time_set();
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn delays_grow_to_the_longest() {
+    fn delays_double_up_to_the_maximum() {
         let first = Duration::from_millis(10);
         let max_delay = Duration::from_millis(50);
         let mut backoff = Backoff::new(first, max_delay);

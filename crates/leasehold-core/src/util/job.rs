@@ -40,7 +40,7 @@ fn append(inherited: &str, own: &str) -> String {
 
 #[cfg(test)]
 #[test]
-fn only_the_nearest_valid_ids_are_kept() {
+fn append_drops_invalid_ids_and_caps_the_list() {
     let outer = "0123456789ab";
     let own = "ffffffffffff";
     assert_eq!(append("", own), own);

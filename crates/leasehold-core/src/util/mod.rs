@@ -5,9 +5,9 @@ pub(crate) mod environment;
 #[cfg(unix)]
 pub mod file_lock;
 pub(crate) mod job;
-pub(crate) mod line;
 pub(crate) mod off_thread;
 pub(crate) mod panic;
 pub(crate) mod poll_hook;
 pub(crate) mod sync;
+pub(crate) mod wait_list;
 pub(crate) mod withdrawals;

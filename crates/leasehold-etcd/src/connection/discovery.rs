@@ -39,9 +39,9 @@ const DISCOVERY_GRACE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Cluster {
     /// The member requires authentication.
-    Untold,
+    Unknown,
     /// The ID in the reply.
-    Named(u64),
+    Known(u64),
 }
 
 /// An endpoint's reply.
@@ -64,7 +64,7 @@ pub(crate) async fn choose_endpoint(
     members: &Arc<Members>,
     settings: &Settings,
 ) -> Result<Endpoint, BackendError> {
-    let give_up_at = Instant::now() + settings.connect_timeout.min(MAX_SESSION_TIME) * 3 / 4;
+    let deadline = Instant::now() + settings.connect_timeout.min(MAX_SESSION_TIME) * 3 / 4;
     let endpoints = members.endpoints.resolve_all().await?;
     if let [only] = &endpoints[..] {
         return Ok(only.clone());
@@ -72,20 +72,20 @@ pub(crate) async fn choose_endpoint(
 
     let query =
         |(index, endpoint): (usize, &Endpoint)| query_status(members, index, endpoint.clone(), settings);
-    let mut asked: FuturesUnordered<_> = endpoints.iter().enumerate().map(query).collect();
+    let mut queries: FuturesUnordered<_> = endpoints.iter().enumerate().map(query).collect();
     let mut responses: Vec<EndpointStatus> = Vec::new();
-    let mut established = FuturesUnordered::new();
+    let mut membership_checks = FuturesUnordered::new();
     let mut enough_since: Option<Instant> = None;
     let all_known = loop {
         let until = match enough_since {
-            Some(since) => give_up_at.min(since + DISCOVERY_GRACE),
-            None => give_up_at,
+            Some(since) => deadline.min(since + DISCOVERY_GRACE),
+            None => deadline,
         };
         let next = tokio::select! {
-            next = timeout_at(until, asked.next()) => next,
-            Some(is_established) = established.next(), if enough_since.is_none() => {
+            next = timeout_at(until, queries.next()) => next,
+            Some(has_peers_or_users) = membership_checks.next(), if enough_since.is_none() => {
                 let now = Instant::now();
-                if is_established {
+                if has_peers_or_users {
                     enough_since = Some(now);
                 }
                 continue;
@@ -95,7 +95,7 @@ pub(crate) async fn choose_endpoint(
         match next {
             Ok(Some(Some((seen, server)))) => {
                 if seen.is_serving {
-                    established.push(is_established(server));
+                    membership_checks.push(has_peers_or_users(server));
                 }
                 responses.push(seen);
             }
@@ -108,7 +108,7 @@ pub(crate) async fn choose_endpoint(
         if majority_cluster(&responses, endpoints.len()).is_some() {
             break true;
         }
-        if are_enough(&responses, &endpoints) {
+        if has_enough_responses(&responses, &endpoints) {
             enough_since.get_or_insert_with(Instant::now);
         }
     };
@@ -125,7 +125,7 @@ pub(crate) async fn choose_endpoint(
         return Err(BackendError::new(BackendErrorKind::Unavailable, message));
     }
 
-    if let Some(Cluster::Named(id)) = ours {
+    if let Some(Cluster::Known(id)) = ours {
         let _ = settings.cluster.set(id);
     }
     responses.retain(|seen| Some(seen.cluster) == ours);
@@ -152,7 +152,7 @@ fn choose_in_cluster(members: &Members, endpoints: &[Endpoint], responses: &[End
 }
 
 /// Returns `true` if the silent endpoints can be ignored.
-fn are_enough(responses: &[EndpointStatus], endpoints: &[Endpoint]) -> bool {
+fn has_enough_responses(responses: &[EndpointStatus], endpoints: &[Endpoint]) -> bool {
     let is_ipv4 = |seen: &EndpointStatus| endpoints[seen.index].address().is_ipv4();
     responses.iter().any(|seen| {
         let replied = responses.iter().filter(|other| is_ipv4(other) == is_ipv4(seen)).count();
@@ -171,7 +171,7 @@ fn majority_cluster(responses: &[EndpointStatus], endpoints: usize) -> Option<Cl
 /// Returns the reported cluster, unless the endpoints disagree. Prefers an endpoint that requires
 /// authentication, because a member that lost its data has no users.
 fn undisputed_cluster(responses: &[EndpointStatus]) -> Option<Cluster> {
-    let mut named = responses.iter().map(|seen| seen.cluster).filter(|cluster| *cluster != Cluster::Untold);
+    let mut named = responses.iter().map(|seen| seen.cluster).filter(|cluster| *cluster != Cluster::Unknown);
     let first = named.next();
     let is_disputed = named.any(|other| Some(other) != first);
     if is_disputed {
@@ -194,10 +194,10 @@ async fn query_status(
     let is_serving = !matches!(reply, Err(ErrorClass::WrongServer));
     let cluster = match reply {
         Ok(pong) => match pong.header() {
-            Some(header) => Cluster::Named(header.cluster_id()),
-            None => Cluster::Untold,
+            Some(header) => Cluster::Known(header.cluster_id()),
+            None => Cluster::Unknown,
         },
-        Err(class) if class.is_auth_error() => Cluster::Untold,
+        Err(class) if class.is_auth_error() => Cluster::Unknown,
         // A member without a leader still knows its cluster. A learner only reports its status.
         Err(ErrorClass::WrongServer) => {
             let server = members.connect(endpoint, &settings.for_status()).await.ok()?;
@@ -208,7 +208,7 @@ async fn query_status(
                     status.header()?.cluster_id()
                 }
             };
-            Cluster::Named(id)
+            Cluster::Known(id)
         }
         Err(_) => return None,
     };
@@ -216,7 +216,7 @@ async fn query_status(
 }
 
 /// Gives the other endpoints time to reply, then returns `true` if the member has peers or users.
-async fn is_established(server: ServerConnection) -> bool {
+async fn has_peers_or_users(server: ServerConnection) -> bool {
     sleep(ATTEMPT_DELAY).await;
     match server.anonymous().cluster_client().member_list().await {
         Ok(listed) => listed.members().len() > 1,
@@ -239,8 +239,8 @@ fn mixed_clusters_error(
 ) -> BackendError {
     let seen = responses.iter().map(|seen| {
         let cluster = match seen.cluster {
-            Cluster::Untold => "an unknown cluster".to_owned(),
-            Cluster::Named(id) => format!("{id:x}"),
+            Cluster::Unknown => "an unknown cluster".to_owned(),
+            Cluster::Known(id) => format!("{id:x}"),
         };
         format!("{} to {cluster}", endpoints[seen.index])
     });
@@ -266,23 +266,23 @@ mod tests {
     }
 
     #[test]
-    fn cluster_is_chosen_by_majority_or_if_undisputed() {
-        let a = Cluster::Named(1);
-        let b = Cluster::Named(2);
-        let untold = Cluster::Untold;
+    fn discovery_picks_the_majority_or_undisputed_cluster() {
+        let a = Cluster::Known(1);
+        let b = Cluster::Known(2);
+        let unknown = Cluster::Unknown;
 
-        for (clusters, endpoints, by_majority, else_by) in [
+        for (clusters, endpoints, by_majority, undisputed) in [
             (&[a, b, a][..], 3, Some(a), None),
             (&[a, b], 3, None, None),
             (&[a], 3, None, Some(a)),
             (&[a, a], 2, Some(a), Some(a)),
-            (&[a, untold], 2, None, Some(untold)),
-            (&[untold, b, untold], 3, Some(untold), Some(untold)),
+            (&[a, unknown], 2, None, Some(unknown)),
+            (&[unknown, b, unknown], 3, Some(unknown), Some(unknown)),
             (&[], 3, None, None),
         ] {
             let responses = statuses(clusters);
             assert_eq!(majority_cluster(&responses, endpoints), by_majority, "{clusters:?}");
-            assert_eq!(undisputed_cluster(&responses), else_by, "{clusters:?}");
+            assert_eq!(undisputed_cluster(&responses), undisputed, "{clusters:?}");
         }
     }
 }

@@ -32,15 +32,15 @@ use crate::connection::source::Settings;
 use crate::error::ErrorClass;
 
 /// Effectively unlimited: the stored data bounds the size of a reply.
-const MAX_MESSAGE: usize = i32::MAX as usize;
+const MAX_MESSAGE_BYTES: usize = i32::MAX as usize;
 
 /// The maximum number of new auth tokens per request. A token can expire before its first use.
 const MAX_TOKEN_REFRESHES: usize = 4;
 
 /// How many probes must overtake a read before its token is considered stuck, and how long to pause
 /// before each.
-const OVERTAKING_PROBES: usize = 3;
-const OVERTAKING_PAUSE: Duration = Duration::from_millis(100);
+const STUCK_TOKEN_PROBES: usize = 3;
+const STUCK_TOKEN_PROBE_DELAY: Duration = Duration::from_millis(100);
 
 /// The clients that share one connection. Cheap to clone.
 #[derive(Clone)]
@@ -95,8 +95,8 @@ impl ServerConnection {
         let cluster = settings.cluster.clone();
         let request_timeout = settings.request_timeout;
         Self {
-            kv: client.kv_client().max_decoding_message_size(MAX_MESSAGE),
-            watch: client.watch_client().max_decoding_message_size(MAX_MESSAGE),
+            kv: client.kv_client().max_decoding_message_size(MAX_MESSAGE_BYTES),
+            watch: client.watch_client().max_decoding_message_size(MAX_MESSAGE_BYTES),
             lease: client.lease_client(),
             shared: Arc::new(Shared { client, anonymous, route, login, cluster, request_timeout }),
         }
@@ -170,7 +170,7 @@ impl ServerConnection {
     /// Returns `true` if the endpoint can serve a read, which requires a quorum. An auth error also
     /// counts as success, because etcd only checks the user after reaching a quorum.
     pub(crate) async fn probe(&self) -> bool {
-        let read = read_nothing(self.anonymous().kv_client());
+        let read = probe_read(self.anonymous().kv_client());
         let Ok(reply) = timeout(self.shared.request_timeout, read).await else { return false };
 
         match self.check_reply(reply) {
@@ -180,7 +180,7 @@ impl ServerConnection {
     }
 
     /// Waits until the member responds in any way or the request times out.
-    pub(super) async fn wait_for_reaction(&self) {
+    pub(super) async fn wait_for_any_response(&self) {
         let _ = timeout(self.shared.request_timeout, self.ping()).await;
     }
 
@@ -191,8 +191,8 @@ impl ServerConnection {
         let Some(generation) = login.token_generation() else { return };
 
         let probes = async {
-            for _ in 0..OVERTAKING_PROBES {
-                sleep(OVERTAKING_PAUSE).await;
+            for _ in 0..STUCK_TOKEN_PROBES {
+                sleep(STUCK_TOKEN_PROBE_DELAY).await;
                 let is_serving = self.probe().await;
                 if !is_serving {
                     return false;
@@ -203,7 +203,7 @@ impl ServerConnection {
 
         tokio::select! {
             biased;
-            _ = read_nothing(self.kv.clone()) => {}
+            _ = probe_read(self.kv.clone()) => {}
             // The login runs in a task, so the caller's check does not wait for it.
             is_overtaken = probes => if is_overtaken {
                 login.renew(self, generation).now_or_never();
@@ -224,7 +224,7 @@ impl ServerConnection {
 }
 
 /// Sends a linearizable read that costs the member almost nothing.
-async fn read_nothing(mut kv: KvClient) -> Result<GetResponse, Error> {
+async fn probe_read(mut kv: KvClient) -> Result<GetResponse, Error> {
     kv.get("leasehold", Some(GetOptions::new().with_count_only())).await
 }
 
@@ -258,9 +258,9 @@ pub(crate) trait HasHeader {
     fn header(&self) -> Option<&ResponseHeader>;
 }
 
-macro_rules! answers {
-    ($needs_quorum:literal: $($answer:ty),*) => {
-        $(impl HasHeader for $answer {
+macro_rules! impl_has_header {
+    ($needs_quorum:literal: $($response:ty),*) => {
+        $(impl HasHeader for $response {
             const NEEDS_QUORUM: bool = $needs_quorum;
 
             fn header(&self) -> Option<&ResponseHeader> {
@@ -270,8 +270,8 @@ macro_rules! answers {
     };
 }
 
-answers!(true: GetResponse, LeaseGrantResponse, LeaseRevokeResponse, TxnResponse);
-answers!(false: LeaseTimeToLiveResponse, StatusResponse);
+impl_has_header!(true: GetResponse, LeaseGrantResponse, LeaseRevokeResponse, TxnResponse);
+impl_has_header!(false: LeaseTimeToLiveResponse, StatusResponse);
 
 /// The reply to a [ping](ServerConnection::ping).
 pub(crate) struct Pong(TxnResponse);

@@ -2,8 +2,9 @@
 //!
 //! # Implementation
 //!
-//! A session runs one check at a time, under the `checks` lock. Each check resolves the host names
-//! again and probes the endpoints in the core's staggered order. Two things can trigger a check:
+//! A session runs one check at a time, under the `failover_state` lock. Each check resolves the
+//! host names again and probes the endpoints in the core's staggered order. Two things can trigger
+//! a check:
 //!
 //! 1. A request has failed ([`Connection::fail_over_after`]). The check finishes when one endpoint
 //!    passes its probe or all have failed. If a silent endpoint keeps the check running, the active
@@ -24,7 +25,7 @@
 //! A client from the application is never replaced. A failover only restarts the requests and
 //! streams, which the client may route to another endpoint.
 //!
-//! Dropping a check cancels its probes and unlocks `checks` for the next one.
+//! Dropping a check cancels its probes and unlocks `failover_state` for the next one.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -47,7 +48,7 @@ const CHECK_DELAY: Duration = Duration::from_millis(500);
 const FAILOVER_GRACE: Duration = Duration::from_millis(100);
 
 /// The longest pause between two failovers from overloaded members.
-const MAX_OVERLOAD_PAUSE: Duration = Duration::from_secs(8);
+const MAX_OVERLOAD_BACKOFF: Duration = Duration::from_secs(8);
 
 /// Why we are looking for another endpoint.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,27 +61,27 @@ enum Trigger {
 
 /// The results of a session's earlier checks.
 #[derive(Default)]
-pub(super) struct Checks {
+pub(super) struct FailoverState {
     /// When the last check triggered by silence finished.
     silence_checked: Option<Instant>,
     /// When the last check triggered by a failed request finished.
     failure_checked: Option<Instant>,
     /// When the current pause after an overload ends, and the backoff for later pauses.
-    overload_pause: Option<(Instant, Backoff)>,
+    overload_backoff: Option<(Instant, Backoff)>,
 }
 
-impl Checks {
+impl FailoverState {
     /// Starts a pause and returns `true`, unless the previous pause is still in effect.
     fn may_leave_overloaded(&mut self) -> bool {
-        if self.overload_pause.as_ref().is_some_and(|(until, _)| *until > Instant::now()) {
+        if self.overload_backoff.as_ref().is_some_and(|(until, _)| *until > Instant::now()) {
             return false;
         }
 
-        let mut backoff = match self.overload_pause.take() {
-            Some((until, backoff)) if until.elapsed() < MAX_OVERLOAD_PAUSE => backoff,
-            _ => Backoff::new(CHECK_DELAY, MAX_OVERLOAD_PAUSE),
+        let mut backoff = match self.overload_backoff.take() {
+            Some((until, backoff)) if until.elapsed() < MAX_OVERLOAD_BACKOFF => backoff,
+            _ => Backoff::new(CHECK_DELAY, MAX_OVERLOAD_BACKOFF),
         };
-        self.overload_pause = Some((Instant::now() + backoff.next_delay(), backoff));
+        self.overload_backoff = Some((Instant::now() + backoff.next_delay(), backoff));
         true
     }
 }
@@ -95,13 +96,13 @@ impl Connection {
     /// Returns `false` if `failed` stays active.
     pub(super) async fn fail_over_after(&self, failed: &ActiveServer, class: ErrorClass) -> bool {
         let failed_at = Instant::now();
-        let mut checks = self.checks.lock().await;
-        if !self.is_active(failed) || checks.failure_checked > Some(failed_at) {
+        let mut failover_state = self.failover_state.lock().await;
+        if !self.is_active(failed) || failover_state.failure_checked > Some(failed_at) {
             return !self.is_active(failed);
         }
 
         let should_leave = match class {
-            ErrorClass::Overloaded => checks.may_leave_overloaded(),
+            ErrorClass::Overloaded => failover_state.may_leave_overloaded(),
             ErrorClass::Unanswered if self.source.known_endpoints().len() > 1 => {
                 let probed = timeout(CHECK_DELAY, failed.server.probe()).await;
                 probed == Ok(false)
@@ -115,7 +116,7 @@ impl Connection {
             }
         }
 
-        checks.failure_checked = Some(Instant::now());
+        failover_state.failure_checked = Some(Instant::now());
         !self.is_active(failed)
     }
 
@@ -130,9 +131,9 @@ impl Connection {
     }
 
     async fn check_silence(&self, active: &ActiveServer) {
-        let mut checks = self.checks.lock().await;
-        let is_silent = || *active.patient_until.lock() <= Instant::now();
-        let is_due = checks.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY);
+        let mut failover_state = self.failover_state.lock().await;
+        let is_silent = || *active.overdue_at.lock() <= Instant::now();
+        let is_due = failover_state.silence_checked.is_none_or(|end| end.elapsed() >= CHECK_DELAY);
         let needs_check = self.is_active(active) && is_due && is_silent();
         if !needs_check {
             return;
@@ -145,7 +146,7 @@ impl Connection {
                 let _ = timeout(CHECK_DELAY * 4, active.server.replace_stuck_token()).await;
             }
         }
-        checks.silence_checked = Some(Instant::now());
+        failover_state.silence_checked = Some(Instant::now());
     }
 
     /// Returns a working connection, or `None` if `active` responds about as quickly.
@@ -159,7 +160,7 @@ impl Connection {
         let alternative = async {
             let mut backoff = Backoff::new(FAILOVER_GRACE, CHECK_DELAY);
             loop {
-                let begun = Instant::now();
+                let started = Instant::now();
                 let found = match self.source {
                     ClientSource::Config(_) => self.first_serving(active, Trigger::Silence).await,
                     ClientSource::Provided(..) => {
@@ -169,7 +170,7 @@ impl Connection {
                 };
 
                 match found {
-                    Some(server) => return (server, begun.elapsed()),
+                    Some(server) => return (server, started.elapsed()),
                     None => sleep(backoff.next_delay()).await,
                 }
             }
@@ -222,7 +223,7 @@ impl Connection {
         self.active.borrow().generation == active.generation
     }
 
-    /// The caller must hold the `checks` lock.
+    /// The caller must hold the `failover_state` lock.
     pub(super) fn set_active(&self, instead_of: &ActiveServer, server: ServerConnection) {
         self.active.send_replace(ActiveServer::new(server, instead_of.generation + 1));
     }
@@ -230,17 +231,17 @@ impl Connection {
 
 #[cfg(test)]
 #[tokio::test(start_paused = true)]
-async fn pauses_between_failovers_grow_during_an_overload_and_shrink_afterwards() {
-    let mut checks = Checks::default();
+async fn failover_backoff_grows_during_an_overload_and_resets_afterwards() {
+    let mut failover_state = FailoverState::default();
     let mut failovers = 0;
     for _ in 0..600 {
-        failovers += u32::from(checks.may_leave_overloaded());
+        failovers += u32::from(failover_state.may_leave_overloaded());
         sleep(Duration::from_millis(100)).await;
     }
     assert!((10..20).contains(&failovers), "{failovers} in a minute");
 
-    sleep(MAX_OVERLOAD_PAUSE * 2).await;
-    assert!(checks.may_leave_overloaded());
+    sleep(MAX_OVERLOAD_BACKOFF * 2).await;
+    assert!(failover_state.may_leave_overloaded());
     sleep(CHECK_DELAY).await;
-    assert!(checks.may_leave_overloaded());
+    assert!(failover_state.may_leave_overloaded());
 }

@@ -27,7 +27,7 @@ use tonic_prost::ProstCodec;
 const METHOD: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// How long to wait for a stream to finish.
-const END_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `LeaseKeepAliveRequest` from etcd's `rpc.proto`.
 #[derive(prost::Message)]
@@ -57,7 +57,7 @@ pub(super) async fn over_channel(channel: Channel, id: i64) -> Result<i64, Error
 
     let opened = client.streaming(request, PathAndQuery::from_static(METHOD), ProstCodec::default());
     let replies = opened.await?.into_inner();
-    let reply: KeepAliveResponse = only_reply(replies).await?;
+    let reply: KeepAliveResponse = read_single_reply(replies).await?;
     Ok(reply.ttl)
 }
 
@@ -70,17 +70,17 @@ pub(super) async fn over_client(mut client: LeaseClient, id: i64) -> Result<i64,
     };
 
     requests.keep_alive().await?;
-    let reply = only_reply(replies).await?;
+    let reply = read_single_reply(replies).await?;
     Ok(reply.ttl())
 }
 
-async fn only_reply<T: 'static, E: Into<Error> + 'static>(
+async fn read_single_reply<T: 'static, E: Into<Error> + 'static>(
     mut replies: impl Stream<Item = Result<T, E>> + Unpin + Send + 'static,
 ) -> Result<T, Error> {
     let Some(reply) = replies.next().await else {
         return Err(Error::LeaseKeepAliveError("the stream has ended".into()));
     };
 
-    tokio::spawn(timeout(END_TIMEOUT, async move { drop(replies.next().await) }));
+    tokio::spawn(timeout(DRAIN_TIMEOUT, async move { drop(replies.next().await) }));
     reply.map_err(Into::into)
 }

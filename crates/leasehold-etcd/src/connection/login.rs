@@ -67,7 +67,7 @@ struct State {
     generation: u64,
     /// How many logins have been started. This also identifies the latest one.
     started: u64,
-    running: Option<Running>,
+    running: Option<RunningLogin>,
     /// The number and error of the most recent failed login.
     failure: Option<(u64, RequestFailure)>,
     backoff: Backoff,
@@ -76,14 +76,14 @@ struct State {
 }
 
 /// The latest login, while its task is running.
-struct Running {
+struct RunningLogin {
     server: ServerConnection,
     is_silent: bool,
 }
 
 /// The login that a caller of [`Login::renew`] waits for.
 #[derive(Clone, Copy)]
-struct Awaited {
+struct AwaitedLogin {
     number: u64,
     /// `true` if the login uses the caller's connection.
     is_own: bool,
@@ -94,11 +94,11 @@ fn new_backoff() -> Backoff {
 }
 
 impl Login {
-    pub(crate) fn of_user(name: &str, password: &Secret) -> Self {
-        Self { user: Some(Arc::new((name.to_owned(), password.clone()))), ..Self::of_client() }
+    pub(crate) fn for_user(name: &str, password: &Secret) -> Self {
+        Self { user: Some(Arc::new((name.to_owned(), password.clone()))), ..Self::for_client() }
     }
 
-    pub(crate) fn of_client() -> Self {
+    pub(crate) fn for_client() -> Self {
         let state = State {
             token: None,
             generation: 0,
@@ -140,7 +140,7 @@ impl Login {
 
         // Ping first, so that a stalled member blocks the ping rather than the login and the caller
         // can fail over. If the ping fails, the login reports the cause.
-        Box::pin(server.wait_for_reaction()).await;
+        Box::pin(server.wait_for_any_response()).await;
         self.renew(server, 0).await
     }
 
@@ -163,10 +163,10 @@ impl Login {
                     task = Some(LoginTask { login: self.clone(), number });
                 }
 
-                awaited = state
-                    .running
-                    .as_ref()
-                    .map(|running| Awaited { number: state.started, is_own: running.server.is_same(server) });
+                awaited = state.running.as_ref().map(|running| AwaitedLogin {
+                    number: state.started,
+                    is_own: running.server.is_same(server),
+                });
                 false
             });
 
@@ -218,13 +218,13 @@ impl Login {
     }
 }
 
-fn unanswered() -> RequestFailure {
+fn login_timeout_error() -> RequestFailure {
     Error::Internal(format!("no reply to the login within {LOGIN_TIMEOUT:?}")).into()
 }
 
 impl State {
     /// Returns the result for a caller of [`Login::renew`], or `None` if the caller must wait.
-    fn outcome(&self, rejected: u64, awaited: Option<Awaited>) -> Option<Result<u64, RequestFailure>> {
+    fn outcome(&self, rejected: u64, awaited: Option<AwaitedLogin>) -> Option<Result<u64, RequestFailure>> {
         if self.generation != rejected {
             return Some(Ok(self.generation));
         }
@@ -251,7 +251,7 @@ impl State {
         }
 
         self.started += 1;
-        self.running = Some(Running { server: server.clone(), is_silent: false });
+        self.running = Some(RunningLogin { server: server.clone(), is_silent: false });
         self.started
     }
 }
@@ -270,9 +270,9 @@ impl LoginTask {
 
         let token = tokio::select! {
             token = timeout(LOGIN_TIMEOUT, self.login.request_token(&server)) => token,
-            never = self.watch_member(&server) => match never {},
+            never = self.monitor_member(&server) => match never {},
         };
-        let token = token.unwrap_or_else(|_| Err(unanswered()));
+        let token = token.unwrap_or_else(|_| Err(login_timeout_error()));
 
         self.login.state.send_modify(|state| {
             let is_newest = state.started == self.number;
@@ -307,7 +307,7 @@ impl LoginTask {
     }
 
     /// Keeps `is_silent` up to date.
-    async fn watch_member(&self, server: &ServerConnection) -> Infallible {
+    async fn monitor_member(&self, server: &ServerConnection) -> Infallible {
         let set_silent = |is_silent| {
             self.login.state.send_modify(|state| {
                 if state.started == self.number
@@ -322,8 +322,8 @@ impl LoginTask {
             sleep(PROBE_INTERVAL).await;
 
             let mut serves = pin!(server.wait_until_serving());
-            let limit = self.login.state.borrow().silence_timeout;
-            let is_silent = timeout(limit, &mut serves).await.is_err();
+            let silence_timeout = self.login.state.borrow().silence_timeout;
+            let is_silent = timeout(silence_timeout, &mut serves).await.is_err();
             if is_silent {
                 set_silent(true);
                 serves.await;

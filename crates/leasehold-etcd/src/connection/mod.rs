@@ -56,7 +56,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::endpoint::{HasHeader, RequestFailure, ServerConnection};
-use self::failover::Checks;
+use self::failover::FailoverState;
 pub(crate) use self::source::ClientSource;
 use self::source::Settings;
 use crate::error::{ErrorClass, Idempotency, backend_error};
@@ -66,19 +66,19 @@ const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest gap between replies that we attribute to a backlog rather than an unresponsive
 /// member.
-const MAX_PATIENCE: Duration = Duration::from_secs(3);
+const MAX_REPLY_GAP: Duration = Duration::from_secs(3);
 
 /// The connection currently used for requests.
 pub(crate) struct ActiveServer {
     pub(crate) server: ServerConnection,
     generation: u64,
     /// When the next reply becomes overdue, based on the latency of the previous one.
-    patient_until: SyncMutex<Instant>,
+    overdue_at: SyncMutex<Instant>,
 }
 
 impl ActiveServer {
     fn new(server: ServerConnection, generation: u64) -> Arc<Self> {
-        Arc::new(Self { server, generation, patient_until: SyncMutex::new(Instant::now()) })
+        Arc::new(Self { server, generation, overdue_at: SyncMutex::new(Instant::now()) })
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct Connection {
     active: watch::Sender<Arc<ActiveServer>>,
     /// The connections for [hedged reads](Self::call_hedged), opened on first use.
     hedge_servers: Mutex<Vec<ServerConnection>>,
-    checks: Mutex<Checks>,
+    failover_state: Mutex<FailoverState>,
     listeners: AtomicUsize,
 }
 
@@ -135,7 +135,7 @@ impl Connection {
             settings,
             active: watch::Sender::new(ActiveServer::new(server, 0)),
             hedge_servers: Mutex::default(),
-            checks: Mutex::default(),
+            failover_state: Mutex::default(),
             listeners: AtomicUsize::new(0),
         })
     }
@@ -195,14 +195,14 @@ impl Connection {
         self.exchange(self.settings.request_timeout, None, what, idempotency, request).await
     }
 
-    /// Sends a read that times out after `limit`.
+    /// Sends a read that times out after `time_limit`.
     ///
-    /// The read is resent after every request timeout or every third of `limit`, whichever is
+    /// The read is resent after every request timeout or every third of `time_limit`, whichever is
     /// shorter. This helps if the reply was lost, or if the member forwarded the read to a dead
     /// leader and would keep waiting even after a new one is elected.
     pub(crate) async fn call_within<T, F>(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         what: &str,
         request: impl Fn(&ServerConnection) -> F,
     ) -> Result<T, BackendError>
@@ -210,17 +210,17 @@ impl Connection {
         T: HasHeader,
         F: Future<Output = Result<T, Error>>,
     {
-        let resend_after = self.settings.request_timeout.min(limit / 3);
-        self.exchange(limit, Some(resend_after), what, Idempotency::ReadOnly, request).await
+        let resend_after = self.settings.request_timeout.min(time_limit / 3);
+        self.exchange(time_limit, Some(resend_after), what, Idempotency::ReadOnly, request).await
     }
 
-    /// Sends a read that times out after `limit`. If there is no reply within `hedge_after`, the
-    /// read is also sent to a second, randomly chosen endpoint.
+    /// Sends a read that times out after `time_limit`. If there is no reply within `hedge_after`,
+    /// the read is also sent to a second, randomly chosen endpoint.
     ///
     /// The first reply wins. An error from the second endpoint is ignored.
     pub(crate) async fn call_hedged<T, F>(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         hedge_after: Duration,
         what: &str,
         request: impl Fn(&ServerConnection) -> F,
@@ -236,7 +236,7 @@ impl Connection {
         };
 
         tokio::select! {
-            response = self.exchange(limit, None, what, Idempotency::ReadOnly, &request) => response,
+            response = self.exchange(time_limit, None, what, Idempotency::ReadOnly, &request) => response,
             Some(response) = hedge => Ok(response),
         }
     }
@@ -261,7 +261,7 @@ impl Connection {
 
     async fn exchange<T, F>(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         resend_after: Option<Duration>,
         what: &str,
         idempotency: Idempotency,
@@ -276,12 +276,13 @@ impl Connection {
             Err(BackendError::new(idempotency.no_response_kind(), message))
         };
 
-        let outcome = timeout(limit, self.request_with_failover(idempotency, resend_after, &request)).await;
+        let outcome =
+            timeout(time_limit, self.request_with_failover(idempotency, resend_after, &request)).await;
         match outcome {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(NoReply::Failed(failed))) => Err(backend_error(what, &self.endpoint, failed, idempotency)),
             Ok(Err(NoReply::Abandoned)) => unanswered("did not answer before a failover".to_owned()),
-            Err(_) => unanswered(format!("did not answer within {limit:?}")),
+            Err(_) => unanswered(format!("did not answer within {time_limit:?}")),
         }
     }
 
@@ -305,7 +306,7 @@ impl Connection {
 
             let failed = {
                 let mut failover = pin!(self.fail_over_when_silent(&active));
-                let mut due_again = pin!(sleep(resend_after.unwrap_or_default()));
+                let mut resend_timer = pin!(sleep(resend_after.unwrap_or_default()));
                 // The number of pending requests on the active connection.
                 let mut open = 1;
                 loop {
@@ -328,10 +329,10 @@ impl Connection {
                             }
                             break None;
                         }
-                        () = &mut due_again, if resend_after.is_some() => {
+                        () = &mut resend_timer, if resend_after.is_some() => {
                             in_flight.push(request_on(active.clone(), request));
                             open += 1;
-                            due_again.as_mut().reset(Instant::now() + resend_after.unwrap_or_default());
+                            resend_timer.as_mut().reset(Instant::now() + resend_after.unwrap_or_default());
                         }
                         never = &mut failover => match never {},
                     }
@@ -345,7 +346,7 @@ impl Connection {
             // Even a single endpoint gets a second try. Its host name may resolve to a new address,
             // or it may be a proxy that picks a different member for each request.
             let max_tries = self.source.known_endpoints().len().max(2);
-            let may_be_repeated = match failed.class {
+            let should_retry = match failed.class {
                 ErrorClass::NotSent | ErrorClass::WrongServer | ErrorClass::Overloaded
                     if tries < max_tries =>
                 {
@@ -360,7 +361,7 @@ impl Connection {
                 _ => false,
             };
 
-            if !may_be_repeated {
+            if !should_retry {
                 return Err(NoReply::Failed(failed));
             }
         }
@@ -381,14 +382,14 @@ where
     if T::NEEDS_QUORUM && response.is_ok() {
         let now = Instant::now();
         let latency = now - sent_at;
-        *active.patient_until.lock() = now + MAX_PATIENCE.min(2 * latency);
+        *active.overdue_at.lock() = now + MAX_REPLY_GAP.min(2 * latency);
     }
     (active, response)
 }
 
 #[cfg(test)]
 #[tokio::test]
-async fn the_future_of_a_request_is_small() {
+async fn request_futures_are_small() {
     let source = ClientSource::new(crate::EtcdConfig::new(["127.0.0.1:1"])).unwrap();
     let connection = Connection::open(source, HEALTH_CHECK_INTERVAL, HEALTH_CHECK_INTERVAL).await.unwrap();
     let call = connection.call("read", Idempotency::ReadOnly, |_| {

@@ -25,7 +25,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The HTTP/2 client preface with empty settings. The server replies with its own settings.
 #[cfg(feature = "tls")]
-const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Cheap to clone. Clones share the addresses and the auth token.
 #[derive(Clone)]
@@ -88,7 +88,7 @@ impl ClientSource {
     }
 
     pub(crate) fn from_client(client: Client) -> Self {
-        Self::Provided(Box::new(client), Login::of_client())
+        Self::Provided(Box::new(client), Login::for_client())
     }
 
     /// Creates the clients for `endpoint`, which is `None` only for the application's client.
@@ -124,7 +124,7 @@ impl ClientSource {
         what: &str,
         endpoints: &[Endpoint],
         error: BackendError,
-        limit: Duration,
+        time_limit: Duration,
     ) -> BackendError {
         if error.kind() != BackendErrorKind::Unavailable {
             return error;
@@ -134,7 +134,7 @@ impl ClientSource {
         if let Self::Config(members) = self
             && let Some(tls) = &members.tls
         {
-            let cause = tls.diagnose(&format!("{what}: etcd"), endpoints, GREETING, limit).await;
+            let cause = tls.diagnose(&format!("{what}: etcd"), endpoints, HTTP2_PREFACE, time_limit).await;
             return cause.unwrap_or(error);
         }
         error
@@ -160,7 +160,7 @@ impl ClientSource {
 }
 
 fn new_login(config: &EtcdConfig) -> Option<Login> {
-    config.credentials().map(|(name, password)| Login::of_user(name, password))
+    config.credentials().map(|(name, password)| Login::for_user(name, password))
 }
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -183,8 +183,8 @@ impl Members {
         let members = self.clone();
         let target = endpoint.clone();
         // Leave time to try another endpoint.
-        let limit = settings.connect_timeout.min(settings.request_timeout) / 2;
-        let dial = service_fn(move |_: Uri| members.clone().dial(target.clone(), limit));
+        let time_limit = settings.connect_timeout.min(settings.request_timeout) / 2;
+        let dial = service_fn(move |_: Uri| members.clone().dial(target.clone(), time_limit));
 
         // With `https` in the first URI, tonic would start its own handshake.
         let channel = transport::Endpoint::from_shared(format!("http://{host}"))?
@@ -211,10 +211,10 @@ impl Members {
     async fn dial(
         self: Arc<Self>,
         endpoint: Endpoint,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<TokioIo<Box<dyn Socket>>, BoxError> {
-        let socket = timeout(limit, TcpStream::connect(endpoint.address())).await;
-        let socket = socket.map_err(|_| format!("no connection within {limit:?}"))??;
+        let socket = timeout(time_limit, TcpStream::connect(endpoint.address())).await;
+        let socket = socket.map_err(|_| format!("no connection within {time_limit:?}"))??;
         socket.set_nodelay(true)?;
 
         #[cfg(feature = "tls")]

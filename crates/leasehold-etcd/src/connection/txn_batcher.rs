@@ -96,12 +96,12 @@ impl TxnBatcher {
             Dispatch::Queued(response) => response,
         };
 
-        let limit = self.connection.request_timeout();
-        match timeout(limit, response).await {
+        let request_timeout = self.connection.request_timeout();
+        match timeout(request_timeout, response).await {
             Ok(Ok(response)) => response,
             _ => {
                 let endpoint = self.connection.endpoint();
-                let message = format!("{what}: etcd at {endpoint} did not answer within {limit:?}");
+                let message = format!("{what}: etcd at {endpoint} did not answer within {request_timeout:?}");
                 Err(BackendError::new(idempotency.no_response_kind(), message))
             }
         }

@@ -42,7 +42,7 @@ pub(crate) enum Removal {
 }
 
 /// The result of a single transaction with additional conditions.
-enum TryOutcome {
+enum DeleteTxnOutcome {
     /// The entry is gone.
     Done {
         removal: Removal,
@@ -110,15 +110,15 @@ impl EntryDeletion<'_> {
             QueuePosition::Head(behind) => {
                 if let Some((next, behind)) = behind.split_first() {
                     let outcome = self.delete_and_notify(*next, behind, None).await?;
-                    if let TryOutcome::Done { removal, .. } = outcome {
+                    if let DeleteTxnOutcome::Done { removal, .. } = outcome {
                         return Ok(removal);
                     }
                 }
             }
             QueuePosition::Untracked if !self.queue.head_waiters.is_flagged() => {
                 match self.delete_if_unflagged().await? {
-                    TryOutcome::Done { removal, .. } => return Ok(removal),
-                    TryOutcome::ConditionFailed => self.queue.head_waiters.set_flagged(true),
+                    DeleteTxnOutcome::Done { removal, .. } => return Ok(removal),
+                    DeleteTxnOutcome::ConditionFailed => self.queue.head_waiters.set_flagged(true),
                 }
             }
             QueuePosition::Untracked => {}
@@ -130,12 +130,12 @@ impl EntryDeletion<'_> {
     /// Deletes the entry without a notification.
     async fn delete(&self) -> Result<Removal, BackendError> {
         match self.transact(Vec::new(), Vec::new()).await? {
-            TryOutcome::Done { removal, .. } => Ok(removal),
-            TryOutcome::ConditionFailed => Ok(Removal::NotFound),
+            DeleteTxnOutcome::Done { removal, .. } => Ok(removal),
+            DeleteTxnOutcome::ConditionFailed => Ok(Removal::NotFound),
         }
     }
 
-    async fn delete_if_unflagged(&self) -> Result<TryOutcome, BackendError> {
+    async fn delete_if_unflagged(&self) -> Result<DeleteTxnOutcome, BackendError> {
         let flag = self.queue.layout().notify_flag_key();
         let unflagged = Compare::create_revision(flag, CompareOp::Equal, 0);
         self.transact(vec![unflagged], Vec::new()).await
@@ -148,7 +148,7 @@ impl EntryDeletion<'_> {
         next: EntryRef,
         behind: &[EntryRef],
         listing: Option<&HeadListing>,
-    ) -> Result<TryOutcome, BackendError> {
+    ) -> Result<DeleteTxnOutcome, BackendError> {
         let layout = self.queue.layout();
         let exists = notification::entry_exists(layout, next);
         let mut then = vec![notification::notify_op(layout, next, behind)];
@@ -160,7 +160,7 @@ impl EntryDeletion<'_> {
         let outcome = self.transact(vec![exists], then).await?;
 
         let is_flag_cleared = complete_listing.is_some()
-            && matches!(outcome, TryOutcome::Done { has_nested_succeeded: true, .. });
+            && matches!(outcome, DeleteTxnOutcome::Done { has_nested_succeeded: true, .. });
         if is_flag_cleared {
             self.queue.head_waiters.set_flagged(false);
         }
@@ -180,7 +180,7 @@ impl EntryDeletion<'_> {
                 Some((next, behind)) => self.delete_and_notify(*next, behind, Some(&listing)).await?,
                 None => self.delete_and_clear_flag(&listing).await?,
             };
-            if let TryOutcome::Done { removal, .. } = outcome {
+            if let DeleteTxnOutcome::Done { removal, .. } = outcome {
                 return Ok(removal);
             }
         }
@@ -190,11 +190,11 @@ impl EntryDeletion<'_> {
 
     /// Deletes the only entry and the flag, provided that no entry has been added since the
     /// listing.
-    async fn delete_and_clear_flag(&self, listing: &HeadListing) -> Result<TryOutcome, BackendError> {
+    async fn delete_and_clear_flag(&self, listing: &HeadListing) -> Result<DeleteTxnOutcome, BackendError> {
         let then = vec![TxnOp::delete(self.queue.layout().notify_flag_key(), None)];
         let outcome = self.transact(vec![self.no_new_entries(listing)], then).await?;
 
-        if matches!(outcome, TryOutcome::Done { .. }) {
+        if matches!(outcome, DeleteTxnOutcome::Done { .. }) {
             self.queue.head_waiters.set_flagged(false);
         }
         Ok(outcome)
@@ -247,7 +247,7 @@ impl EntryDeletion<'_> {
         &self,
         mut conditions: Vec<Compare>,
         rest: Vec<TxnOp>,
-    ) -> Result<TryOutcome, BackendError> {
+    ) -> Result<DeleteTxnOutcome, BackendError> {
         let context = &self.queue.context;
         conditions.extend(self.key.exists());
         let mut then = vec![TxnOp::delete(self.key.key.as_slice(), None)];
@@ -262,14 +262,14 @@ impl EntryDeletion<'_> {
                 let removal = Removal::Removed { revision: keys::revision(response.revision) };
                 let has_nested_succeeded =
                     matches!(rest.last(), Some(TxnOpResponse::Txn(last)) if last.succeeded());
-                Ok(TryOutcome::Done { removal, has_nested_succeeded })
+                Ok(DeleteTxnOutcome::Done { removal, has_nested_succeeded })
             }
-            [TxnOpResponse::Txn(exists), ..] if exists.succeeded() => Ok(TryOutcome::ConditionFailed),
+            [TxnOpResponse::Txn(exists), ..] if exists.succeeded() => Ok(DeleteTxnOutcome::ConditionFailed),
             [_, TxnOpResponse::Get(session), ..] if session.kvs().is_empty() => {
                 context.end_session_if_lost(Err(BackendError::session_ended(WHAT)))
             }
             [_, TxnOpResponse::Get(_), ..] => {
-                Ok(TryOutcome::Done { removal: Removal::NotFound, has_nested_succeeded: false })
+                Ok(DeleteTxnOutcome::Done { removal: Removal::NotFound, has_nested_succeeded: false })
             }
             _ => Err(corrupt(WHAT)),
         }

@@ -51,7 +51,7 @@ const WHAT: &str = "creating an entry";
 const SAMPLE_SIZE: i64 = 8;
 
 /// The number of keys to read after creating an entry: enough to see one besides the new key.
-const OWN_AND_OTHER_KEY: i64 = 2;
+const KEYS_TO_READ_AFTER_CREATE: i64 = 2;
 
 /// How many times to try if the queue keeps changing between the listing and the transaction.
 const MAX_ROUNDS: usize = 16;
@@ -88,7 +88,7 @@ pub(crate) async fn enqueue(queue: &EtcdQueue, entry: NewEntry) -> Result<Enqueu
     queue.context.liveness.check_alive(WHAT)?;
     BackendError::check_size(WHAT, &entry.value, MAX_VALUE_BYTES)?;
 
-    let plan = queue.chooser.plan(&entry, queue.replica_task.is_running());
+    let plan = queue.selector.plan(&entry, queue.replica_task.is_running());
     let enqueued = if entry.only_if_free {
         enqueue_if_free(queue, &entry).await
     } else {
@@ -180,7 +180,7 @@ async fn enqueue_to_wait(
     let enqueued = require_placed(outcome)?;
 
     if expects_notification && is_new {
-        queue.chooser.record_keys(keys);
+        queue.selector.record_keys(keys);
     } else if let EnqueueOutcome::Placed { order, .. } = enqueued {
         // The entry exists even if these requests fail.
         let should_register = if is_new {
@@ -197,7 +197,7 @@ async fn enqueue_to_wait(
         }
 
         if !is_registered {
-            queue.chooser.use_replica();
+            queue.selector.use_replica();
         }
     }
 
@@ -215,15 +215,15 @@ fn require_placed(outcome: CreateOutcome) -> Result<EnqueueOutcome, BackendError
 /// Records and returns whether a queue with `keys` keys is long. Before marking the queue as long,
 /// lists it to exclude keys that are not entries.
 async fn update_is_long(queue: &EtcdQueue, keys: usize) -> Result<bool, BackendError> {
-    let chooser = &queue.chooser;
+    let selector = &queue.selector;
     let layout = queue.layout();
-    if chooser.needs_foreign_count(keys) {
+    if selector.needs_foreign_count(keys) {
         let listing = listing::list(&queue.context.connection, WHAT, layout.prefix()).await?;
         let foreign_keys = listing.kvs.iter().filter(|kv| layout.read(kv).is_none()).count();
-        chooser.set_foreign_keys(foreign_keys);
+        selector.set_foreign_keys(foreign_keys);
     }
 
-    Ok(chooser.record_keys(keys))
+    Ok(selector.record_keys(keys))
 }
 
 /// Returns the operations that create the flag and, if needed, the notification key.
@@ -315,7 +315,7 @@ async fn try_create_entry(
     let first_keys = |limit| GetOptions::new().with_range(keys::prefix_end(prefix)).with_limit(limit);
     let mut then = vec![
         put_entry(queue, entry),
-        TxnOp::get(prefix, Some(first_keys(OWN_AND_OTHER_KEY).with_keys_only())),
+        TxnOp::get(prefix, Some(first_keys(KEYS_TO_READ_AFTER_CREATE).with_keys_only())),
     ];
 
     match &condition {

@@ -90,14 +90,14 @@ fn range_unchanged(from: &str, to: &str, revision: i64) -> Compare {
 /// Returns conditions under which the queue still admits `mode`, given that it contained `listed`
 /// at `revision`.
 ///
-/// We estimate the weights of concurrent requests from the entries after position `rivals_after`.
-/// Older entries are ignored, because a single large holder would otherwise leave no room for small
-/// requests.
+/// We estimate the weights of concurrent requests from the entries after position
+/// `concurrent_after`. Older entries are ignored, because a single large holder would otherwise
+/// leave no room for small requests.
 pub(crate) fn conditions(
     layout: &Layout,
     mode: Mode,
     (listed, revision): (&Contenders, i64),
-    rivals_after: u64,
+    concurrent_after: u64,
 ) -> Vec<Compare> {
     let prefix = layout.prefix();
     let (from, to, room) = match mode {
@@ -110,7 +110,7 @@ pub(crate) fn conditions(
                 let Mode::Permits { count, limit: other_limit, .. } = other.mode else { continue };
                 taken += u64::from(count);
                 smallest_limit = smallest_limit.min(other_limit);
-                if other.position > rivals_after && other_limit == limit {
+                if other.position > concurrent_after && other_limit == limit {
                     weight = weight.max(weight_of(count));
                 }
             }

@@ -23,8 +23,8 @@ use crate::queue::replica_source::ReplicaContext;
 
 const WHAT: &str = "watching an entry";
 
-/// Waits until the entry is deleted or `keeps_waiting` returns `false`. The callback runs whenever
-/// the entry's version may have changed.
+/// Waits until the entry is deleted or `should_keep_waiting` returns `false`. The callback runs
+/// whenever the entry's version may have changed.
 ///
 /// # Errors
 /// Fails if the session has ended or the service rejects a request.
@@ -33,7 +33,7 @@ pub(crate) async fn watch(
     key: &str,
     order: u64,
     is_urgent: bool,
-    mut keeps_waiting: impl FnMut(u64) -> bool,
+    mut should_keep_waiting: impl FnMut(u64) -> bool,
 ) -> Result<(), BackendError> {
     let range = KeyRange { from: key.to_owned(), to: None, with_previous: false };
     loop {
@@ -50,7 +50,7 @@ pub(crate) async fn watch(
                 Some(WatchEvent::Resync) => {
                     let version = read_version(&replica_context.connection, key, order).await?;
                     let Some(version) = version else { return Ok(()) };
-                    let is_waiting = keeps_waiting(version);
+                    let is_waiting = should_keep_waiting(version);
                     if !is_waiting {
                         return Ok(());
                     }
@@ -60,7 +60,7 @@ pub(crate) async fn watch(
                 Some(WatchEvent::Changed(response)) => {
                     for kv in response.events().iter().filter_map(|event| event.kv()) {
                         let Some(version) = version_of(kv, order) else { return Ok(()) };
-                        let is_waiting = keeps_waiting(version);
+                        let is_waiting = should_keep_waiting(version);
                         if !is_waiting {
                             return Ok(());
                         }

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_number_is_used_again_unless_a_request_went_unanswered() {
+    async fn a_slot_is_reused_unless_a_request_went_unanswered() {
         let key_pool = KeyPool::new(7);
         let ids = AttemptIds::new().unwrap();
         let number = |attempt| key_pool.allocate(attempt, Mode::Exclusive).number;
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_response_counts_only_for_the_slot_of_its_request() {
+    async fn a_late_response_does_not_make_a_newer_slot_reusable() {
         let key_pool = KeyPool::new(7);
         let attempt = AttemptIds::new().unwrap().next();
         let (response, answered) = tokio::sync::oneshot::channel();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_read_back_and_nothing_else_does() {
+    fn slots_round_trip_and_malformed_ones_are_rejected() {
         let permits = Mode::Permits { count: 5, limit: 100, marked: false };
         for (mode, text) in [(Mode::Exclusive, "7-1f"), (Mode::Shared, "s-7-1f"), (permits, "p100w03-7-1f")] {
             let slot = KeySlot { class: EntryClass::of(mode), session: 7, number: 0x1f };

@@ -48,7 +48,7 @@ impl Keyspace {
     }
 
     /// Returns the key of a path that is relative to the namespace.
-    pub(crate) fn own_key(&self, path: impl Display) -> String {
+    pub(crate) fn namespaced_key(&self, path: impl Display) -> String {
         self.key(format_args!("{}/{path}", self.namespace.as_str()))
     }
 
@@ -84,7 +84,7 @@ pub(crate) fn notification_key(tombstones: &str, nonce: u64) -> String {
 
 /// Returns a session's key. The `!` prevents it from colliding with any [`KeyPath`].
 pub(crate) fn session_key(keyspace: &Keyspace, lease: i64) -> String {
-    keyspace.own_key(format_args!("!sessions/{lease:x}"))
+    keyspace.namespaced_key(format_args!("!sessions/{lease:x}"))
 }
 
 /// Returns the exclusive end of the key range under `prefix`, which ends with a slash.
@@ -181,8 +181,11 @@ impl Layout {
     pub(crate) fn of(keyspace: &Keyspace, queue: &KeyPath) -> Self {
         let is_foreign = queue.foreign_layout().is_some();
         // An attempt belongs to a single queue, so queues can share a tombstone prefix.
-        let tombstones =
-            if is_foreign { keyspace.own_key("!withdrawn/") } else { keyspace.key(tombstone_prefix(queue)) };
+        let tombstones = if is_foreign {
+            keyspace.namespaced_key("!withdrawn/")
+        } else {
+            keyspace.key(tombstone_prefix(queue))
+        };
         Self { prefix: keyspace.key(entry_prefix(queue)), tombstone_prefix: tombstones, is_foreign }
     }
 
@@ -307,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_range_of_a_queue_holds_its_entries_alone() {
+    fn a_queue_key_range_covers_only_its_own_entries() {
         let queue = path("a");
         let prefix = entry_prefix(&queue);
         let end = prefix_end(&prefix);
@@ -323,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn values_read_back() {
+    fn values_round_trip() {
         let attempt = AttemptIds::new().unwrap().next();
         let mode = Mode::Permits { count: 1, limit: 2, marked: true };
         for value in [&b""[..], b"\n", b"x\ny\xff"] {
@@ -341,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_below_the_path_is_an_entry_and_keeps_its_attempt() {
+    fn foreign_layout_treats_each_key_under_the_path_as_a_distinct_entry() {
         let layout = foreign_layout("/app/lock");
         let attempt = AttemptIds::new().unwrap().next();
         let own = layout.foreign_entry_key(0x7f, attempt);

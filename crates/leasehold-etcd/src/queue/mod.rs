@@ -29,7 +29,7 @@ use self::head_notify::{HeadWaiters, ObservedEntry};
 use self::key_pool::AllocatedSlot;
 use self::keys::{Layout, MAX_VALUE_BYTES};
 use self::replica_source::QueueReplicaTask;
-use self::wait_mode::{WaitChooser, WaitMode};
+use self::wait_mode::{WaitMode, WaitModeSelector};
 use crate::connection::listing;
 use crate::connection::txn_batcher::TxnOutcome;
 use crate::error::{Idempotency, corrupt};
@@ -53,7 +53,7 @@ pub(crate) struct EtcdQueue {
     /// Shared by all handles of the queue, like `head_waiters`.
     pub(crate) replica_task: Arc<QueueReplicaTask>,
     pub(crate) head_waiters: Arc<HeadWaiters>,
-    chooser: WaitChooser,
+    selector: WaitModeSelector,
 }
 
 impl EtcdQueue {
@@ -67,8 +67,8 @@ impl EtcdQueue {
         let has_readers = path.native_kind().is_some_and(KeyKind::has_readers);
         let replica_limit = if has_readers { usize::MAX } else { context.replica_limit };
 
-        let chooser = WaitChooser::new(head_waiters.load.clone(), replica_limit, is_foreign);
-        Self { context, path, replica_task, head_waiters, chooser }
+        let selector = WaitModeSelector::new(head_waiters.load.clone(), replica_limit, is_foreign);
+        Self { context, path, replica_task, head_waiters, selector }
     }
 
     pub(crate) fn layout(&self) -> &Layout {
@@ -132,10 +132,11 @@ impl EtcdQueue {
         &self,
         read: impl Future<Output = Result<(), BackendError>>,
     ) -> Result<(), BackendError> {
-        let limit = self.context.connection.request_timeout();
-        timeout(limit, read).await.unwrap_or_else(|_| {
+        let request_timeout = self.context.connection.request_timeout();
+        timeout(request_timeout, read).await.unwrap_or_else(|_| {
             let endpoint = self.context.connection.endpoint();
-            let message = format!("reading a queue: etcd at {endpoint} did not answer within {limit:?}");
+            let message =
+                format!("reading a queue: etcd at {endpoint} did not answer within {request_timeout:?}");
             Err(BackendError::new(BackendErrorKind::Unavailable, message))
         })
     }
@@ -281,7 +282,7 @@ impl Queue for EtcdQueue {
     }
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        match self.chooser.choose(scope, None) {
+        match self.selector.choose(scope, None) {
             WaitMode::Notification(own) => {
                 self.read_with_timeout(self.head_waiters.visit_contenders(own, visit)).await
             }
@@ -297,7 +298,7 @@ impl Queue for EtcdQueue {
             matches!(target, WatchTarget::Entry { attempt, .. } if scope == QueueScope::Own(attempt));
         let _listening = if is_own { None } else { Some(self.context.connection.register_listener()) };
 
-        let wait_mode = self.chooser.choose(scope, Some(target));
+        let wait_mode = self.selector.choose(scope, Some(target));
         match (wait_mode, target) {
             (WaitMode::Notification(own), WatchTarget::Entry { attempt, mode, version }) => {
                 self.head_waiters.changed(own, ObservedEntry { attempt, mode, version }).await?;
@@ -378,8 +379,8 @@ impl Queue for EtcdQueue {
         }
 
         if layout.is_foreign() {
-            let of_other_session = find_entry(&self.context, layout, WHAT, change.attempt).await?;
-            if of_other_session.is_some() {
+            let other_sessions_entry = find_entry(&self.context, layout, WHAT, change.attempt).await?;
+            if other_sessions_entry.is_some() {
                 let message =
                     format!("{WHAT}: in another client's layout only the owner can change an entry");
                 return Err(BackendError::new(BackendErrorKind::Unsupported, message));

@@ -126,14 +126,14 @@ impl QueueSource {
         for event in events {
             match self.change(event) {
                 Ok(change) => changes.extend(change),
-                Err(KeyHistoryLost) => return WatchEvent::Resync,
+                Err(MissingPreviousValue) => return WatchEvent::Resync,
             }
         }
         WatchEvent::Changed(changes)
     }
 
     /// Returns `None` if the event does not affect an entry.
-    fn change(&self, event: &Event) -> Result<Option<EntryChange>, KeyHistoryLost> {
+    fn change(&self, event: &Event) -> Result<Option<EntryChange>, MissingPreviousValue> {
         let Some(kv) = event.kv() else { return Ok(None) };
         if event.event_type() == EventType::Put {
             let recorded = self.record(kv);
@@ -148,7 +148,7 @@ impl QueueSource {
             Some(before) => before,
             // A new key, not created by leasehold.
             None if kv.version() == 1 => return Ok(None),
-            None => return Err(KeyHistoryLost),
+            None => return Err(MissingPreviousValue),
         };
         let Some(attempt) = self.layout.attempt_of(gone) else { return Ok(None) };
         let Some(revision) = keys::revision(kv.mod_revision()) else { return Ok(None) };
@@ -159,7 +159,7 @@ impl QueueSource {
 }
 
 /// The error returned when an event lacks the key's previous value.
-struct KeyHistoryLost;
+struct MissingPreviousValue;
 
 impl ReplicaSource for QueueSource {
     type Replica = QueueReplica;

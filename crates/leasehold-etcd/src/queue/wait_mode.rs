@@ -60,14 +60,14 @@ pub(super) enum EnqueuePlan {
 }
 
 /// Chooses the wait mode for a queue handle. Outside of tests, a handle creates only one entry.
-pub(super) struct WaitChooser {
+pub(super) struct WaitModeSelector {
     load: Arc<QueueLoad>,
     replica_limit: usize,
     /// `None` before the first enqueue.
     mode: Mutex<Option<WaitMode>>,
 }
 
-impl WaitChooser {
+impl WaitModeSelector {
     pub(super) fn new(load: Arc<QueueLoad>, replica_limit: usize, is_foreign: bool) -> Self {
         load.handles.fetch_add(1, Relaxed);
         let mode = if is_foreign { Some(WaitMode::Replica) } else { None };
@@ -153,7 +153,7 @@ impl WaitChooser {
     }
 }
 
-impl Drop for WaitChooser {
+impl Drop for WaitModeSelector {
     fn drop(&mut self) {
         self.load.handles.fetch_sub(1, Relaxed);
     }

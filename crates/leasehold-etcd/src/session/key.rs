@@ -17,7 +17,7 @@ use crate::connection::Connection;
 use crate::connection::endpoint::ServerConnection;
 use crate::error::corrupt;
 use crate::queue::keys::{self, Keyspace};
-use crate::unfit_server;
+use crate::unsupported_server;
 
 const WHAT: &str = "opening a session";
 
@@ -33,7 +33,7 @@ impl SessionKey {
         connection: &Connection,
         keyspace: &Keyspace,
         lease: i64,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Self, BackendError> {
         let key = keys::session_key(keyspace, lease);
         // The condition makes retries idempotent.
@@ -43,7 +43,7 @@ impl SessionKey {
             .or_else([TxnOp::get(key.as_str(), None)]);
 
         // If the reply is lost, the key expires with the lease.
-        let response = send(connection, &txn, limit).await?;
+        let response = send(connection, &txn, timeout).await?;
 
         let revision = match response.op_responses().first() {
             Some(TxnOpResponse::Get(got)) => got.kvs().first().map(KeyValue::create_revision),
@@ -60,7 +60,7 @@ impl SessionKey {
     pub(crate) async fn check_range_comparison(
         &self,
         connection: &Connection,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(), BackendError> {
         let key = self.as_str();
         // The key ends with a hexadecimal digit, which sorts after `!`.
@@ -68,14 +68,17 @@ impl SessionKey {
         let all_exist = Compare::create_revision(start, CompareOp::Greater, 0).with_range(format!("{key}\0"));
         let txn = Txn::new().when([all_exist]).or_else([TxnOp::get(key, None)]);
 
-        let response = send(connection, &txn, limit).await?;
+        let response = send(connection, &txn, timeout).await?;
         if response.succeeded() {
             return Ok(());
         }
 
         match response.op_responses().first() {
             Some(TxnOpResponse::Get(got)) if got.kvs().is_empty() => Err(BackendError::session_ended(WHAT)),
-            _ => Err(unfit_server::ignores_ranges(&format!("etcd at {}", connection.endpoint()))),
+            _ => Err(unsupported_server::no_range_comparisons_error(&format!(
+                "etcd at {}",
+                connection.endpoint()
+            ))),
         }
     }
 
@@ -94,12 +97,12 @@ impl SessionKey {
     }
 }
 
-/// Sends an idempotent transaction, resending it as needed for up to `limit`.
-async fn send(connection: &Connection, txn: &Txn, limit: Duration) -> Result<TxnResponse, BackendError> {
+/// Sends an idempotent transaction, resending it as needed for up to `timeout`.
+async fn send(connection: &Connection, txn: &Txn, timeout: Duration) -> Result<TxnResponse, BackendError> {
     let request = |server: &ServerConnection| {
         let mut kv = server.kv.clone();
         let txn = txn.clone();
         async move { kv.txn(txn).await }
     };
-    connection.call_within(limit, WHAT, request).await
+    connection.call_within(timeout, WHAT, request).await
 }

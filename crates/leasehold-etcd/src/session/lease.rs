@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep};
 use super::key::SessionKey;
 use crate::connection::Connection;
 use crate::error::{Idempotency, corrupt};
-use crate::unfit_server;
+use crate::unsupported_server;
 
 /// An etcd lease.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,7 @@ impl Lease {
     pub(crate) async fn grant(
         connection: &Connection,
         ttl: Duration,
-        limit: Duration,
+        timeout: Duration,
         clock: &Clock,
     ) -> Result<(Self, Arc<LivenessCell>), BackendError> {
         let has_fraction = ttl.subsec_nanos() > 0;
@@ -60,7 +60,7 @@ impl Lease {
 
         // If the reply is lost, the unused lease expires.
         let ((id, sent_at), granted) = connection
-            .call_within(limit, "opening a session", |server| {
+            .call_within(timeout, "opening a session", |server| {
                 let mut client = server.lease.clone();
                 async move {
                     // Each request needs its own ID, because etcd rejects an ID that is already in
@@ -77,7 +77,10 @@ impl Lease {
 
         // kine returns the TTL as the ID and doesn't actually store a lease.
         if granted.id() != id {
-            return Err(unfit_server::has_no_leases(&format!("the server at {}", connection.endpoint())));
+            return Err(unsupported_server::no_leases_error(&format!(
+                "the server at {}",
+                connection.endpoint()
+            )));
         }
 
         let ttl = positive_seconds(granted.ttl()).ok_or_else(|| corrupt("opening a session"))?;

@@ -190,8 +190,8 @@ impl Session for EtcdSession {
         self.context.liveness.end(LossReason::ShutDown);
         self.tasks.closing().cancel();
 
-        let limit = self.context.connection.request_timeout();
+        let request_timeout = self.context.connection.request_timeout();
         // After a timeout, the lease is left to expire.
-        let _ = timeout(limit, self.context.lease.revoke(&self.context.connection)).await;
+        let _ = timeout(request_timeout, self.context.lease.revoke(&self.context.connection)).await;
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueOutcome, LockBackend, NewEntry};
-use leasehold_fixtures::patient_builder;
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::servers::{EtcdServer, ServerOptions};
 use leasehold_testkit::polls::poll_times;
 use leasehold_testkit::soon;
@@ -18,7 +18,7 @@ use crate::fixture::*;
 const TIMEOUT: Duration = Duration::from_secs(240);
 
 #[tokio::test]
-async fn many_locks_at_once_share_requests() {
+async fn transactions_for_concurrent_locks_are_batched() {
     const LOCKS: u64 = 1_000;
     let (server, proxy) = server_behind_proxy().await;
     let coordinator = coordinator(&proxy.endpoint()).await;
@@ -38,12 +38,12 @@ async fn many_locks_at_once_share_requests() {
 
 /// Tasks of two coordinators contend for many locks at once.
 #[tokio::test]
-async fn each_lock_has_one_holder_and_rising_tokens() {
+async fn batching_preserves_exclusion_and_token_order() {
     const NAMES: usize = 24;
     const TASKS: usize = 8;
     const ROUNDS: usize = 6;
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let nodes = [coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await];
+    let coordinators = [coordinator(&server.endpoint()).await, coordinator(&server.endpoint()).await];
     let inside: Arc<Vec<_>> =
         Arc::new((0..NAMES).map(|_| (AtomicBool::new(false), AtomicU64::new(0))).collect());
 
@@ -51,7 +51,7 @@ async fn each_lock_has_one_holder_and_rising_tokens() {
     for task in 0..NAMES * TASKS {
         let name = task / TASKS;
         let inside = inside.clone();
-        let mutex = nodes[task % 2].mutex(format!("{name}"));
+        let mutex = coordinators[task % 2].mutex(format!("{name}"));
         tasks.spawn(async move {
             for _ in 0..ROUNDS {
                 let guard = mutex.lock().await.unwrap();
@@ -92,36 +92,37 @@ async fn rejected_batch_is_retried_one_by_one() {
 }
 
 #[tokio::test]
-async fn cancellation_at_any_moment_leaves_nothing() {
+async fn cancellation_at_any_point_leaves_the_lock_available() {
     const LOCKS: usize = 400;
     let server = EtcdServer::start(ServerOptions::default()).await;
     // A long TTL, so that session expiry cannot hide a leaked entry.
-    let node = patient_builder(backend(&server.endpoint())).ttl(TIMEOUT * 3).connect().await.unwrap();
+    let cancelling =
+        long_timeout_builder(backend(&server.endpoint())).ttl(TIMEOUT * 3).connect().await.unwrap();
     let other = coordinator(&server.endpoint()).await;
     let name = |lock: usize| format!("{lock}");
 
-    let impatient = (0..LOCKS).map(|lock| {
-        let mutex = node.mutex(name(lock));
+    let cancelled = (0..LOCKS).map(|lock| {
+        let mutex = cancelling.mutex(name(lock));
         async move {
             if let Some(guard) = poll_times(mutex.lock(), 1 + lock % 20, Duration::from_millis(1)).await {
                 guard.unwrap().release().await.unwrap();
             }
         }
     });
-    join_all(impatient).await;
+    join_all(cancelled).await;
 
     let next = (0..LOCKS).map(|lock| {
         let mutex = other.mutex(name(lock));
         async move { mutex.lock().await.unwrap().release().await.unwrap() }
     });
-    timeout(TIMEOUT, join_all(next)).await.expect("each lock that was given up is free");
+    timeout(TIMEOUT, join_all(next)).await.expect("cancelled calls leave their locks available");
 }
 
 #[tokio::test]
 async fn an_enqueue_that_times_out_in_a_batch_is_indeterminate() {
     const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
     let (server, proxy) = server_behind_proxy().await;
-    let observer = open_patiently(backend(&server.endpoint())).await;
+    let observer = open_with_long_timeouts(backend(&server.endpoint())).await;
     let backend = backend(&proxy.endpoint());
     let session =
         soon(retry_transient(|| backend.open_session(session_options(LONG_TTL, REQUEST_TIMEOUT)))).await;

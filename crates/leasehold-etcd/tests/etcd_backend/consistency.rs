@@ -20,7 +20,7 @@ use crate::fixture::*;
 #[tokio::test]
 async fn a_member_without_a_quorum_serves_no_reads() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
-    let session = open_patiently(backend(&cluster.node(0).endpoint())).await;
+    let session = open_with_long_timeouts(backend(&cluster.node(0).endpoint())).await;
     let register = register("r");
     let queue = session.queue(&lock("a"));
     let attempt = AttemptIds::new().unwrap().next();
@@ -50,7 +50,7 @@ async fn a_member_without_a_quorum_serves_no_reads() {
 #[tokio::test]
 async fn all_pages_of_a_listing_come_from_one_snapshot() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let session = open_patiently(backend(&server.endpoint())).await;
+    let session = open_with_long_timeouts(backend(&server.endpoint())).await;
     let queue = session.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let entries = [Mode::Exclusive, Mode::Shared].map(|mode| (ids.next(), mode));
@@ -93,7 +93,7 @@ async fn a_write_whose_reply_is_lost_is_not_resent_to_another_endpoint() {
         let (server, first) = server_behind_proxy().await;
         let proxies = [first, Proxy::start(&server.endpoint()).await];
         let config = EtcdConfig::new(proxies.iter().map(Proxy::endpoint));
-        let session = open_patiently(EtcdBackend::new(config).unwrap()).await;
+        let session = open_with_long_timeouts(EtcdBackend::new(config).unwrap()).await;
         let register = register("r");
         let times_written = async || {
             let stored = admin(&server).await.get(register.as_str(), None).await.unwrap();

@@ -12,7 +12,7 @@ use leasehold_core::backend::{
     QueueScope,
 };
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::is_busy;
 use tokio::time::{Instant, sleep, timeout};
@@ -21,7 +21,7 @@ use crate::fixture::*;
 
 /// The hold time after which a holder watches its entry. This costs two watch requests (open and
 /// cancel) and a listing.
-const WATCHED_FROM: Duration = Duration::from_millis(50);
+const WATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// Returns the number of range reads that are not part of a renewal.
 fn listings(metrics: &Metrics) -> usize {
@@ -30,11 +30,11 @@ fn listings(metrics: &Metrics) -> usize {
 
 /// Connects with a TTL so long that no periodic request disturbs the counts.
 async fn coordinator(endpoint: &str) -> Coordinator {
-    patient_builder(backend(endpoint)).ttl(Duration::from_secs(600)).connect().await.unwrap()
+    long_timeout_builder(backend(endpoint)).ttl(Duration::from_secs(600)).connect().await.unwrap()
 }
 
 #[tokio::test]
-async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
+async fn uncontended_lock_and_release_take_one_transaction_each() {
     const ROUNDS: usize = 20;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let coordinator = coordinator(&server.endpoint()).await;
@@ -43,9 +43,9 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
     let mut long_holds = 0;
     let mut delays = 0;
     for _ in 0..ROUNDS {
-        let begun = Instant::now();
+        let started = Instant::now();
         coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
-        let periods = begun.elapsed().div_duration_f64(WATCHED_FROM) as usize;
+        let periods = started.elapsed().div_duration_f64(WATCH_DELAY) as usize;
         long_holds += usize::from(periods > 0);
         delays += periods;
     }
@@ -64,7 +64,7 @@ async fn an_uncontended_lock_is_one_transaction_and_its_release_another() {
 }
 
 #[tokio::test]
-async fn a_writer_behind_many_readers_does_not_ask_for_a_notification_even_on_a_retry() {
+async fn a_writer_behind_many_readers_never_enables_head_notification() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let for_readers = coordinator(&server.endpoint()).await.rw_lock("a");
     let _readers = try_join_all((0..50).map(|_| for_readers.read())).await.unwrap();
@@ -83,7 +83,7 @@ async fn a_writer_behind_many_readers_does_not_ask_for_a_notification_even_on_a_
 }
 
 #[tokio::test]
-async fn the_fast_path_reads_four_ranges_and_survives_retries() {
+async fn the_fast_path_takes_four_range_reads_and_is_idempotent() {
     const ROUNDS: usize = 100;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), Duration::from_secs(600)).await;
@@ -156,7 +156,7 @@ async fn a_thousand_waiters_share_one_connection_one_stream_and_one_watch() {
 /// avoid that, each session opens a single watch in advance and reuses it. Waiters in longer queues
 /// are notified directly instead (`head_notify.rs`).
 #[tokio::test]
-async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
+async fn handoffs_between_sessions_need_no_new_watches_or_listings() {
     const SESSIONS: usize = 4;
     const ROUNDS: usize = 50;
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -189,7 +189,7 @@ async fn handoffs_between_sessions_open_no_watches_and_list_nothing() {
 /// A range read scans deleted keys too, until the history is compacted.
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_lock_has_few_keys_however_often_it_is_taken() {
+async fn repeated_acquisitions_reuse_the_same_keys() {
     const SESSIONS: usize = 3;
     const TASKS: usize = 2;
     const ROUNDS: usize = 30;
@@ -224,10 +224,10 @@ async fn a_lock_has_few_keys_however_often_it_is_taken() {
     assert_eq!(keys.len(), SESSIONS * TASKS);
 }
 
-/// A contended try has already listed the queue, so it needs no watch to find the cause.
+/// A failed `try_acquire` has already listed the queue, so it needs no watch to find the cause.
 #[tokio::test]
-async fn a_busy_try_lists_the_queue_and_watches_nothing() {
-    const TRIES: usize = 10;
+async fn a_failed_try_acquire_costs_one_listing_and_no_watch() {
+    const CALLS: usize = 10;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let holder = coordinator(&server.endpoint()).await;
     let other = coordinator(&server.endpoint()).await;
@@ -247,7 +247,7 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     };
     let before = timeout(Duration::from_secs(30), settled).await.expect("three watches");
 
-    for _ in 0..TRIES {
+    for _ in 0..CALLS {
         assert!(is_busy(other.semaphore("a", 1).try_acquire().await));
     }
     assert!(is_busy(other.semaphore("a", 2).try_acquire().await));
@@ -258,7 +258,7 @@ async fn a_busy_try_lists_the_queue_and_watches_nothing() {
     }
     // A renewal in flight may be counted without its read, or the reverse.
     let listed = listings(&after) - listings(&before);
-    assert!(listed.abs_diff(TRIES + 1) <= 1, "{listed} listings");
+    assert!(listed.abs_diff(CALLS + 1) <= 1, "{listed} listings");
 }
 
 #[tokio::test]
@@ -282,7 +282,7 @@ async fn unused_watch_is_cancelled() {
 /// The queue exceeds both a listing page and the client's default message size limit.
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_long_queue_is_listed_whole() {
+async fn a_long_queue_is_listed_in_full() {
     const ENTRIES: usize = 4_500;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL).await;
@@ -314,12 +314,12 @@ async fn a_long_queue_is_listed_whole() {
 /// On a busy machine, late non-blocking attempts succeed and slow waiters join the queue, so the
 /// test repeats its cache misses until it gets a cheap round.
 #[tokio::test(flavor = "multi_thread")]
-async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
+async fn concurrent_cache_misses_cause_few_writes() {
     for (processes, callers) in [(3, 100), (30, 1)] {
         let server = EtcdServer::start(ServerOptions::default()).await;
         let endpoint = server.endpoint();
         let mut admin = admin(&server).await;
-        let nodes = join_all((0..processes).map(|_| coordinator(&endpoint))).await;
+        let coordinators = join_all((0..processes).map(|_| coordinator(&endpoint))).await;
         let mut counts = async || {
             let revision = admin.get("any", None).await.unwrap().header().unwrap().revision();
             (revision, server.metrics().await.sum("etcd_server_proposals_committed_total") as usize)
@@ -327,10 +327,10 @@ async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
 
         until(async || {
             let before = counts().await;
-            miss_concurrently(&nodes, callers).await;
+            miss_concurrently(&coordinators, callers).await;
             let after = counts().await;
 
-            // A busy try is a proposal too.
+            // A failed `try_lock` is a proposal too.
             let revisions = after.0 - before.0;
             let proposals = after.1 - before.1;
             println!("{processes} x {callers}: {revisions} revisions, {proposals} proposals");
@@ -340,25 +340,29 @@ async fn concurrent_cache_misses_cost_one_acquisition_and_one_release() {
     }
 }
 
-/// Lets `callers` tasks of each node ask an empty cache for the same value.
-async fn miss_concurrently(nodes: &[Coordinator], callers: usize) {
+/// Lets `callers` tasks of each coordinator ask an empty cache for the same value.
+async fn miss_concurrently(coordinators: &[Coordinator], callers: usize) {
     let cache = &*Box::leak(Box::new(OnceLock::new()));
-    let get = async |node: &Coordinator| {
+    let get = async |coordinator: &Coordinator| {
         let load = async move |_| {
             sleep(Duration::from_millis(200)).await;
             cache.set(42).map(|()| 42)
         };
-        node.single_flight("a").get_or_load(async move || Ok(cache.get().copied()), load).await.unwrap()
+        coordinator
+            .single_flight("a")
+            .get_or_load(async move || Ok(cache.get().copied()), load)
+            .await
+            .unwrap()
     };
 
-    let values = join_all(nodes.iter().cycle().take(nodes.len() * callers).map(get)).await;
+    let values = join_all(coordinators.iter().cycle().take(coordinators.len() * callers).map(get)).await;
     assert!(values.iter().all(|value| *value == Ok(42)), "{values:?}");
 }
 
 /// If the machine stalls, the turns are interrupted once and the test repeats its additions. We
 /// keep the number of additions small because such a round can cost a quadratic number of commits.
 #[tokio::test]
-async fn concurrent_additions_cost_a_commit_each() {
+async fn concurrent_counter_increments_cost_one_commit_each() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let counter = coordinator(&server.endpoint()).await.counter("a");
     let commits = async || server.metrics().await.sum("etcd_server_proposals_committed_total");

@@ -33,7 +33,7 @@ async fn refused_connection_is_reported_immediately() {
 }
 
 #[tokio::test]
-async fn one_endpoint_of_several_is_enough() {
+async fn a_session_works_when_only_one_endpoint_is_reachable() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let config = EtcdConfig::new([dead.clone(), dead, server.endpoint()]);
@@ -47,7 +47,7 @@ async fn one_endpoint_of_several_is_enough() {
 }
 
 #[tokio::test]
-async fn users_and_passwords() {
+async fn bad_credentials_and_missing_permissions_are_reported() {
     let _cited = record_behaviours("etcd", &[29]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut admin = admin(&server).await;
@@ -94,8 +94,9 @@ async fn users_and_passwords() {
     let outsider = open(Some(("visitor", "v"))).await.unwrap();
     let queue = outsider.queue(&lock("a"));
     assert_eq!(kind(queue.enqueue(entry(ids.next())).await), BackendErrorKind::PermissionDenied);
-    let waited =
-        timeout(SOON, queue.wait(QueueScope::Whole, entry_target(attempt))).await.expect("the wait ends");
+    let waited = timeout(SOON, queue.wait(QueueScope::Whole, entry_target(attempt)))
+        .await
+        .expect("the waiter returns");
     assert_eq!(kind(waited), BackendErrorKind::PermissionDenied);
 
     outsider.close().await;
@@ -144,7 +145,7 @@ async fn waiting_survives_compaction_and_restarts() {
 }
 
 #[tokio::test]
-async fn changes_during_a_broken_watch_are_not_missed() {
+async fn changes_made_while_a_watch_is_disconnected_are_not_missed() {
     let _cited = record_behaviours("etcd", &[68]);
     let (server, proxy) = server_behind_proxy().await;
     let holder = open(&server.endpoint(), TTL).await;
@@ -175,7 +176,7 @@ async fn changes_during_a_broken_watch_are_not_missed() {
 
 /// An enqueue still in flight when its attempt is withdrawn must not create an entry.
 #[tokio::test]
-async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
+async fn an_enqueue_that_arrives_after_withdrawal_creates_no_entry() {
     let (server, proxy) = server_behind_proxy().await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(3)).await;
     enqueue(&*queue, &ids).await;
@@ -207,7 +208,7 @@ async fn a_late_enqueue_of_a_withdrawn_attempt_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn enqueue_reports_an_ended_session() {
+async fn enqueue_returns_session_lost_after_the_lease_is_revoked() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), Duration::from_secs(60)).await;
     revoke(&server, &*session).await;
@@ -218,7 +219,7 @@ async fn enqueue_reports_an_ended_session() {
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_left_for_a_new_one() {
+async fn an_unresponsive_connection_is_replaced() {
     let _cited = record_behaviours("etcd", &[67]);
     let (server, proxy) = server_behind_proxy().await;
     let ttl = Duration::from_secs(6);
@@ -234,7 +235,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
 
     proxy.drop_replies();
     let lost = timeout(ttl * 2, session.liveness().lost()).await;
-    assert!(lost.is_err(), "a new connection renews: {lost:?}");
+    assert!(lost.is_err(), "a new connection should keep the session alive: {lost:?}");
 
     // The watch moved too.
     withdraw(&*rival.queue(&name), ahead).await;
@@ -246,7 +247,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
 
 /// In a rolling restart, a starting member accepts connections long before it replies.
 #[tokio::test]
-async fn a_failover_does_not_wait_for_a_silent_endpoint() {
+async fn a_failover_does_not_wait_for_an_unresponsive_endpoint() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let active = Proxy::start(&server.endpoint()).await;
     let silent = Proxy::start(&server.endpoint()).await;
@@ -267,7 +268,7 @@ async fn a_failover_does_not_wait_for_a_silent_endpoint() {
 
 /// A busy service replies late. A retry must not discard the reply to an earlier renewal.
 #[tokio::test]
-async fn renewals_that_are_answered_late_count() {
+async fn late_renewal_replies_keep_the_session_alive() {
     let _cited = record_behaviours("etcd", &[67]);
     let (_server, proxy) = server_behind_proxy().await;
     let ttl = Duration::from_secs(6);
@@ -281,19 +282,20 @@ async fn renewals_that_are_answered_late_count() {
 
 /// The TTL starts with the lease grant, before the session's key is written.
 #[tokio::test]
-async fn a_session_that_is_opened_slowly_is_renewed_in_time() {
+async fn a_session_opened_over_a_slow_link_is_renewed_in_time() {
     let (_server, proxy) = server_behind_proxy().await;
     proxy.delay(Duration::from_millis(800));
-    let patient = Duration::from_secs(30);
+    let long_timeout = Duration::from_secs(30);
     let ttl = Duration::from_secs(6);
-    let options = SessionOptions { connect_timeout: patient, request_timeout: patient, ..options(ttl) };
+    let options =
+        SessionOptions { connect_timeout: long_timeout, request_timeout: long_timeout, ..options(ttl) };
     let session = backend(&proxy.endpoint()).open_session(options).await.unwrap();
     tokio::time::sleep(ttl).await;
     assert!(session.liveness().is_alive(), "{:?}", session.liveness().current());
 }
 
 #[tokio::test]
-async fn the_loss_is_signalled_before_the_entry_is_gone() {
+async fn session_loss_is_signalled_before_the_entry_expires() {
     let _cited = record_behaviours("etcd", &[67]);
     let (server, proxy) = server_behind_proxy().await;
     let session = open(&proxy.endpoint(), Duration::from_secs(2)).await;
@@ -310,7 +312,7 @@ async fn the_loss_is_signalled_before_the_entry_is_gone() {
 }
 
 #[tokio::test]
-async fn closed_session_leaves_nothing_and_ends_pending_waits() {
+async fn closing_a_session_deletes_its_keys_and_fails_its_waiters() {
     let _cited = record_behaviours("etcd", &[71]);
     let server = EtcdServer::start(ServerOptions::default()).await;
     let (session, queue, ids) = open_queue(&server.endpoint(), TTL).await;
@@ -322,12 +324,12 @@ async fn closed_session_leaves_nothing_and_ends_pending_waits() {
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::ShutDown));
     assert_eq!(keys(&server).await, 0);
     assert!(admin(&server).await.leases().await.unwrap().leases().is_empty());
-    let error = timeout(SOON, waiting).await.expect("the wait ends").unwrap().unwrap_err();
+    let error = timeout(SOON, waiting).await.expect("the waiter returns").unwrap().unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::SessionLost);
 }
 
 #[tokio::test]
-async fn sessions_outlive_the_leader() {
+async fn sessions_survive_a_leader_crash() {
     let _cited = record_behaviours("etcd", &[69]);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let config = EtcdConfig::new(cluster.endpoints());
@@ -349,7 +351,7 @@ async fn sessions_outlive_the_leader() {
 /// A leader without followers serves for at most an election timeout. Followers never renew leases
 /// themselves.
 #[tokio::test]
-async fn without_a_quorum_nothing_is_renewed() {
+async fn sessions_are_not_renewed_without_a_quorum() {
     let _cited = record_behaviours("etcd", &[66]);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
@@ -378,7 +380,7 @@ async fn without_a_quorum_nothing_is_renewed() {
 
 /// The new leader restarts every lease's TTL, so the entry outlives the holder's deadline.
 #[tokio::test]
-async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
+async fn loss_is_signalled_before_the_entry_expires_after_a_leader_change() {
     let _cited = record_behaviours("etcd", &[70]);
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
@@ -402,7 +404,7 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
 }
 
 #[tokio::test]
-async fn an_application_s_client_serves_as_well() {
+async fn from_client_sessions_share_one_connection() {
     let (_server, proxy) = server_behind_proxy().await;
     let client = etcd_client::Client::connect([proxy.endpoint()], None).await.unwrap();
     let backend = EtcdBackend::from_client(client);
@@ -422,7 +424,7 @@ async fn an_application_s_client_serves_as_well() {
 }
 
 #[tokio::test]
-async fn an_expired_token_is_replaced() {
+async fn an_expired_auth_token_is_refreshed() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
     let mut admin = admin(&server).await;
     admin.user_add("root", "r", None).await.unwrap();
@@ -441,8 +443,8 @@ async fn an_expired_token_is_replaced() {
         assert_eq!((listed, contenders(&*queue).await), (0, vec![attempt]));
 
         tokio::time::sleep(Duration::from_secs(3)).await;
-        let looked = session.queue(&path(KeyKind::Election, name));
-        assert_eq!(contenders(&*looked).await, [], "a new watch works after the token has expired");
+        let election = session.queue(&path(KeyKind::Election, name));
+        assert_eq!(contenders(&*election).await, [], "a new watch works after the token has expired");
         assert_eq!(withdraw(&*queue, attempt).await, WithdrawOutcome::Removed);
     }
 }

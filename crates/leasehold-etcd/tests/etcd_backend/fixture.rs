@@ -10,7 +10,7 @@ use leasehold_core::Coordinator;
 use leasehold_core::backend::{AttemptIds, LockBackend, Queue, Session, SessionOptions};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 pub(crate) use leasehold_fixtures::contract::*;
-use leasehold_fixtures::patient_builder;
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
 use leasehold_testkit::TEST_TIMEOUT;
 use leasehold_testkit::proxy::Proxy;
@@ -39,13 +39,13 @@ pub(crate) async fn open(endpoint: &str, ttl: Duration) -> Arc<dyn Session> {
 }
 
 /// Opens a session whose TTL and timeouts are long enough for a very busy machine.
-pub(crate) async fn open_patiently(backend: EtcdBackend) -> Arc<dyn Session> {
+pub(crate) async fn open_with_long_timeouts(backend: EtcdBackend) -> Arc<dyn Session> {
     let options = SessionOptions { connect_timeout: TEST_TIMEOUT, ..session_options(LONG_TTL, TEST_TIMEOUT) };
     backend.open_session(options).await.unwrap()
 }
 
 pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
-    patient_builder(backend(endpoint)).ttl(TTL).connect().await.unwrap()
+    long_timeout_builder(backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
 /// Opens a session, and returns it with the queue of the mutex `a` and new attempt IDs.

@@ -15,7 +15,7 @@ use leasehold_core::backend::{
 use leasehold_core::{Coordinator, ErrorKind, OptionalExt};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
 use leasehold_fixtures::servers::{EtcdServer, Metrics, ServerOptions};
-use leasehold_fixtures::{patient_builder, spawn_lock, until};
+use leasehold_fixtures::{long_timeout_builder, spawn_lock, until};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::soon;
 use tokio::task::JoinSet;
@@ -29,11 +29,11 @@ fn head_notify_backend(endpoint: &str) -> EtcdBackend {
 }
 
 async fn head_notify_session(endpoint: &str) -> Arc<dyn Session> {
-    open_patiently(head_notify_backend(endpoint)).await
+    open_with_long_timeouts(head_notify_backend(endpoint)).await
 }
 
 async fn head_notify_coordinator(endpoint: &str) -> Coordinator {
-    patient_builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
+    long_timeout_builder(head_notify_backend(endpoint)).ttl(TTL).connect().await.unwrap()
 }
 
 /// Returns the key of an entry.
@@ -65,23 +65,23 @@ impl Waiter {
 
     async fn predecessor(&self) -> Option<AttemptId> {
         let mut seen = Vec::new();
-        let look =
+        let visit =
             &mut |c: &leasehold_core::backend::Contenders| seen = c.iter().map(|c| c.attempt).collect();
-        soon(self.queue.view(QueueScope::Own(self.attempt), look)).await.unwrap();
+        soon(self.queue.view(QueueScope::Own(self.attempt), visit)).await.unwrap();
         assert_eq!(seen.last(), Some(&self.attempt), "the waiter's view ends with its own entry");
         seen.len().checked_sub(2).map(|at| seen[at])
     }
 
     /// Waits until the entry has no predecessor, and returns the time taken.
     async fn wait_until_first(&self) -> Duration {
-        let begun = Instant::now();
+        let started = Instant::now();
         let first = async {
             while let Some(ahead) = self.predecessor().await {
                 self.queue.wait(QueueScope::Own(self.attempt), entry_target(ahead)).await.unwrap();
             }
         };
         soon(first).await;
-        begun.elapsed()
+        started.elapsed()
     }
 
     fn notification_key(&self) -> String {
@@ -110,7 +110,7 @@ async fn waiters<const N: usize>(server: &EtcdServer) -> [Waiter; N] {
 
 /// The head notifies only the next waiter.
 #[tokio::test]
-async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
+async fn a_handoff_costs_one_transaction_and_one_event() {
     const WAITERS: usize = 24;
     let _cited = record_behaviours("etcd", &[71]);
     let server = EtcdServer::start(ServerOptions::default()).await;
@@ -144,24 +144,24 @@ async fn a_handoff_is_one_event_and_no_request_but_the_removal() {
 
     let after = server.metrics().await;
     let counted = |method| received(&after, method) - received(&before, method);
-    let looks = 1 + WAITERS / 16;
-    assert!((WAITERS - 1..WAITERS + looks).contains(&counted("Txn")), "{} transactions", counted("Txn"));
+    let listings = 1 + WAITERS / 16;
+    assert!((WAITERS - 1..WAITERS + listings).contains(&counted("Txn")), "{} transactions", counted("Txn"));
 
     // On a busy machine, a waiter may wait long enough to also watch its predecessor.
     let watches = counted("Watch");
     let notified = events(&after) - events(&before);
     assert!(notified <= WAITERS - 1 + watches, "{notified} events, {watches} watches");
-    assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + looks + 1);
+    assert!(counted("Range") <= renewals(&after) - renewals(&before) + 2 * watches + listings + 1);
 
     waiters[WAITERS - 1].leave().await;
-    // The marker key was deleted with the last waiter. Only per-session keys remain.
+    // The flag was deleted with the last waiter. Only per-session keys remain.
     let left = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
     assert!(left.kvs().is_empty(), "{left:?}");
 }
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn next_waiter_detects_a_dead_head() {
+async fn the_next_waiter_detects_a_crashed_holder() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let waiters = waiters::<4>(&server).await;
     assert_eq!(waiters[0].predecessor().await, None);
@@ -258,7 +258,7 @@ async fn a_waiter_that_updates_its_entry_is_still_next_in_line() {
 
 /// An attempt gets a second entry if its first is removed before it retries the enqueue.
 #[tokio::test]
-async fn a_notification_for_an_earlier_entry_of_the_same_attempt_is_not_a_grant() {
+async fn a_stale_notification_for_the_same_attempt_does_not_grant_the_lock() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let [holder, waiter] = waiters(&server).await;
     let key = key_of(&server, waiter.attempt).await;
@@ -271,15 +271,15 @@ async fn a_notification_for_an_earlier_entry_of_the_same_attempt_is_not_a_grant(
         let keep_lease = Some(PutOptions::new().with_ignore_lease());
         admin(&server).await.put(waiter.notification_key(), stale.as_str(), keep_lease).await.unwrap();
 
-        let is_passed_on = holder.is_notified(&server).await;
+        let is_forwarded = holder.is_notified(&server).await;
         assert!(waiter.predecessor().await.is_some(), "the waiter overtook the holder");
-        is_passed_on
+        is_forwarded
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_waiter_does_not_wait_for_a_later_entry_that_reuses_its_predecessors_key() {
+async fn reusing_the_predecessor_key_does_not_block_a_waiter() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = head_notify_session(&server.endpoint()).await;
     let ids = AttemptIds::new().unwrap();
@@ -302,11 +302,11 @@ async fn a_waiter_does_not_wait_for_a_later_entry_that_reuses_its_predecessors_k
 
 /// A formerly long queue costs nothing extra once all waiters without a replica have left.
 #[tokio::test]
-async fn marker_key_is_deleted_after_its_waiters_leave() {
+async fn the_notify_flag_is_cleared_once_no_waiter_needs_it() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let marked = async || {
-        let mark = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
-        !mark.kvs().is_empty()
+    let is_flagged = async || {
+        let flag = admin(&server).await.get(format!("{}!notify", lock("a")), None).await.unwrap();
+        !flag.kvs().is_empty()
     };
 
     let holder = open(&server.endpoint(), TTL).await;
@@ -314,13 +314,13 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
     let ids = AttemptIds::new().unwrap();
     let mut last = enqueue(&*held, &ids).await;
     let waiter = Waiter::enter(&server.endpoint()).await;
-    assert!(marked().await && waiter.predecessor().await == Some(last));
+    assert!(is_flagged().await && waiter.predecessor().await == Some(last));
 
     // Like the holder, this session uses a replica. The queue is never empty.
     let other = open(&server.endpoint(), TTL).await;
-    let copied = other.queue(&lock("a"));
+    let replicated = other.queue(&lock("a"));
     let other_ids = AttemptIds::new().unwrap();
-    let mut next = enqueue(&*copied, &other_ids).await;
+    let mut next = enqueue(&*replicated, &other_ids).await;
 
     withdraw(&*held, last).await;
     waiter.wait_until_first().await;
@@ -328,10 +328,10 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
     waiter.session.close().await;
 
     soon(async {
-        while marked().await {
+        while is_flagged().await {
             last = enqueue(&*held, &ids).await;
-            withdraw(&*copied, next).await;
-            next = enqueue(&*copied, &other_ids).await;
+            withdraw(&*replicated, next).await;
+            next = enqueue(&*replicated, &other_ids).await;
             withdraw(&*held, last).await;
         }
     })
@@ -339,26 +339,26 @@ async fn marker_key_is_deleted_after_its_waiters_leave() {
 
     // A withdrawal takes a single transaction again.
     let before = received(&server.metrics().await, "Txn");
-    withdraw(&*copied, next).await;
+    withdraw(&*replicated, next).await;
     assert_eq!(received(&server.metrics().await, "Txn"), before + 1);
 }
 
 /// Keys not created by leasehold count neither toward the queue's length nor as predecessors.
 #[tokio::test]
-async fn foreign_keys_are_not_contenders() {
+async fn unrelated_keys_do_not_count_as_contenders() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut admin = admin(&server).await;
-    for stranger in 0..6 {
-        admin.put(format!("{}/!{stranger}", lock("a")), "", None).await.unwrap();
+    for number in 0..6 {
+        admin.put(format!("{}/!{number}", lock("a")), "", None).await.unwrap();
     }
 
-    let beside = GetOptions::new().with_prefix().with_count_only();
+    let count_only = GetOptions::new().with_prefix().with_count_only();
     let mut helpers =
-        async || admin.get(format!("{}!", lock("a")), Some(beside.clone())).await.unwrap().count();
+        async || admin.get(format!("{}!", lock("a")), Some(count_only.clone())).await.unwrap().count();
 
-    let copies = open(&server.endpoint(), TTL).await;
+    let replica_session = open(&server.endpoint(), TTL).await;
     for _ in 0..3 {
-        Waiter::of(copies.clone(), &AttemptIds::new().unwrap()).await.leave().await;
+        Waiter::of(replica_session.clone(), &AttemptIds::new().unwrap()).await.leave().await;
         assert_eq!(helpers().await, 0, "foreign keys triggered head notification");
     }
 
@@ -367,7 +367,7 @@ async fn foreign_keys_are_not_contenders() {
         let waiter = Waiter::of(waits.clone(), &AttemptIds::new().unwrap()).await;
         assert_eq!(waiter.predecessor().await, None);
         waiter.leave().await;
-        assert_eq!(helpers().await, 1, "the notification key stays for a while, the marker does not");
+        assert_eq!(helpers().await, 1, "the notification key stays for a while, the flag does not");
     }
 }
 
@@ -392,11 +392,11 @@ async fn waiter_in_a_long_queue_drops_its_replica() {
     // Each session watches its key. `session` also watches the queue and its notification key.
     until(async || watchers(&server).await == 4).await;
 
-    let begun = Instant::now();
+    let started = Instant::now();
     let _second = Waiter::of(session, &ids).await;
     until(async || watchers(&server).await == 3).await;
     // A replica that was merely idle would have stayed for 5 s.
-    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(4), "{:?}", started.elapsed());
 }
 
 /// The callers neither withdraw nor check the deleted entries, so the coordinators must clean up.
@@ -423,7 +423,7 @@ async fn forced_removal_leaves_no_helper_keys() {
 
 /// A waiter that uses a replica is notified like any waiter, and ignores the notification.
 #[tokio::test]
-async fn notification_of_a_replicating_session_has_no_effect() {
+async fn a_waiter_that_uses_a_replica_ignores_notifications() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let holder = Waiter::enter(&server.endpoint()).await;
     let session = head_notify_session(&server.endpoint()).await;
@@ -451,7 +451,7 @@ async fn notification_of_a_replicating_session_has_no_effect() {
 
 /// A waiter withdraws just as it is notified of its turn.
 #[tokio::test]
-async fn notification_of_a_withdrawn_waiter_is_passed_on() {
+async fn a_notification_for_a_withdrawn_waiter_is_forwarded() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = head_notify_session(&server.endpoint()).await;
     let ids = AttemptIds::new().unwrap();
@@ -483,7 +483,7 @@ async fn notification_of_a_withdrawn_waiter_is_passed_on() {
 
 /// The notification is sent while the waiter is disconnected.
 #[tokio::test]
-async fn missed_notification_is_read_after_reconnect() {
+async fn a_waiter_that_missed_its_notification_recovers_on_reconnect() {
     let (server, proxy) = server_behind_proxy().await;
     let a = Waiter::enter(&server.endpoint()).await;
     let b = Waiter::enter(&proxy.endpoint()).await;
@@ -614,7 +614,7 @@ async fn waiting_fails_if_the_watch_is_denied() {
     for mode in [Mode::Exclusive, Mode::Shared] {
         let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
         let config = EtcdConfig::new([server.endpoint()]).user("app", "pw").with_replica_limit(0);
-        let session = open_patiently(EtcdBackend::new(config).unwrap()).await;
+        let session = open_with_long_timeouts(EtcdBackend::new(config).unwrap()).await;
         let queue = session.queue(&lock("a"));
         let attempt = AttemptIds::new().unwrap().next();
         let order = placed(queue.enqueue(NewEntry { mode, ..entry(attempt) }).await.unwrap());
@@ -631,7 +631,7 @@ async fn waiting_fails_if_the_watch_is_denied() {
     }
 }
 
-/// Mixes sessions with and without replicas, tries, timeouts and cancellations.
+/// Mixes sessions with and without replicas, `try_lock`, timeouts and cancellations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs an idle machine"]
 async fn mixed_contenders_exclude_each_other_and_none_starves() {
@@ -648,7 +648,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
             1 => head_notify_backend(&server.endpoint()),
             _ => EtcdBackend::new(EtcdConfig::new([server.endpoint()]).with_replica_limit(2)).unwrap(),
         };
-        let coordinator = patient_builder(backend).ttl(TTL).connect().await.unwrap();
+        let coordinator = long_timeout_builder(backend).ttl(TTL).connect().await.unwrap();
         let inside = inside.clone();
         let newest = newest.clone();
 
@@ -675,7 +675,7 @@ async fn mixed_contenders_exclude_each_other_and_none_starves() {
 
                 assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders at once");
                 let token = guard.fencing_token().order();
-                assert!(newest.swap(token, Ordering::SeqCst) < token, "tokens rise");
+                assert!(newest.swap(token, Ordering::SeqCst) < token, "tokens must increase");
                 if seed % 4 == 0 {
                     sleep(Duration::from_millis(seed % 5)).await;
                 }

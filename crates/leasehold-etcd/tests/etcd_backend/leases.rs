@@ -24,14 +24,14 @@ async fn the_first_deadline_is_measured_from_before_the_lease_was_requested() {
     until(async || {
         let proxy = Proxy::start(&server.endpoint()).await;
         let backend = backend(&proxy.endpoint());
-        let (clock, hand) = Clock::manual();
+        let (clock, clock_handle) = Clock::manual();
         let requested_at = clock.now();
 
         proxy.black_hole();
         let opening = backend.open_session(SessionOptions { clock, ..options(LONG_TTL) });
         let (opened, ()) = tokio::join!(opening, async {
             proxy.wait_until(|counts| counts.accepted > 0).await;
-            hand.advance(LONG_TTL / 10);
+            clock_handle.advance(LONG_TTL / 10);
             proxy.heal();
         });
 
@@ -42,10 +42,10 @@ async fn the_first_deadline_is_measured_from_before_the_lease_was_requested() {
 
 /// etcd can confirm the renewal of a lease whose keys it has already deleted (issue 20590).
 #[tokio::test]
-async fn a_renewal_ends_the_session_if_the_session_key_is_missing() {
+async fn renewal_detects_a_deleted_session_key() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let backend = backend(&server.endpoint());
-    let (clock, _hand) = Clock::manual();
+    let (clock, _clock_handle) = Clock::manual();
     let options = SessionOptions { clock, ..options(TTL) };
     let session = soon(retry_transient(|| backend.open_session(options.clone()))).await;
     let key = format!("{}/!sessions/{}", options.namespace.as_str(), session.id());
@@ -64,7 +64,7 @@ async fn a_renewal_ends_the_session_if_the_session_key_is_missing() {
 async fn renewals_extend_the_deadline_until_the_lease_is_revoked() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let check = async |backend: EtcdBackend| {
-        let (clock, hand) = Clock::manual();
+        let (clock, clock_handle) = Clock::manual();
         let options = SessionOptions { clock, ..options(TTL) };
         let session = soon(retry_transient(|| backend.open_session(options.clone()))).await;
         let first_deadline = deadline_of(&*session);
@@ -74,7 +74,7 @@ async fn renewals_extend_the_deadline_until_the_lease_is_revoked() {
         admin(&server).await.put(key, "", None).await.unwrap();
 
         let elapsed = Duration::from_secs(1);
-        hand.advance(elapsed);
+        clock_handle.advance(elapsed);
         until(async || deadline_of(&*session) > first_deadline).await;
         assert_eq!(deadline_of(&*session), first_deadline + elapsed);
 
@@ -94,7 +94,7 @@ async fn the_deadline_uses_the_ttl_in_the_reply() {
     const SHORTER_TTL: Duration = Duration::from_secs(35);
     let (server, proxy) = server_behind_proxy().await;
     let backend = backend(&proxy.endpoint());
-    let (clock, hand) = Clock::manual();
+    let (clock, clock_handle) = Clock::manual();
     let options = SessionOptions { clock, ..options(REQUESTED_TTL) };
     let session = soon(retry_transient(|| backend.open_session(options.clone()))).await;
     let first_deadline = deadline_of(&*session);
@@ -107,7 +107,7 @@ async fn the_deadline_uses_the_ttl_in_the_reply() {
     admin.put(key, "", None).await.unwrap();
     revoke(&server, &*session).await;
     admin.lease_grant(SHORTER_TTL.as_secs() as i64, Some(same_id)).await.unwrap();
-    hand.advance(REQUESTED_TTL / 4);
+    clock_handle.advance(REQUESTED_TTL / 4);
     proxy.heal();
 
     until(async || deadline_of(&*session) > first_deadline).await;

@@ -9,9 +9,9 @@ use futures::{StreamExt, stream};
 use leasehold_core::backend::LockBackend;
 use leasehold_core::{Coordinator, ErrorKind};
 use leasehold_etcd::{EtcdBackend, EtcdConfig};
-use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::dns::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions, SyncFault};
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{is_busy, soon};
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ fn as_root(config: EtcdConfig) -> EtcdBackend {
     EtcdBackend::new(config.user("root", "secret")).unwrap()
 }
 
-fn as_root_by_name(records: &Records) -> EtcdBackend {
+fn as_root_with_dns(records: &Records) -> EtcdBackend {
     as_root(EtcdConfig::new([HOST]).resolver(records.resolver()))
 }
 
@@ -46,17 +46,17 @@ async fn logins(server: &EtcdServer) -> usize {
 
 /// The replies take longer than an attempt to open a session.
 #[tokio::test]
-async fn a_slow_login_is_awaited_across_attempts_and_endpoints() {
+async fn connection_attempts_share_one_slow_login() {
     let (server, slow) = server_behind_proxy().await;
     enable_auth(&server).await;
     slow.delay(Duration::from_millis(400));
     let records = Records::new(&[slow.endpoint()]);
-    let backend = as_root_by_name(&records);
-    let mut impatient = options(LONG);
-    impatient.connect_timeout = Duration::from_millis(100);
+    let backend = as_root_with_dns(&records);
+    let mut short_timeout = options(LONG);
+    short_timeout.connect_timeout = Duration::from_millis(100);
     while logins(&server).await == 0 {
-        backend.open_session(impatient.clone()).await.map(drop).unwrap_err();
-        impatient.connect_timeout += Duration::from_millis(300);
+        backend.open_session(short_timeout.clone()).await.map(drop).unwrap_err();
+        short_timeout.connect_timeout += Duration::from_millis(300);
     }
     records.set(&[server.endpoint()]);
     join_all([(); 5].map(|()| connect(backend.clone()))).await;
@@ -64,7 +64,7 @@ async fn a_slow_login_is_awaited_across_attempts_and_endpoints() {
 }
 
 #[tokio::test]
-async fn failovers_need_no_login() {
+async fn failovers_reuse_the_auth_token() {
     let (server, first) = server_behind_proxy().await;
     let second = Proxy::start(&server.endpoint()).await;
     enable_auth(&server).await;
@@ -79,44 +79,44 @@ async fn failovers_need_no_login() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_login_without_a_reply_is_repeated_at_another_endpoint() {
-    let (server, mute) = server_behind_proxy().await;
+async fn an_unanswered_login_is_retried_on_another_endpoint() {
+    let (server, unresponsive) = server_behind_proxy().await;
     enable_auth(&server).await;
-    mute.delay(Duration::from_secs(1));
-    let records = Records::new(&[mute.endpoint()]);
+    unresponsive.delay(Duration::from_secs(1));
+    let records = Records::new(&[unresponsive.endpoint()]);
     let add_endpoint = async {
         until(async || logins(&server).await > 0).await;
-        mute.black_hole();
-        records.set(&[mute.endpoint(), server.endpoint()]);
+        unresponsive.black_hole();
+        records.set(&[unresponsive.endpoint(), server.endpoint()]);
     };
     // Left alone, an authentication request takes a minute to fail.
-    let builder = Coordinator::builder(as_root_by_name(&records)).connect_timeout(LONG / 2);
+    let builder = Coordinator::builder(as_root_with_dns(&records)).connect_timeout(LONG / 2);
     tokio::join!(builder.connect(), add_endpoint).0.unwrap();
     assert_eq!(logins(&server).await, 2);
 }
 
 #[tokio::test]
-async fn refused_logins_are_paced_and_reported_after_a_ttl() {
+async fn rejected_logins_are_retried_with_backoff_and_then_reported() {
     let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
     let mut admin = enable_auth(&server).await;
     let coordinator =
-        patient_builder(as_root(EtcdConfig::new([server.endpoint()]))).ttl(TTL).connect().await.unwrap();
+        long_timeout_builder(as_root(EtcdConfig::new([server.endpoint()]))).ttl(TTL).connect().await.unwrap();
     admin.update_user(Some(("root".into(), "secret".into()))).await.unwrap();
     admin.user_change_password("root", "another").await.unwrap();
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     let locks = (0..50).map(async |number| coordinator.mutex(format!("{number}")).lock().await);
     for locked in timeout(LONG, join_all(locks)).await.unwrap() {
         assert_eq!(locked.unwrap_err().kind(), ErrorKind::Unauthenticated);
     }
-    assert!(begun.elapsed() > TTL / 2, "the session retries");
+    assert!(started.elapsed() > TTL / 2, "the session retries");
     let logins = logins(&server).await;
-    assert!(logins < 10 + begun.elapsed().as_secs() as usize, "{logins} logins");
+    assert!(logins < 10 + started.elapsed().as_secs() as usize, "{logins} logins");
 }
 
 /// A simple token names a Raft index, and a member holds a request until it has applied this index.
 /// A restore sets the index back, so the member neither serves nor rejects the token.
 #[tokio::test]
-async fn a_new_session_opens_after_a_restore_to_before_the_login() {
+async fn sessions_open_after_restoring_a_backup_older_than_the_auth_token() {
     let server = EtcdServer::start(ServerOptions::default().arg("--bcrypt-cost=4")).await;
     let mut admin = enable_auth(&server).await;
     server.back_up().await;
@@ -134,7 +134,7 @@ async fn a_new_session_opens_after_a_restore_to_before_the_login() {
 /// A member that is 5,000 entries behind answers each write with "too many requests".
 #[tokio::test]
 #[ignore = "needs root"]
-async fn sessions_leave_a_member_that_defragments() {
+async fn sessions_fail_over_from_a_defragmenting_member() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
     let healthy = cluster.node(leader);

@@ -10,7 +10,7 @@ async fn sent_bytes(server: &EtcdServer) -> f64 {
 }
 
 #[tokio::test]
-async fn a_full_server_lists_and_deletes_registers() {
+async fn registers_can_be_listed_and_deleted_on_a_full_server() {
     let server = EtcdServer::start(ServerOptions::default().arg("--quota-backend-bytes=2097152")).await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     let version = written(session.write(&register("r"), write("v")).await);
@@ -24,7 +24,7 @@ async fn a_full_server_lists_and_deletes_registers() {
 }
 
 #[tokio::test]
-async fn a_listing_reads_no_values_and_jumps_over_a_nested_namespace() {
+async fn listing_skips_values_and_nested_namespaces() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     let own = [register("a"), register("nested"), register("nested0"), register("z")];
@@ -39,7 +39,7 @@ async fn a_listing_reads_no_values_and_jumps_over_a_nested_namespace() {
 }
 
 #[tokio::test]
-async fn records_are_listed_across_the_ranges_of_hashes() {
+async fn once_records_are_listed_across_hash_ranges() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     let mut all: Vec<KeyPath> =

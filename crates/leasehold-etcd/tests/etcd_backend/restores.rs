@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
-/// The time in which holders and waiters set up their watches.
+/// How long holders and waiters need to set up their watches.
 const WATCH_SETUP_TIME: Duration = Duration::from_millis(1_500);
 
 async fn restore(server: &EtcdServer) {
@@ -36,56 +36,56 @@ async fn write_elsewhere(server: &EtcdServer, writes: usize) {
 async fn start() -> (EtcdServer, GrpcProxy, Coordinator, Coordinator) {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = GrpcProxy::start(&server).await;
-    let behind = coordinator(&proxy.endpoint).await;
+    let proxied = coordinator(&proxy.endpoint).await;
     let direct = coordinator(&server.endpoint()).await;
-    (server, proxy, behind, direct)
+    (server, proxy, proxied, direct)
 }
 
-async fn wait_until_served(node: &Coordinator) {
-    until(async || node.register("r").read().await.is_ok()).await;
+async fn wait_until_served(coordinator: &Coordinator) {
+    until(async || coordinator.register("r").read().await.is_ok()).await;
 }
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_semaphore_keeps_its_limit_although_the_proxy_skips_an_entry() {
-    let (server, _proxy, behind, direct) = start().await;
-    let first = behind.semaphore("s", 2).acquire().await.unwrap();
+async fn the_semaphore_limit_holds_when_the_proxy_drops_an_event() {
+    let (server, _proxy, proxied, direct) = start().await;
+    let first = proxied.semaphore("s", 2).acquire().await.unwrap();
     sleep(WATCH_SETUP_TIME).await;
     server.back_up().await;
     write_elsewhere(&server, 30).await;
     direct.semaphore("s", 2).acquire().await.unwrap().release().await.unwrap();
     sleep(WATCH_SETUP_TIME).await;
     restore(&server).await;
-    wait_until_served(&behind).await;
+    wait_until_served(&proxied).await;
     let second = direct.semaphore("s", 2).acquire().await.unwrap();
     write_elsewhere(&server, 60).await;
     sleep(WATCH_SETUP_TIME).await;
-    assert!(is_busy(behind.semaphore("s", 2).try_acquire_for(TTL / 3).await));
+    assert!(is_busy(proxied.semaphore("s", 2).try_acquire_for(TTL / 3).await));
     assert!(first.is_held() && second.is_held());
 }
 
 #[tokio::test]
-async fn a_replica_that_is_ahead_of_the_server_costs_no_further_attempts() {
-    let (server, _proxy, behind, direct) = start().await;
-    let _first = behind.rw_lock("l").read().await.unwrap();
+async fn a_replica_that_is_ahead_of_the_server_causes_no_extra_writes() {
+    let (server, _proxy, proxied, direct) = start().await;
+    let _first = proxied.rw_lock("l").read().await.unwrap();
     sleep(WATCH_SETUP_TIME).await;
     server.back_up().await;
     write_elsewhere(&server, 300).await;
     direct.rw_lock("l").read().await.unwrap().release().await.unwrap();
     sleep(WATCH_SETUP_TIME).await;
     restore(&server).await;
-    join_all([&behind, &direct].map(wait_until_served)).await;
+    join_all([&proxied, &direct].map(wait_until_served)).await;
     let before = direct.register("r").write("").await.unwrap();
-    let _second = soon(behind.rw_lock("l").read()).await.unwrap();
+    let _second = soon(proxied.rw_lock("l").read()).await.unwrap();
     assert_eq!(direct.register("r").write("").await.unwrap() - before, 2, "an enqueue and this write");
 }
 
 #[tokio::test]
-async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
-    let (server, _proxy, behind, direct) = start().await;
+async fn a_restored_entry_is_removed_even_if_a_waiter_reused_its_key() {
+    let (server, _proxy, proxied, direct) = start().await;
     let mutex = direct.mutex("m");
     let guard = mutex.lock().await.unwrap();
-    let cancelled = spawn_lock(behind.mutex("m"));
+    let cancelled = spawn_lock(proxied.mutex("m"));
     until_queued(&direct, "m", 2).await;
     let next = spawn_lock(direct.mutex("m"));
     until_queued(&direct, "m", 3).await;
@@ -93,7 +93,7 @@ async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
     cancelled.abort();
     until_queued(&direct, "m", 2).await;
     sleep(WATCH_SETUP_TIME).await;
-    let _with_the_same_key = spawn_lock(behind.mutex("m"));
+    let _with_the_same_key = spawn_lock(proxied.mutex("m"));
     until_queued(&direct, "m", 3).await;
     restore(&server).await;
     drop(guard);
@@ -102,9 +102,9 @@ async fn a_restored_entry_under_the_key_of_a_waiter_is_removed() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
-    let (server, _proxy, behind, _) = start().await;
-    let locks: Vec<_> = (0..100).map(|number| behind.rw_lock(number.to_string())).collect();
+async fn holders_lose_their_locks_when_a_restore_reverts_their_keys() {
+    let (server, _proxy, proxied, _) = start().await;
+    let locks: Vec<_> = (0..100).map(|number| proxied.rw_lock(number.to_string())).collect();
 
     let mut readers = Vec::new();
     let mut writers = Vec::new();
@@ -121,20 +121,21 @@ async fn all_holders_are_told_if_their_keys_have_earlier_entries() {
     sleep(TTL / 2).await;
 
     restore(&server).await;
-    wait_until_served(&behind).await;
+    wait_until_served(&proxied).await;
     let losses = timeout(TTL, join_all(writers.iter().map(|writer| writer.lost()))).await.unwrap();
     assert_eq!(losses, [LossReason::EntryRemoved; 100]);
 }
 
-/// A read of each entry in turn would take longer than the TTL.
+/// Reading the entries one by one would take longer than the TTL.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
+async fn restored_entries_are_removed_within_a_ttl_over_a_slow_link() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let link = Proxy::start(&server.endpoint()).await;
-    let node = coordinator(&link.endpoint()).await;
+    let coordinator = coordinator(&link.endpoint()).await;
     let empty = keys(&server).await;
-    let guards = join_all((0..500).map(async |number| node.mutex(number.to_string()).lock().await)).await;
+    let guards =
+        join_all((0..500).map(async |number| coordinator.mutex(number.to_string()).lock().await)).await;
     server.back_up().await;
     join_all(guards.into_iter().map(|guard| guard.unwrap().release())).await;
     link.delay(Duration::from_millis(20));
@@ -145,7 +146,7 @@ async fn a_distant_session_removes_many_restored_entries_within_a_ttl() {
 /// The keys of the lease exceed the client's limit of 4 MiB for a reply.
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_session_with_very_many_keys_lists_them_all() {
+async fn own_entries_is_complete_beyond_the_reply_size_limit() {
     const ENTRIES: usize = 6_000;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL * 10).await;
@@ -163,7 +164,7 @@ async fn a_session_with_very_many_keys_lists_them_all() {
 #[tokio::test]
 async fn an_update_does_not_overwrite_another_attempt_with_the_same_key_and_revision() {
     let server = EtcdServer::start(ServerOptions::default()).await;
-    let session = open_patiently(backend(&server.endpoint())).await;
+    let session = open_with_long_timeouts(backend(&server.endpoint())).await;
     let queue = session.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let restored = ids.next();

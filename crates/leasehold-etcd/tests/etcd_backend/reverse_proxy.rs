@@ -1,4 +1,4 @@
-//! etcd behind a reverse proxy that answers in its place.
+//! etcd behind a reverse proxy that sends its own error responses.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use leasehold_fixtures::proxy_outage::{Outage, check_loops, check_requests};
 use leasehold_fixtures::servers::{
     Answer, EtcdCluster, EtcdServer, HaProxyServer, NginxServer, ServerOptions,
 };
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +31,7 @@ const ANSWERS: [Answer; 10] = [
     Answer::Redirect,
 ];
 
-/// The answers of proxies that have no route to etcd.
+/// What proxies respond with when they have no route to etcd.
 const NO_ROUTE: [Answer; 3] = [Answer::Grpc(12), Answer::Grpc(5), Answer::Empty(404)];
 
 async fn etcd_behind_nginx() -> (EtcdServer, NginxServer) {
@@ -40,7 +40,7 @@ async fn etcd_behind_nginx() -> (EtcdServer, NginxServer) {
     (etcd, nginx)
 }
 
-/// Keeps etcd down until nginx has answered a renewal with its page.
+/// Keeps etcd down until nginx has answered a renewal with an error page.
 async fn restart_during_a_renewal(etcd: &EtcdServer, nginx: &NginxServer) {
     etcd.kill().await;
     nginx.wait_for_error_page("/LeaseKeepAlive").await;
@@ -50,49 +50,52 @@ async fn restart_during_a_renewal(etcd: &EtcdServer, nginx: &NginxServer) {
 /// Needs nothing from the coordinator after the restart, so it also holds with a stuck driver.
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn after_a_restart_a_holder_keeps_its_entry_or_is_told() {
+async fn a_restart_never_causes_silent_lock_loss() {
     let (etcd, nginx) = etcd_behind_nginx().await;
-    let node = coordinator(&nginx.endpoint()).await;
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = coordinator(&nginx.endpoint()).await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     // `is_held` would check the deadline by itself.
-    let told = guard.cancellation_token();
+    let cancellation = guard.cancellation_token();
 
     restart_during_a_renewal(&etcd, &nginx).await;
 
     let mut admin = admin(&etcd).await;
-    let begun = Instant::now();
-    while begun.elapsed() < TTL * 2 {
+    let started = Instant::now();
+    while started.elapsed() < TTL * 2 {
         let entries = admin.get("leasehold/locks/a/", Some(GetOptions::new().with_prefix())).await.unwrap();
-        assert!(entries.count() > 0 || told.is_cancelled(), "the lock is free, and its holder is not told");
+        assert!(
+            entries.count() > 0 || cancellation.is_cancelled(),
+            "the lock was lost, but its holder was not notified"
+        );
         sleep(Duration::from_millis(50)).await;
     }
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn after_a_restart_the_calls_of_all_coordinators_return() {
+async fn no_coordinator_hangs_after_a_restart() {
     let (etcd, nginx) = etcd_behind_nginx().await;
     let proxied = coordinator(&nginx.endpoint()).await;
     let direct = coordinator(&etcd.endpoint()).await;
 
     restart_during_a_renewal(&etcd, &nginx).await;
 
-    for node in [proxied, direct] {
-        soon(node.mutex("a").lock()).await.unwrap().release().await.unwrap();
-        soon(node.shutdown(TEST_TIMEOUT)).await.unwrap();
+    for coordinator in [proxied, direct] {
+        soon(coordinator.mutex("a").lock()).await.unwrap().release().await.unwrap();
+        soon(coordinator.shutdown(TEST_TIMEOUT)).await.unwrap();
     }
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn each_answer_of_a_proxy_is_a_lost_reply() {
+async fn proxy_errors_are_treated_as_lost_replies() {
     let (_etcd, nginx) = etcd_behind_nginx().await;
     check_requests(&nginx, &backend(&nginx.endpoint()), &ANSWERS).await;
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn each_answer_of_a_proxy_is_a_lost_reply_with_the_applications_client() {
+async fn from_client_treats_proxy_errors_as_lost_replies() {
     let (_etcd, nginx) = etcd_behind_nginx().await;
     let options = ConnectOptions::new().with_require_leader(true);
     let client = Client::connect([nginx.endpoint()], Some(options)).await.unwrap();
@@ -112,62 +115,62 @@ async fn check_loops_with_each_answer(outage: Outage) {
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn loops_waits_and_watches_go_on_after_a_short_outage() {
+async fn loops_waiters_and_watches_survive_a_short_outage() {
     check_loops_with_each_answer(Outage::Short).await;
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn loops_waits_and_watches_go_on_after_an_outage_beyond_the_ttl() {
+async fn loops_waiters_and_watches_survive_an_outage_longer_than_the_ttl() {
     check_loops_with_each_answer(Outage::BeyondTtl).await;
 }
 
 /// etcd forgets its auth tokens when it restarts, so the session also has to authenticate again.
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn a_proxys_refusal_is_no_refusal_of_the_user() {
+async fn a_401_from_the_proxy_is_transient_once_connected() {
     let (etcd, nginx) = etcd_behind_nginx().await;
     etcd.require_users("/prod/", "pw").await;
     let url = format!("etcd://app:pw@{}/prod?root=/", nginx.endpoint());
     let builder = leasehold::builder(url).unwrap().ttl(Duration::from_secs(5));
-    let node = builder.connect_timeout(TEST_TIMEOUT).connect().await.unwrap();
+    let coordinator = builder.connect_timeout(TEST_TIMEOUT).connect().await.unwrap();
 
     nginx.answer(Answer::Empty(401)).await;
     etcd.restart().await;
-    until(async || node.status().borrow().last_loss.is_some()).await;
-    let error = node.mutex("a").try_lock().await.unwrap_err();
+    until(async || coordinator.status().borrow().last_loss.is_some()).await;
+    let error = coordinator.mutex("a").try_lock().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(error.to_string().contains("HTTP status 401"), "{error}");
 
     nginx.forward().await;
-    soon(node.mutex("a").lock()).await.unwrap().release().await.unwrap();
+    soon(coordinator.mutex("a").lock()).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn a_session_leaves_an_endpoint_that_answers_with_pages() {
+async fn a_session_fails_over_from_a_proxy_that_returns_errors() {
     let (etcd, first) = etcd_behind_nginx().await;
     let second = NginxServer::in_front_of_etcd(&etcd).await;
     let url = format!("etcd://{},{}", first.endpoint(), second.endpoint());
     second.answer(Answer::Empty(403)).await;
-    let node = leasehold::builder(url).unwrap().connect_timeout(TEST_TIMEOUT).connect().await.unwrap();
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = leasehold::builder(url).unwrap().connect_timeout(TEST_TIMEOUT).connect().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
 
     second.forward().await;
     first.answer(Answer::Grpc(12)).await;
 
-    until(async || node.register("r").read().await.is_ok()).await;
+    until(async || coordinator.register("r").read().await.is_ok()).await;
     guard.release().await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn a_process_may_start_before_its_proxy_has_a_route() {
+async fn a_lazy_coordinator_connects_once_the_proxy_has_a_route() {
     let (_etcd, nginx) = etcd_behind_nginx().await;
     for answer in NO_ROUTE {
         nginx.answer(answer).await;
-        let node = Coordinator::builder(backend(&nginx.endpoint())).connect_lazy().unwrap();
-        let mutex = node.mutex("a");
+        let coordinator = Coordinator::builder(backend(&nginx.endpoint())).connect_lazy().unwrap();
+        let mutex = coordinator.mutex("a");
         let add_route = async {
             let error = mutex.try_lock().await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -182,7 +185,7 @@ async fn a_process_may_start_before_its_proxy_has_a_route() {
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn a_wrong_address_fails_after_the_connect_timeout_and_names_the_status() {
+async fn connect_times_out_with_the_proxy_status_if_there_is_no_route() {
     const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
     let (_etcd, nginx) = etcd_behind_nginx().await;
     for answer in NO_ROUTE {
@@ -202,14 +205,14 @@ async fn a_wrong_address_fails_after_the_connect_timeout_and_names_the_status() 
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn a_first_session_fails_at_once_if_a_proxy_rejects_its_credentials() {
+async fn connect_returns_an_auth_error_if_the_proxy_rejects_the_credentials() {
     let (_etcd, nginx) = etcd_behind_nginx().await;
     for (answer, kind) in
         [(Answer::Grpc(16), ErrorKind::Unauthenticated), (Answer::Empty(403), ErrorKind::PermissionDenied)]
     {
         nginx.answer(answer).await;
 
-        let error = patient_builder(backend(&nginx.endpoint())).connect().await.unwrap_err();
+        let error = long_timeout_builder(backend(&nginx.endpoint())).connect().await.unwrap_err();
 
         assert_eq!(error.kind(), kind, "{error}");
     }
@@ -225,9 +228,9 @@ async fn sessions_open_through_a_round_robin_proxy_while_a_member_is_dead() {
     let lock_in_new_sessions = async |login: &str| {
         for _ in 0..3 {
             let builder = leasehold::builder(format!("etcd://{login}{}/prod", proxy.endpoint())).unwrap();
-            let node = builder.connect_timeout(Duration::from_secs(30)).connect().await.unwrap();
-            drop(soon(node.mutex("a").lock()).await.unwrap());
-            node.shutdown(TEST_TIMEOUT).await.unwrap();
+            let coordinator = builder.connect_timeout(Duration::from_secs(30)).connect().await.unwrap();
+            drop(soon(coordinator.mutex("a").lock()).await.unwrap());
+            coordinator.shutdown(TEST_TIMEOUT).await.unwrap();
         }
     };
 
@@ -240,7 +243,7 @@ async fn sessions_open_through_a_round_robin_proxy_while_a_member_is_dead() {
 
 #[tokio::test]
 #[ignore = "needs HAProxy"]
-async fn a_read_that_a_proxy_sends_to_a_dead_member_is_repeated_but_a_write_is_not() {
+async fn reads_routed_to_a_dead_member_are_retried_but_writes_are_not() {
     let cluster = EtcdCluster::start(ServerOptions::default()).await;
     let proxy = HaProxyServer::round_robin(&cluster.endpoints()).await;
     // The long TTL keeps renewals from changing whose turn it is.

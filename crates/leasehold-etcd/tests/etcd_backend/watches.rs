@@ -12,7 +12,7 @@ use crate::fixture::*;
 /// The gRPC proxy confirms a watch early if another client already watches the same keys.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
+async fn events_reach_the_right_watch_when_replies_are_reordered() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let proxy = GrpcProxy::start(&server).await;
     let earlier = open(&proxy.endpoint, TTL).await;
@@ -37,8 +37,8 @@ async fn each_watch_gets_its_own_events_although_replies_are_reordered() {
 async fn a_lagging_watch_does_not_miss_a_deletion_that_was_compacted() {
     for backlog in [0, 1_100] {
         let (server, proxy) = server_behind_proxy().await;
-        let holder = open_patiently(backend(&server.endpoint())).await;
-        let watcher = open_patiently(backend(&proxy.endpoint())).await;
+        let holder = open_with_long_timeouts(backend(&server.endpoint())).await;
+        let watcher = open_with_long_timeouts(backend(&proxy.endpoint())).await;
         let queue = watcher.queue(&lock("a"));
         let attempt = enqueue(&*holder.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
         assert_eq!(contenders(&*queue).await, [attempt]);
@@ -78,9 +78,9 @@ async fn a_watch_is_not_kept_open_on_another_cluster() {
     let (ours, other) = tokio::join!(start(), start());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
-    let holder = open_patiently(backend(&ours.endpoint())).await;
+    let holder = open_with_long_timeouts(backend(&ours.endpoint())).await;
     let attempt = enqueue(&*holder.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
-    let watcher = routed_to(&ours, &listener, open_patiently(backend(&endpoint))).await;
+    let watcher = routed_to(&ours, &listener, open_with_long_timeouts(backend(&endpoint))).await;
 
     let waiting = spawn_watch(watcher.queue(&lock("a")), attempt);
     let streams_abandoned = until(async || handled_requests(&other, "Watch").await >= 3);

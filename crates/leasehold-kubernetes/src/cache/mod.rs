@@ -117,12 +117,12 @@ impl Cache {
         }
     }
 
-    pub(crate) async fn reach(&self, call: &Call<'_>, revision: u64) -> Result<()> {
+    pub(crate) async fn wait_for_revision(&self, call: &Call<'_>, revision: u64) -> Result<()> {
         self.catch_up(call, |state| state.revision >= revision).await
     }
 
     /// Waits until the state no longer has the record of a deleted or withdrawn Lease.
-    pub(crate) async fn see_removal(&self, call: &Call<'_>, old: &Lease) -> Result<()> {
+    pub(crate) async fn wait_for_removal(&self, call: &Call<'_>, old: &Lease) -> Result<()> {
         let is_old = |lease: &Lease| {
             lease.uid == old.uid && (lease.entry_record().is_some() || lease.revision == old.revision)
         };
@@ -138,7 +138,7 @@ impl Cache {
     /// Lists again if the watch may have skipped events since the last listing.
     pub(crate) async fn close_gaps(&self, call: &Call<'_>) -> Result<()> {
         let may_have_gap = self.progress.lock().may_have_gap;
-        let is_restored = self.state.lock().forgotten_revision.is_some();
+        let is_restored = self.state.lock().pre_restore_revision.is_some();
         if may_have_gap || is_restored { self.refresh(call).await } else { Ok(()) }
     }
 
@@ -231,7 +231,7 @@ impl Cache {
                 sleep(backoff.next_delay()).await;
             }
 
-            watch = self.open(&api.upkeep("watching the Leases"), layout).await.ok();
+            watch = self.open(&api.internal_call("watching the Leases"), layout).await.ok();
             if is_broken && watch.is_some() {
                 self.reconnected.notify_one();
             }
@@ -248,7 +248,7 @@ impl Cache {
 
             if wanted > sent {
                 let before = self.revision();
-                let listed = self.list(&api.upkeep("listing the Leases"), layout).await;
+                let listed = self.list(&api.internal_call("listing the Leases"), layout).await;
                 if listed.is_err() || self.revision() < before {
                     return WatchEnd::Broken;
                 }

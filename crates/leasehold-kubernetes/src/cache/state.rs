@@ -81,7 +81,7 @@ pub(crate) struct State {
     pub(crate) revision: u64,
     /// The highest revision seen before the revisions went backwards, or `None` once a listing has
     /// passed it.
-    pub(super) forgotten_revision: Option<u64>,
+    pub(super) pre_restore_revision: Option<u64>,
     /// The sessions, keyed by Lease name.
     pub(crate) sessions: HashMap<String, SeenSession>,
     /// The entries, the tombstones and the damaged Leases with an owner, by name.
@@ -90,7 +90,7 @@ pub(crate) struct State {
     pub(crate) queues: HashMap<String, HashSet<String>>,
     /// The uids of entries that came back when an edit was undone. Their successors may have been
     /// granted meanwhile, so the next sweep deletes them.
-    pub(crate) returned: HashSet<String>,
+    pub(crate) reappeared: HashSet<String>,
     pub(crate) queue_signals: Signals,
     pub(crate) register_signals: Signals,
 }
@@ -105,7 +105,7 @@ impl State {
     /// Returns the session of a Lease, or `None` if the Lease is due for removal.
     pub(crate) fn owner_of(&self, lease: &Lease) -> Option<&SeenSession> {
         let owner = lease.owner.as_ref()?;
-        if self.returned.contains(&lease.uid) {
+        if self.reappeared.contains(&lease.uid) {
             return None;
         }
 
@@ -126,10 +126,10 @@ impl State {
     pub(super) fn load(&mut self, revision: u64, leases: Vec<Lease>, server_time: Option<SystemTime>) {
         // These steps compare the listing with the old state, so they come first.
         for lease in &leases {
-            self.note_return(lease);
+            self.record_if_reappeared(lease);
         }
-        self.returned.retain(|uid| leases.iter().any(|lease| lease.uid == *uid));
-        self.update_forgotten_revision(revision);
+        self.reappeared.retain(|uid| leases.iter().any(|lease| lease.uid == *uid));
+        self.update_pre_restore_revision(revision);
 
         let old_sessions = std::mem::take(&mut self.sessions);
         self.revision = revision;
@@ -164,7 +164,7 @@ impl State {
             return;
         }
 
-        self.note_return(&lease);
+        self.record_if_reappeared(&lease);
         self.revision = lease.revision;
 
         // An edit by another program is not a renewal, so the session keeps its deadlines.
@@ -187,10 +187,10 @@ impl State {
         self.insert(lease, Duration::ZERO);
     }
 
-    /// Records an entry as returned if it predates this state but is missing from it.
-    fn note_return(&mut self, lease: &Lease) {
+    /// Records that an entry has reappeared if it predates this state but is missing from it.
+    fn record_if_reappeared(&mut self, lease: &Lease) {
         let Some(entry) = lease.contender() else { return };
-        if lease.is_deleted || self.forgotten_revision.is_some() {
+        if lease.is_deleted || self.pre_restore_revision.is_some() {
             return;
         }
 
@@ -198,7 +198,7 @@ impl State {
         let earliest_edit = entry.position.saturating_add(MIN_REVISIONS_TO_EDIT);
         let is_old = (earliest_edit..lease.revision).contains(&self.revision);
         if is_old && !self.has_entry(&lease.name) {
-            self.returned.insert(lease.uid.clone());
+            self.reappeared.insert(lease.uid.clone());
         }
     }
 
@@ -206,13 +206,13 @@ impl State {
         self.owned.get(name).is_some_and(|lease| lease.entry_record().is_some())
     }
 
-    /// Records whether a listing's revision has gone backwards or has passed the forgotten
+    /// Records whether a listing's revision has gone backwards or has passed the pre-restore
     /// revisions.
-    fn update_forgotten_revision(&mut self, listed_revision: u64) {
+    fn update_pre_restore_revision(&mut self, listed_revision: u64) {
         if listed_revision < self.revision {
-            self.forgotten_revision = self.forgotten_revision.max(Some(self.revision));
-        } else if self.forgotten_revision.is_some_and(|forgotten| listed_revision > forgotten) {
-            self.forgotten_revision = None;
+            self.pre_restore_revision = self.pre_restore_revision.max(Some(self.revision));
+        } else if self.pre_restore_revision.is_some_and(|forgotten| listed_revision > forgotten) {
+            self.pre_restore_revision = None;
         }
     }
 

@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_proxy_gets_its_address_and_keeps_its_credentials() {
+    async fn resolving_a_proxy_url_preserves_its_credentials() {
         let resolver = Resolver::new(async |host: Host| Ok(vec![([10, 0, 0, 1], host.port()).into()]));
         for (named, expected) in [
             ("http://proxy", "http://10.0.0.1:80/"),

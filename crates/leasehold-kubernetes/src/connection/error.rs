@@ -13,7 +13,8 @@ use leasehold_core::backend::{BackendError, BackendErrorKind};
 use leasehold_tls::CertificateFlaw;
 use serde_json::Value;
 
-const RIGHTS: &str = "check the namespace, and grant get, list, watch, create, patch and delete on leases";
+const PERMISSIONS_REMEDY: &str =
+    "check the namespace, and grant get, list, watch, create, patch and delete on leases";
 
 fn with_remedy(kind: BackendErrorKind, message: impl Into<String>, remedy: &str) -> BackendError {
     BackendError::new(kind, message).with_remedy(kind, remedy)
@@ -131,7 +132,7 @@ impl Refusal {
             400..499 if message.contains("denied") => {
                 (PermissionDenied, "exempt this namespace from the policy")
             }
-            403 => (PermissionDenied, RIGHTS),
+            403 => (PermissionDenied, PERMISSIONS_REMEDY),
             404 => (no_reply_kind(method), "check that the address points to an API server"),
             409 | 410 => (Unavailable, ""),
             413 => (TooLarge, ""),

@@ -30,8 +30,8 @@ impl ErrorPage {
     /// Returns the error for a request with `method`.
     ///
     /// A proxy that rejects the credentials doesn't forward the request. A 401 is therefore treated
-    /// as `Unauthenticated` until [`settle`] is called, which lets the pool try newer credentials
-    /// first.
+    /// as `Unauthenticated` until [`finalize_error`] is called, which lets the pool try newer
+    /// credentials first.
     pub(super) fn to_error(self, method: &Method) -> BackendError {
         match self.0 {
             StatusCode::UNAUTHORIZED => self.with_kind(Unauthenticated),
@@ -64,20 +64,20 @@ pub(super) async fn reject(response: Response<Body>, method: &Method) -> Result<
 
     let (head, body) = response.into_parts();
     let body = catch_panic(body.collect_bytes()).await.unwrap_or_default();
-    if !is_refusal_of_server(code, &body) {
+    if !is_api_server_error(code, &body) {
         return Err(ErrorPage(code).to_error(method));
     }
 
     Ok(Response::from_parts(head, body.into()))
 }
 
-fn is_refusal_of_server(code: StatusCode, body: &[u8]) -> bool {
+fn is_api_server_error(code: StatusCode, body: &[u8]) -> bool {
     let is_status = serde_json::from_slice::<Value>(body).is_ok_and(|json| json["kind"] == "Status");
     is_status || (code == StatusCode::TOO_MANY_REQUESTS && body.trim_ascii_end().ends_with(RETRY_TEXT))
 }
 
 /// Assigns the final kind to an error caused by an error page. Other errors are returned unchanged.
-pub(super) fn settle(error: BackendError, method: &Method, had_session: bool) -> BackendError {
+pub(super) fn finalize_error(error: BackendError, method: &Method, had_session: bool) -> BackendError {
     let Some(&page) = error.source().and_then(|source| source.downcast_ref::<ErrorPage>()) else {
         return error;
     };
@@ -104,12 +104,12 @@ mod tests {
     }
 
     async fn error_of(page: Response<Body>, method: &Method, had_session: bool) -> BackendError {
-        let Err(error) = reject(page, method).await else { panic!("the page has passed") };
-        settle(error, method, had_session)
+        let Err(error) = reject(page, method).await else { panic!("the error page was accepted") };
+        finalize_error(error, method, had_session)
     }
 
     #[tokio::test]
-    async fn after_a_session_every_page_is_a_lost_reply_that_names_its_status() {
+    async fn error_pages_count_as_lost_replies_after_the_first_session() {
         let bodies = ["", "<html>denied</html>", r#"{"message":"denied","details":{"kind":"leases"}}"#];
         for code in 200..600 {
             for body in bodies {
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn before_a_session_some_pages_are_refusals() {
+    async fn some_error_pages_are_fatal_before_the_first_session() {
         for (code, kind) in [
             (302, InvalidConfig),
             (400, InvalidConfig),
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_replies_of_the_api_server_pass_with_their_bodies() {
+    async fn api_server_responses_pass_through_unchanged() {
         for (code, content_type, body) in [
             (200, "application/json", r#"{"kind":"Lease"}"#),
             (404, "application/json", r#"{"kind":"Status","details":{"kind":"leases"}}"#),

@@ -69,7 +69,7 @@ pub(crate) struct Call<'a> {
     /// The time after which a renewal discards its pool, but keeps waiting.
     slow_after: Option<Duration>,
     /// `true` if each success restarts the request timeout.
-    is_patient: bool,
+    success_resets_deadline: bool,
 }
 
 /// A page of a consistent listing.
@@ -101,7 +101,7 @@ fn request(method: &str, path: &str, body: Option<&Value>) -> Result<Request<Byt
 }
 
 /// Returns the retry delay that the server asked for, with a minimum of one second.
-fn retry_pause(response: &Response<Body>) -> Duration {
+fn retry_delay(response: &Response<Body>) -> Duration {
     let header = response.headers().get(RETRY_AFTER);
     let seconds: Option<u32> = header.and_then(|value| value.to_str().ok()?.parse().ok());
     Duration::from_secs(seconds.unwrap_or(1).max(1).into())
@@ -129,21 +129,21 @@ impl Api {
 
     /// Starts a call on behalf of the application.
     pub(crate) fn call(&self, what: &'static str) -> Call<'_> {
-        Call { is_patient: true, ..self.upkeep(what) }
+        Call { success_resets_deadline: true, ..self.internal_call(what) }
     }
 
     /// Starts a call with a single timeout for all its requests.
-    pub(crate) fn upkeep(&self, what: &'static str) -> Call<'_> {
-        self.upkeep_within(what, self.request_timeout)
+    pub(crate) fn internal_call(&self, what: &'static str) -> Call<'_> {
+        self.internal_call_within(what, self.request_timeout)
     }
 
-    pub(crate) fn upkeep_within(&self, what: &'static str, limit: Duration) -> Call<'_> {
+    pub(crate) fn internal_call_within(&self, what: &'static str, timeout: Duration) -> Call<'_> {
         Call {
             api: self,
             what,
-            deadline: Mutex::new(Instant::now() + limit),
+            deadline: Mutex::new(Instant::now() + timeout),
             slow_after: None,
-            is_patient: false,
+            success_resets_deadline: false,
         }
     }
 
@@ -151,7 +151,7 @@ impl Api {
         // Just before the next renewal is sent.
         Call {
             slow_after: Some(renewal_timeout(ttl) * 9 / 10),
-            ..self.upkeep_within("renewing the session", ttl)
+            ..self.internal_call_within("renewing the session", ttl)
         }
     }
 
@@ -327,13 +327,13 @@ impl Call<'_> {
 
             let code = response.status();
             if code.is_success() {
-                if self.is_patient {
+                if self.success_resets_deadline {
                     *self.deadline.lock() = Instant::now() + self.api.request_timeout;
                 }
                 return Ok(Ok(response));
             }
 
-            let pause = retry_pause(&response);
+            let pause = retry_delay(&response);
             let body = self.read_body(request.method(), response).await?;
             let refusal = Refusal::new(code, &body);
             let error = refusal.to_error(request.method());
@@ -372,7 +372,8 @@ impl Call<'_> {
         };
 
         let had_session = self.api.connector.had_session();
-        let failed = |error, method: &Method| self.describe(error_page::settle(error, method, had_session));
+        let failed =
+            |error, method: &Method| self.describe(error_page::finalize_error(error, method, had_session));
         // Choosing an address only involves reads.
         let pool = pool.map_err(|error| failed(error, &Method::GET))?;
 

@@ -21,7 +21,7 @@ use crate::Result;
 
 /// How long before a credential expires to rerun the plugin. This is also the minimum delay before
 /// that rerun, because a caching plugin would return the same credential.
-const LEAD: Duration = Duration::from_secs(10);
+const REFRESH_MARGIN: Duration = Duration::from_secs(10);
 
 /// How long a plugin has to exit after closing its output.
 const EXIT_GRACE: Duration = Duration::from_secs(2);
@@ -71,7 +71,7 @@ pub(super) fn secret(plugin: ExecConfig) -> Result<Secret> {
         }
 
         let lifetime = match credential.time_left() {
-            Some(time_left) => time_left.saturating_sub(LEAD).max(LEAD),
+            Some(time_left) => time_left.saturating_sub(REFRESH_MARGIN).max(REFRESH_MARGIN),
             None => Duration::MAX,
         };
         Ok((json, lifetime))

@@ -40,7 +40,7 @@ use crate::lease::{Base64, EntryRecord, Lease, Record};
 const MIN_SHOWN_HOLD: Duration = Duration::from_secs(1);
 
 /// How long to wait for the entries ahead to be stamped by their owners.
-const STAMP_PATIENCE: Duration = Duration::from_millis(200);
+const STAMP_TIMEOUT: Duration = Duration::from_millis(200);
 
 fn contenders<'a>(leases: impl IntoIterator<Item = &'a Lease>) -> Contenders {
     leases.into_iter().filter_map(Lease::contender).collect()
@@ -106,7 +106,7 @@ impl LeaseSession {
         let Some(lease) = stamped else { return Ok(EnqueueReply::Withdrawn) };
         let Some(entry) = lease.entry() else { return Ok(EnqueueReply::Withdrawn) };
 
-        self.cache.reach(call, lease.revision).await?;
+        self.cache.wait_for_revision(call, lease.revision).await?;
         match self.cache.entry(&name) {
             Some(cached) if cached.uid == lease.uid => self.cache.close_gaps(call).await?,
             // The entry has been removed, or the cache dates from before a restore.
@@ -143,12 +143,12 @@ impl LeaseSession {
             let state = self.cache.state.lock();
             state.entries(queue.as_str()).find(|lease| !lease.is_stamped() && lease.revision < order).cloned()
         };
-        let _ = timeout(STAMP_PATIENCE, self.cache.wait_until(|| unstamped().is_none())).await;
+        let _ = timeout(STAMP_TIMEOUT, self.cache.wait_until(|| unstamped().is_none())).await;
 
         while let Some(lease) = unstamped() {
             match self.stamp(call, &lease.name, Some(lease.clone())).await? {
-                Some(stamped) => self.cache.reach(call, stamped.revision).await?,
-                None => self.cache.see_removal(call, &lease).await?,
+                Some(stamped) => self.cache.wait_for_revision(call, stamped.revision).await?,
+                None => self.cache.wait_for_removal(call, &lease).await?,
             }
         }
         Ok(())
@@ -167,7 +167,7 @@ impl LeaseSession {
             }
 
             // This ensures that `kubectl` never shows a waiter as a holder.
-            self.cache.reach(call, lease.revision).await?;
+            self.cache.wait_for_revision(call, lease.revision).await?;
             let is_admitted = self.cache.state.lock().admits(&lease);
             let shown_as = if is_admitted { ShownAs::Holder } else { ShownAs::Waiter };
 
@@ -219,7 +219,7 @@ impl LeaseSession {
             Some(old) if old.entry_record().is_some() => old,
             _ => return Ok(None),
         };
-        self.cache.see_removal(call, &old).await.map_err(after_write)?;
+        self.cache.wait_for_removal(call, &old).await.map_err(after_write)?;
 
         // A deletion returns no revision. The signal makes the queue replicas load the cache's
         // revision.
@@ -259,7 +259,7 @@ impl LeaseSession {
             let body = self.layout.encode(&name, &record)?;
             let Some(new) = self.put(call, Some(&old), body).await? else { continue };
 
-            self.cache.reach(call, new.revision).await.map_err(after_write)?;
+            self.cache.wait_for_revision(call, new.revision).await.map_err(after_write)?;
             self.check_alive(&self.cache.state.lock(), call.what)?;
             return Ok(UpdateReply::Done(EntryRevision { revision: new.revision, is_own: self.owns(&new) }));
         }
@@ -273,9 +273,9 @@ impl LeaseSession {
         if let Some(lease) = &read
             && lease.entry_record().is_some()
         {
-            self.cache.reach(call, lease.revision).await?;
+            self.cache.wait_for_revision(call, lease.revision).await?;
         } else if let Some(removed) = cached {
-            self.cache.see_removal(call, &removed).await?;
+            self.cache.wait_for_removal(call, &removed).await?;
         }
 
         self.check_alive(&self.cache.state.lock(), call.what)?;
@@ -290,7 +290,7 @@ impl LeaseSession {
 
         let leases = self.list(call, &self.layout.select_queue(queue)).await?;
         let newest = leases.iter().map(|lease| lease.revision).max().unwrap_or(0);
-        self.cache.reach(call, newest).await?;
+        self.cache.wait_for_revision(call, newest).await?;
         Ok(leases)
     }
 
@@ -320,7 +320,7 @@ impl LeaseSession {
                         self.layout.encode_own(&lease.name, &Record::Entry(record), ShownAs::Holder)
                 {
                     // The next round tries again.
-                    let _ = self.api.upkeep("updating an entry").replace(lease, shown).await;
+                    let _ = self.api.internal_call("updating an entry").replace(lease, shown).await;
                 }
             }
 

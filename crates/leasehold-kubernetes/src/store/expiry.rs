@@ -57,7 +57,7 @@ impl LeaseSession {
     pub(super) async fn sweep(&self) -> Result<()> {
         let _sweeping = self.sweeping.lock().await;
 
-        let due = self.expired_and_returned();
+        let due = self.expired_and_reappeared();
         let removed = remove_all(due, |lease| self.remove(lease)).await;
 
         let orphans = self.orphans_by_owner();
@@ -68,14 +68,14 @@ impl LeaseSession {
     }
 
     /// Returns the other sessions that have expired, and the entries that came back after an edit.
-    fn expired_and_returned(&self) -> Vec<Lease> {
+    fn expired_and_reappeared(&self) -> Vec<Lease> {
         let state = self.cache.state.lock();
         let now = Instant::now();
 
         let expired = state.sessions.values().filter(|seen| seen.expires_at <= now);
         let expired = expired.map(|seen| &seen.lease).filter(|lease| lease.name != self.layout.session);
-        let returned = state.owned.values().filter(|lease| state.returned.contains(&lease.uid));
-        expired.chain(returned).cloned().collect()
+        let reappeared = state.owned.values().filter(|lease| state.reappeared.contains(&lease.uid));
+        expired.chain(reappeared).cloned().collect()
     }
 
     /// Returns the Leases whose session is missing from the cache, by the name of that session.
@@ -83,7 +83,7 @@ impl LeaseSession {
         let mut orphans = HashMap::<_, Vec<_>>::new();
         let state = self.cache.state.lock();
         for lease in state.owned.values() {
-            if state.owner_of(lease).is_none() && !state.returned.contains(&lease.uid) {
+            if state.owner_of(lease).is_none() && !state.reappeared.contains(&lease.uid) {
                 let owner = lease.owner.clone().unwrap_or_default();
                 orphans.entry(owner).or_default().push(lease.clone());
             }
@@ -99,7 +99,7 @@ impl LeaseSession {
     }
 
     async fn remove_if_ended(&self, owner: String, leases: Vec<Lease>) -> Result<()> {
-        let call = self.api.upkeep(WHAT);
+        let call = self.api.internal_call(WHAT);
         match self.get(&call, &owner).await? {
             // The watch has skipped the session.
             Some(session) if session.is_session() => return self.cache.restart(&call).await,
@@ -118,7 +118,7 @@ impl LeaseSession {
 
     /// Deletes a Lease unless it has changed, and waits until the cache shows either outcome.
     async fn remove(&self, old: Lease) -> Result<()> {
-        let call = self.api.upkeep(WHAT);
+        let call = self.api.internal_call(WHAT);
         call.delete(&old).await?;
 
         let is_shown = |state: &State| {
@@ -157,8 +157,8 @@ impl LeaseSession {
         }
 
         let blocked_until = self.blocked_until(&state, queue, mode, now);
-        let crowded_until = self.crowded_until(&state, now);
-        let last_expiry = blocked_until.max(crowded_until)?;
+        let overdue_backlog_until = self.overdue_backlog_until(&state, now);
+        let last_expiry = blocked_until.max(overdue_backlog_until)?;
         Some(last_expiry - now)
     }
 
@@ -176,7 +176,7 @@ impl LeaseSession {
 
     /// If too many overdue sessions have entries, returns when the last of them will expire.
     /// Ignores those that expire more than this session's TTL from now.
-    fn crowded_until(&self, state: &State, now: Instant) -> Option<Instant> {
+    fn overdue_backlog_until(&self, state: &State, now: Instant) -> Option<Instant> {
         let has_entry = |seen: &SeenSession| {
             state.owned.values().any(|lease| lease.owner.as_ref() == Some(&seen.lease.name))
         };

@@ -64,7 +64,7 @@ impl KubernetesStore {
         new: NewSession,
     ) -> Result<(Self, impl Future<Output = ()> + Send + use<>)> {
         let session = Arc::new(LeaseSession::new(api, first_seen, options, new));
-        session.check_rights().await.map_err(without_effect)?;
+        session.check_permissions().await.map_err(without_effect)?;
         Ok((Self { session: session.clone() }, async move { session.serve().await }))
     }
 }
@@ -155,7 +155,7 @@ impl Store for KubernetesStore {
 
     async fn reload(&self) {
         // After an error, the cache keeps trying.
-        let _ = self.session.cache.refresh(&self.session.api.upkeep("listing a queue")).await;
+        let _ = self.session.cache.refresh(&self.session.api.internal_call("listing a queue")).await;
     }
 
     fn pending_expiry(&self, queue: &KeyPath, mode: Mode) -> Option<Duration> {
@@ -190,7 +190,7 @@ impl Store for KubernetesStore {
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
-        let call = self.session.api.upkeep("listing the session's entries");
+        let call = self.session.api.internal_call("listing the session's entries");
         let leases = self.session.list(&call, &self.session.layout.select_owned()).await?;
 
         let own = leases.iter().filter_map(Lease::entry_record).filter_map(|record| {

@@ -28,7 +28,7 @@ pub(crate) struct KubernetesReader {
 
 impl KubernetesReader {
     /// Lists the selected Leases that belong to a live session.
-    async fn living(&self, what: &'static str, selector: &str) -> Result<Vec<Lease>, BackendError> {
+    async fn list_live(&self, what: &'static str, selector: &str) -> Result<Vec<Lease>, BackendError> {
         let call = self.api.call(what);
         let listing = call.list(selector, 0, "").await?;
         let mut leases = self.layout.decode_all(listing.objects)?;
@@ -58,7 +58,7 @@ impl KubernetesReader {
 #[async_trait]
 impl Reader for KubernetesReader {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
-        let leases = self.living("listing queues", &self.layout.select_kind("entry")).await?;
+        let leases = self.list_live("listing queues", &self.layout.select_kind("entry")).await?;
 
         let paths = leases
             .iter()
@@ -69,7 +69,7 @@ impl Reader for KubernetesReader {
     }
 
     async fn entries(&self, queue: &KeyPath) -> Result<Vec<Entry>, BackendError> {
-        let leases = self.living("listing entries", &self.layout.select_queue(queue)).await?;
+        let leases = self.list_live("listing entries", &self.layout.select_queue(queue)).await?;
         let mut entries: Vec<_> = leases.iter().filter_map(Lease::entry).collect();
         entries.sort_by_key(|entry| entry.order);
         Ok(entries)

@@ -38,7 +38,7 @@ pub(super) struct LeaseSession {
     /// Prevents this session's sweeps from sending duplicate requests.
     pub(super) sweeping: tokio::sync::Mutex<()>,
     pub(super) first_seen: Arc<FirstSeen>,
-    open_by: Instant,
+    open_deadline: Instant,
     uid: OnceLock<String>,
     renewals: AtomicU64,
     /// The revision of the cache before the last renewal, and the revision of that renewal.
@@ -63,7 +63,7 @@ impl LeaseSession {
             ttl: new.ttl,
             sweeping: Default::default(),
             // Time out before the core does, so the error names the server.
-            open_by: Instant::now() + options.connect_timeout * 19 / 20,
+            open_deadline: Instant::now() + options.connect_timeout * 19 / 20,
             uid: OnceLock::new(),
             renewals: AtomicU64::new(0),
             renewed: watch::Sender::default(),
@@ -131,20 +131,20 @@ impl LeaseSession {
         }
     }
 
-    fn opening(&self) -> Call<'_> {
-        self.api.upkeep_within("opening a session", self.open_by - Instant::now())
+    fn open_call(&self) -> Call<'_> {
+        self.api.internal_call_within("opening a session", self.open_deadline - Instant::now())
     }
 
     /// Tries the verbs that opening a session does not use. Without them, a lock could not be
     /// released.
-    pub(super) async fn check_rights(&self) -> Result<()> {
-        let call = self.opening();
+    pub(super) async fn check_permissions(&self) -> Result<()> {
+        let call = self.open_call();
         call.probe("patch").await?;
         call.probe("delete").await
     }
 
     pub(super) async fn open(&self) -> Result<()> {
-        let call = self.opening();
+        let call = self.open_call();
         let body = self.layout.encode(&self.layout.session, &self.next_record())?;
         let created = self.put(&call, None, body).await;
         if created.as_ref().is_err_and(|error| error.message().contains("quota: ")) {
@@ -163,9 +163,9 @@ impl LeaseSession {
 
         if self.has_leftovers() {
             // Keep this short, because no renewals are sent in the meantime.
-            let time_left = self.open_by - Instant::now();
-            let limit = (time_left / 3).min(self.ttl / 6);
-            let cleanup = self.api.upkeep_within(call.what, limit);
+            let time_left = self.open_deadline - Instant::now();
+            let timeout = (time_left / 3).min(self.ttl / 6);
+            let cleanup = self.api.internal_call_within(call.what, timeout);
             let _ = Box::pin(self.remove_leftovers(&cleanup)).await;
         }
         Ok(())
@@ -191,7 +191,7 @@ impl LeaseSession {
     }
 
     pub(super) async fn close(&self) -> Result<()> {
-        let call = &self.api.upkeep("closing the session");
+        let call = &self.api.internal_call("closing the session");
         let mut owned = self.list(call, &self.layout.select_owned()).await?;
         owned.retain(|lease| lease.owner.is_some());
 
@@ -217,11 +217,11 @@ impl LeaseSession {
         let mut renewals = self.renewed.subscribe();
         while renewals.changed().await.is_ok() {
             let (before, revision) = *renewals.borrow_and_update();
-            let call = self.api.upkeep("checking the watch");
+            let call = self.api.internal_call("checking the watch");
 
             // After an error, the cache keeps trying.
             let _ = if revision > before {
-                self.cache.reach(&call, revision).await
+                self.cache.wait_for_revision(&call, revision).await
             } else {
                 self.cache.restart(&call).await
             };

@@ -12,39 +12,39 @@ use leasehold_testkit::is_busy;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::*;
+use crate::fixture::*;
 
 /// client-go#374
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn a_pool_of_dead_connections_is_replaced_within_the_ttl() {
-    let place = Place::new().await;
-    let holder = place.connect(place.via_proxy(), TTL).await;
+    let fixture = Fixture::new().await;
+    let holder = fixture.connect(fixture.via_proxy(), TTL).await;
     let guards =
         join_all((0..16).map(async |name| holder.mutex(name.to_string()).lock().await.unwrap())).await;
-    assert!(place.proxy.connections() > 6, "more connections than renewals within a TTL");
-    place.proxy.hold_replies();
-    assert_kept(&guards[0], TTL * 2).await;
+    assert!(fixture.proxy.connections() > 6, "more connections than renewals within a TTL");
+    fixture.proxy.hold_replies();
+    assert_held_for(&guards[0], TTL * 2).await;
 }
 
 /// controller-runtime#3092
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn renewals_and_releases_do_not_wait_for_the_requests_of_the_application() {
-    let place = Place::new().await;
+async fn stuck_requests_do_not_block_renewals_or_releases() {
+    let fixture = Fixture::new().await;
     let url = format!(
         "kubernetes://{}?request_timeout=1h&kubeconfig={}",
-        place.namespace,
-        place.via_gateway().display()
+        fixture.namespace,
+        fixture.via_gateway().display()
     );
-    let node = leasehold::builder(&url).unwrap().ttl(TTL).connect().await.unwrap();
-    let guard = node.mutex("a").lock().await.unwrap();
-    let register = node.register("r");
-    let _stuck: Vec<_> = (0..100).map(|_| place.gateway.catch(&["registers-r"])).collect();
+    let coordinator = leasehold::builder(&url).unwrap().ttl(TTL).connect().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
+    let register = coordinator.register("r");
+    let _stuck: Vec<_> = (0..100).map(|_| fixture.gateway.catch(&["registers-r"])).collect();
     tokio::select! {
         _ = join_all((0..100).map(|_| register.read())) => panic!("the reads are stuck"),
         released = async {
-            assert_kept(&guard, TTL * 2).await;
+            assert_held_for(&guard, TTL * 2).await;
             soon(guard.release()).await
         } => released.unwrap(),
     }
@@ -53,45 +53,47 @@ async fn renewals_and_releases_do_not_wait_for_the_requests_of_the_application()
 /// gardener#7625
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_lock_is_kept_while_each_renewal_takes_a_quarter_of_the_ttl() {
-    let place = Place::new().await;
-    let guard = place.connect(place.via_gateway(), TTL).await.mutex("a").lock().await.unwrap();
+async fn a_lock_survives_slow_renewals() {
+    let fixture = Fixture::new().await;
+    let guard = fixture.connect(fixture.via_gateway(), TTL).await.mutex("a").lock().await.unwrap();
     let delays = (0..100).map(async |_| {
-        let _renewal = place.gateway.catch(&["PATCH"]).await;
+        let _renewal = fixture.gateway.catch(&["PATCH"]).await;
         sleep(TTL / 4).await;
     });
     tokio::select! {
         _ = join_all(delays) => panic!("too many renewals"),
-        () = assert_kept(&guard, TTL * 2) => {}
+        () = assert_held_for(&guard, TTL * 2) => {}
     }
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_creation_that_arrives_after_its_504_and_the_release_fails() {
-    let place = Place::new().await;
-    let node = place.connect(place.via_gateway(), HOUR).await;
-    let creation = place.gateway.catch(&["POST"]);
-    let locking = spawn_lock(node.mutex("a"));
+async fn a_delayed_create_request_cannot_revive_a_released_lock() {
+    let fixture = Fixture::new().await;
+    let coordinator = fixture.connect(fixture.via_gateway(), HOUR).await;
+    let creation = fixture.gateway.catch(&["POST"]);
+    let locking = spawn_lock(coordinator.mutex("a"));
     let mut creation = soon(creation).await;
     creation.answer("504 Gateway Timeout");
     granted(locking).await.release().await.unwrap();
     assert!(creation.deliver().await.contains("409"));
-    assert!(!is_busy(place.node().await.mutex("a").try_lock().await));
+    assert!(!is_busy(fixture.coordinator().await.mutex("a").try_lock().await));
 }
 
 /// A repeated compare-and-set would report a conflict, and the counter would add again.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn kube_does_not_repeat_a_write_after_a_504() {
-    let place = Place::new().await;
-    let own = place.connect(place.via_gateway(), HOUR).await;
-    let client = kube::Client::try_from(Kubeconfig::read_from(place.via_gateway()).unwrap()).unwrap();
-    let backend = KubernetesBackend::from_client(client, &place.namespace).unwrap();
-    for (name, node) in [("own", own), ("shared", Coordinator::builder(backend).connect().await.unwrap())] {
-        node.mutex(name).lock().await.unwrap().release().await.unwrap();
-        let counter = node.counter(name);
-        let write = place.gateway.catch(&["POST"]);
+async fn kube_does_not_retry_a_write_after_a_504() {
+    let fixture = Fixture::new().await;
+    let own = fixture.connect(fixture.via_gateway(), HOUR).await;
+    let client = kube::Client::try_from(Kubeconfig::read_from(fixture.via_gateway()).unwrap()).unwrap();
+    let backend = KubernetesBackend::from_client(client, &fixture.namespace).unwrap();
+    for (name, coordinator) in
+        [("own", own), ("shared", Coordinator::builder(backend).connect().await.unwrap())]
+    {
+        coordinator.mutex(name).lock().await.unwrap().release().await.unwrap();
+        let counter = coordinator.counter(name);
+        let write = fixture.gateway.catch(&["POST"]);
         let _ = tokio::join!(counter.add(1), async {
             let mut write = soon(write).await;
             write.deliver().await;
@@ -103,29 +105,29 @@ async fn kube_does_not_repeat_a_write_after_a_504() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_429_is_waited_out_and_a_404_of_a_proxy_ends_no_session() {
-    let place = Place::new().await;
-    let node = place.connect(place.via_gateway(), TTL).await;
-    let creation = place.gateway.catch(&["POST"]);
-    let locking = spawn_lock(node.mutex("a"));
+async fn a_429_is_retried_and_a_proxy_404_does_not_lose_the_lock() {
+    let fixture = Fixture::new().await;
+    let coordinator = fixture.connect(fixture.via_gateway(), TTL).await;
+    let creation = fixture.gateway.catch(&["POST"]);
+    let locking = spawn_lock(coordinator.mutex("a"));
     soon(creation).await.answer_with("429 Too Many Requests", "Too many requests, please try again later.\n");
     let refused_at = Instant::now();
     let guard = granted(locking).await;
     assert!(refused_at.elapsed() >= Duration::from_secs(1), "Retry-After is obeyed");
-    soon(place.gateway.catch(&["PATCH"])).await.answer("404 Not Found");
-    assert_kept(&guard, TTL).await;
+    soon(fixture.gateway.catch(&["PATCH"])).await.answer("404 Not Found");
+    assert_held_for(&guard, TTL).await;
     guard.release().await.unwrap();
-    assert!(place.leases("locks").await.is_empty(), "a 429 needs no tombstone");
+    assert!(fixture.leases("locks").await.is_empty(), "a 429 needs no tombstone");
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn a_watch_is_replaced_after_a_410_inside_the_stream() {
-    let place = Place::new().await;
-    let holder = place.node().await;
-    let waiter = place.connect(place.via_gateway(), HOUR).await;
+    let fixture = Fixture::new().await;
+    let holder = fixture.coordinator().await;
+    let waiter = fixture.connect(fixture.via_gateway(), HOUR).await;
     let (guard, waiting) = busy_lock("a", &holder, &waiter).await;
-    place
+    fixture
         .gateway
         .end_watches_with(r#"{"type":"ERROR","object":{"kind":"Status","reason":"Expired","code":410}}"#);
     guard.release().await.unwrap();
@@ -135,31 +137,31 @@ async fn a_watch_is_replaced_after_a_410_inside_the_stream() {
 /// A watch from a future version behaves in this way.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_watch_that_does_not_show_the_renewals_is_replaced() {
-    let place = Place::new().await;
-    let _node = place.connect(place.via_gateway(), TTL).await;
-    let next_watch = place.gateway.catch(&["watch=true"]);
-    place.gateway.end_watches_with("");
+async fn a_watch_that_misses_renewals_is_replaced() {
+    let fixture = Fixture::new().await;
+    let _coordinator = fixture.connect(fixture.via_gateway(), TTL).await;
+    let next_watch = fixture.gateway.catch(&["watch=true"]);
+    fixture.gateway.end_watches_with("");
     soon(next_watch).await;
 }
 
 /// kubernetes#107457: the API server keeps running, with a cache from the future.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
-    let place = Place::new().await;
-    place.servers.retire();
-    let holder = place.connect(place.direct(), TTL * 4).await;
-    let waiter = place.connect(place.direct(), TTL * 4).await;
+async fn exclusion_holds_after_restoring_etcd_under_a_running_api_server() {
+    let fixture = Fixture::new().await;
+    fixture.servers.retire();
+    let holder = fixture.connect(fixture.direct(), TTL * 4).await;
+    let waiter = fixture.connect(fixture.direct(), TTL * 4).await;
 
-    place.servers.1.back_up().await;
+    fixture.servers.1.back_up().await;
     for _ in 0..20 {
         holder.mutex("a").lock().await.unwrap().release().await.unwrap();
     }
     let forgotten = holder.mutex("a").lock().await.unwrap();
 
-    place.servers.1.restore().await;
-    place.servers.1.restart().await;
+    fixture.servers.1.restore().await;
+    fixture.servers.1.restart().await;
     soon(forgotten.lost()).await;
     until(async || waiter.register("r").read().await.is_ok()).await;
 
@@ -178,26 +180,26 @@ async fn locks_exclude_each_other_after_a_restore_of_etcd_alone() {
 /// without ever going silent.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
+async fn exclusion_holds_when_a_watch_skips_events_after_a_restore() {
     join_all([1, 2].map(async |skipped_writes: u64| {
-        let place = Place::new().await;
-        place.servers.retire();
-        let holder = place.node().await;
-        let waiter = place.node().await;
+        let fixture = Fixture::new().await;
+        fixture.servers.retire();
+        let holder = fixture.coordinator().await;
+        let waiter = fixture.coordinator().await;
         let write = async || {
-            let lease = place.send("POST", "", json!({"metadata": {"generateName": "filler-"}})).await;
+            let lease = fixture.send("POST", "", json!({"metadata": {"generateName": "filler-"}})).await;
             lease["metadata"]["resourceVersion"].as_str().unwrap().parse::<u64>().unwrap()
         };
 
-        place.servers.1.back_up().await;
+        fixture.servers.1.back_up().await;
         let mut forgotten = 0;
         for _ in 0..20 {
             forgotten = holder.register("r").write("").await.unwrap();
         }
 
-        place.servers.1.restore().await;
-        place.servers.1.restart().await;
-        until(async || place.api().try_send("GET", "/api/v1/namespaces", Value::Null).await.is_ok()).await;
+        fixture.servers.1.restore().await;
+        fixture.servers.1.restart().await;
+        until(async || fixture.api().try_send("GET", "/api/v1/namespaces", Value::Null).await.is_ok()).await;
         until(async || waiter.register("r").read().await.is_ok()).await;
 
         while write().await < forgotten - skipped_writes {}
@@ -213,19 +215,19 @@ async fn a_holder_that_a_replaying_watch_has_skipped_keeps_its_lock() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_slow_plugin_runs_once_and_its_token_outlives_the_connections() {
-    let place = Place::new().await;
-    let runs = place.api().dir().join(&place.namespace);
+async fn a_slow_auth_plugin_is_not_rerun_on_reconnect() {
+    let fixture = Fixture::new().await;
+    let runs = fixture.api().dir().join(&fixture.namespace);
     let expiry = humantime::format_rfc3339_seconds(SystemTime::now() + Duration::from_secs(55));
     let output = json!({"status": {"token": "app", "expirationTimestamp": expiry.to_string()}});
     // The authentication service fails after the first run.
     let script = r#"echo >>"$0"; sleep 2; [ "$(wc -l <"$0")" = 1 ] && echo "$1""#;
     let user = json!({"exec": {"command": "sh", "args": ["-c", script, runs, output.to_string()]}});
-    let kubeconfig = place.api().kubeconfig_with(&format!("https://{}", place.proxy.endpoint()), user);
-    let guard = place.connect(kubeconfig, TTL).await.mutex("a").lock().await.unwrap();
-    place.proxy.cut();
+    let kubeconfig = fixture.api().kubeconfig_with(&format!("https://{}", fixture.proxy.endpoint()), user);
+    let guard = fixture.connect(kubeconfig, TTL).await.mutex("a").lock().await.unwrap();
+    fixture.proxy.cut();
     sleep(Duration::from_secs(1)).await;
-    place.proxy.heal();
-    assert_kept(&guard, TTL * 3 / 2).await;
+    fixture.proxy.heal();
+    assert_held_for(&guard, TTL * 3 / 2).await;
     assert_eq!(std::fs::read(runs).unwrap().len(), 1);
 }

@@ -8,7 +8,7 @@ use leasehold_fixtures::until;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::support::*;
+use crate::fixture::*;
 
 /// Mounts the service account's files in a private `/run`, and runs a program.
 const POD: &str = r#"mount -t tmpfs none /run && mkdir -p /run/secrets/kubernetes.io &&
@@ -20,9 +20,9 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
     let example = std::env::current_exe().unwrap().with_file_name("../examples/controller");
     assert!(example.exists(), "run: cargo build --workspace --all-features --example controller");
 
-    let place = Place::new().await;
-    place.servers.retire();
-    let api = place.api();
+    let fixture = Fixture::new().await;
+    fixture.servers.retire();
+    let api = fixture.api();
     api.kubectl(&["apply", "--filename", concat!(env!("CARGO_MANIFEST_DIR"), "/deploy")]).await;
 
     let deployment =
@@ -81,9 +81,9 @@ async fn the_deployed_controller_reconciles_only_while_it_leads() {
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
 async fn the_pod_templates_meet_the_restricted_security_standard() {
-    let place = Place::new().await;
-    place.servers.retire();
-    let api = place.api();
+    let fixture = Fixture::new().await;
+    fixture.servers.retire();
+    let api = fixture.api();
 
     // `enforce` only applies to Pods, whereas `warn` also checks the templates of workloads.
     api.kubectl(&["label", "namespace", "default", "pod-security.kubernetes.io/warn=restricted"]).await;

@@ -6,24 +6,24 @@ use leasehold::observability::SessionState;
 use leasehold_fixtures::process::{Worker, test_arguments};
 use leasehold_fixtures::{spawn_lock, until_queued};
 
-use crate::support::{Place, TTL, soon};
+use crate::fixture::{Fixture, TTL, soon};
 
 #[tokio::test]
 #[ignore = "a worker process for the other test"]
 async fn worker_with_a_full_disk() {
     let Some([]) = test_arguments() else { return };
-    let place = Place::new().await;
-    let node = place.connect(place.via_proxy(), TTL * 3).await;
-    let guard = node.mutex("a").lock().await.unwrap();
-    let waiter = spawn_lock(node.mutex("a"));
-    until_queued(&node, "a", 2).await;
-    let mut status = node.status();
+    let fixture = Fixture::new().await;
+    let coordinator = fixture.connect(fixture.via_proxy(), TTL * 3).await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
+    let waiter = spawn_lock(coordinator.mutex("a"));
+    until_queued(&coordinator, "a", 2).await;
+    let mut status = coordinator.status();
 
     // The subscriber panics like this if neither stdout nor stderr is writable.
     tracing_subscriber::fmt().with_writer(|| -> io::Sink { panic!("the log disk is full") }).init();
-    place.proxy.reset();
+    fixture.proxy.reset();
     soon(status.wait_for(|status| status.state != SessionState::Live)).await.unwrap();
-    place.proxy.heal();
+    fixture.proxy.heal();
     soon(status.wait_for(|status| status.is_healthy())).await.unwrap();
 
     assert!(guard.is_held());

@@ -2,20 +2,20 @@
 
 use leasehold_fixtures::gateway::CaughtRequest;
 
-use crate::support::*;
+use crate::fixture::*;
 
 /// Catches the staging, and then optionally the commit.
-async fn catch_write(place: &Place, is_commit: bool) -> CaughtRequest {
+async fn catch_write(fixture: &Fixture, is_commit: bool) -> CaughtRequest {
     let staged = if is_commit { r#"\"staged\":null"# } else { r#"\"staged\":{"# };
-    soon(place.gateway.catch(&["PATCH", "registers-r", staged])).await
+    soon(fixture.gateway.catch(&["PATCH", "registers-r", staged])).await
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_read() {
-    let place = Place::new().await;
-    let old = place.connect(place.via_gateway(), HOUR).await;
-    let new = place.node().await;
+async fn a_stale_write_cannot_land_after_the_next_holder_reads() {
+    let fixture = Fixture::new().await;
+    let old = fixture.connect(fixture.via_gateway(), HOUR).await;
+    let new = fixture.coordinator().await;
     let ours = old.register("r");
     let theirs = new.register("r");
     theirs.write("before").await.unwrap();
@@ -24,8 +24,8 @@ async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_rea
     for is_commit in [false, true] {
         let (guard, waiting) = busy_lock("a", &old, &new).await;
         let take_over = async {
-            let write = catch_write(&place, is_commit).await;
-            place.delete(&place.leases("locks").await[0]).await;
+            let write = catch_write(&fixture, is_commit).await;
+            fixture.delete(&fixture.leases("locks").await[0]).await;
             let next = granted(waiting).await;
             assert_eq!(theirs.read().await.unwrap(), before);
             assert_eq!(write.deliver().await.contains("200"), !is_commit);
@@ -41,15 +41,15 @@ async fn a_write_of_a_removed_holder_never_appears_after_the_next_holder_has_rea
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_writer_learns_of_a_commit_by_a_reader_even_after_a_further_write() {
-    let place = Place::new().await;
-    let writer = place.connect(place.via_gateway(), HOUR).await;
-    let reader = place.node().await;
+async fn a_write_committed_by_a_reader_succeeds_even_if_overwritten() {
+    let fixture = Fixture::new().await;
+    let writer = fixture.connect(fixture.via_gateway(), HOUR).await;
+    let reader = fixture.coordinator().await;
     let ours = writer.register("r");
     let theirs = reader.register("r");
     let guard = writer.mutex("a").lock().await.unwrap();
     let overtake = async {
-        let _commit = catch_write(&place, true).await;
+        let _commit = catch_write(&fixture, true).await;
         let read = theirs.read().await.unwrap().unwrap();
         theirs.write("further").await.unwrap();
         read
@@ -61,14 +61,14 @@ async fn a_writer_learns_of_a_commit_by_a_reader_even_after_a_further_write() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn two_values_of_the_largest_size_fit_into_the_annotations() {
-    let place = Place::new().await;
-    let node = place.node().await;
+async fn two_maximum_size_values_fit_in_the_annotations() {
+    let fixture = Fixture::new().await;
+    let coordinator = fixture.coordinator().await;
     let name = "锁".repeat(85);
-    let register = node.register(&name);
-    let guard = node.mutex(&name).lock().await.unwrap();
+    let register = coordinator.register(&name);
+    let guard = coordinator.mutex(&name).lock().await.unwrap();
     for byte in [0xff, 0] {
-        let value = vec![byte; node.capabilities().max_value_bytes - 64];
+        let value = vec![byte; coordinator.capabilities().max_value_bytes - 64];
         register.write_held(&guard, value.clone()).await.unwrap();
         assert!(register.read().await.unwrap().unwrap().value == value);
     }

@@ -2,13 +2,13 @@
 
 #![cfg(target_os = "linux")]
 
+mod access;
 mod connections;
 mod costs;
 mod deployment;
-mod edits;
 mod expiry;
+mod external_edits;
 mod failing_log;
+mod fixture;
 mod guarded_writes;
-mod refusals;
 mod reverse_proxy;
-mod support;

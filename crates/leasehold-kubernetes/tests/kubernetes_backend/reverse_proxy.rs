@@ -11,7 +11,7 @@ use leasehold_kubernetes::{KubernetesBackend, KubernetesConfig};
 use leasehold_testkit::is_busy;
 use serde_json::json;
 
-use crate::support::*;
+use crate::fixture::*;
 
 const ANSWERS: [Answer; 11] = [
     Answer::Empty(404),
@@ -28,21 +28,21 @@ const ANSWERS: [Answer; 11] = [
 ];
 
 /// Starts a proxy, and returns it with a kubeconfig that names it.
-async fn start_nginx(place: &Place) -> (NginxServer, PathBuf) {
-    let nginx = NginxServer::in_front_of_kubernetes(place.api()).await;
+async fn start_nginx(fixture: &Fixture) -> (NginxServer, PathBuf) {
+    let nginx = NginxServer::in_front_of_kubernetes(fixture.api()).await;
     let url = format!("http://{}", nginx.endpoint());
-    (nginx, place.api().kubeconfig_with(&url, json!({"token": "app"})))
+    (nginx, fixture.api().kubeconfig_with(&url, json!({"token": "app"})))
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and nginx"]
-async fn each_answer_of_a_proxy_is_a_lost_reply() {
-    let place = Place::new().await;
-    let (nginx, kubeconfig) = start_nginx(&place).await;
+async fn proxy_generated_responses_count_as_lost_replies() {
+    let fixture = Fixture::new().await;
+    let (nginx, kubeconfig) = start_nginx(&fixture).await;
     leasehold_tls::install_provider().unwrap();
     let client = kube::Client::try_from(Kubeconfig::read_from(&kubeconfig).unwrap()).unwrap();
-    let own = KubernetesBackend::new(KubernetesConfig::new(&place.namespace).kubeconfig(kubeconfig));
-    let shared = KubernetesBackend::from_client(client, &place.namespace);
+    let own = KubernetesBackend::new(KubernetesConfig::new(&fixture.namespace).kubeconfig(kubeconfig));
+    let shared = KubernetesBackend::from_client(client, &fixture.namespace);
 
     for backend in [own, shared] {
         check_requests(&nginx, &backend.unwrap(), &ANSWERS).await;
@@ -50,10 +50,10 @@ async fn each_answer_of_a_proxy_is_a_lost_reply() {
 }
 
 async fn check_loops_with_several_answers(outage: Outage) {
-    let place = Place::new().await;
+    let fixture = Fixture::new().await;
     let check = async |(index, answer)| {
-        let (nginx, kubeconfig) = start_nginx(&place).await;
-        let url = format!("kubernetes://{}/{index}?kubeconfig={}", place.namespace, kubeconfig.display());
+        let (nginx, kubeconfig) = start_nginx(&fixture).await;
+        let url = format!("kubernetes://{}/{index}?kubeconfig={}", fixture.namespace, kubeconfig.display());
         check_loops(&nginx, || leasehold::builder(&url).unwrap(), answer, outage).await;
     };
 
@@ -64,27 +64,27 @@ async fn check_loops_with_several_answers(outage: Outage) {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and nginx"]
-async fn loops_waits_and_watches_go_on_after_a_short_outage() {
+async fn loops_waiters_and_watches_survive_a_short_outage() {
     check_loops_with_several_answers(Outage::Short).await;
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and nginx"]
-async fn loops_waits_and_watches_go_on_after_an_outage_beyond_the_ttl() {
+async fn loops_waiters_and_watches_survive_an_outage_longer_than_the_ttl() {
     check_loops_with_several_answers(Outage::BeyondTtl).await;
 }
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver and nginx"]
-async fn a_first_session_is_refused_by_a_login_page_or_a_redirect() {
-    let place = Place::new().await;
-    let (nginx, kubeconfig) = start_nginx(&place).await;
+async fn the_first_connect_fails_on_a_login_page_or_redirect() {
+    let fixture = Fixture::new().await;
+    let (nginx, kubeconfig) = start_nginx(&fixture).await;
 
     for (answer, kind) in
         [(Answer::Page(401), ErrorKind::Unauthenticated), (Answer::Redirect, ErrorKind::InvalidConfig)]
     {
         nginx.answer(answer).await;
-        let error = place.try_connect(kubeconfig.clone(), TTL).await.unwrap_err();
+        let error = fixture.try_connect(kubeconfig.clone(), TTL).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");
         assert!(error.to_string().contains(&answer.status()), "{error}");
     }
@@ -93,14 +93,14 @@ async fn a_first_session_is_refused_by_a_login_page_or_a_redirect() {
 /// If the page counted as a refusal, the counter would add again, or report that nothing was added.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_write_that_was_applied_before_its_error_page_counts_once() {
-    let place = Place::new().await;
-    let node = place.connect(place.via_gateway(), HOUR).await;
-    let counter = node.counter("c");
+async fn a_write_answered_with_an_error_page_is_applied_only_once() {
+    let fixture = Fixture::new().await;
+    let coordinator = fixture.connect(fixture.via_gateway(), HOUR).await;
+    let counter = coordinator.counter("c");
     let mut sum = counter.add(1).await.unwrap();
 
     for status in ["200 OK", "302 Found", "401 No", "403 No", "404 No", "409 No", "422 No", "429 No"] {
-        let write = place.gateway.catch(&["PATCH"]);
+        let write = fixture.gateway.catch(&["PATCH"]);
         let (added, ()) = tokio::join!(counter.add(1), async {
             let mut write = soon(write).await;
             assert!(write.deliver().await.contains("200"));
@@ -119,16 +119,16 @@ async fn a_write_that_was_applied_before_its_error_page_counts_once() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_page_with_a_success_status_releases_no_lock() {
-    let place = Place::new().await;
-    let node = place.connect(place.via_gateway(), HOUR).await;
-    let guard = node.mutex("a").lock().await.unwrap();
+async fn a_200_from_the_proxy_is_not_mistaken_for_a_release() {
+    let fixture = Fixture::new().await;
+    let coordinator = fixture.connect(fixture.via_gateway(), HOUR).await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
 
-    let deletion = place.gateway.catch(&["DELETE"]);
+    let deletion = fixture.gateway.catch(&["DELETE"]);
     let (released, ()) = tokio::join!(guard.release(), async {
         soon(deletion).await.answer_with("200 OK", "{}");
     });
 
     released.unwrap();
-    assert!(!is_busy(place.node().await.mutex("a").try_lock().await));
+    assert!(!is_busy(fixture.coordinator().await.mutex("a").try_lock().await));
 }

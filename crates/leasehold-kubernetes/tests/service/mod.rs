@@ -15,7 +15,8 @@ use tokio::sync::Semaphore;
 
 static POOL: ServerPool<Servers> = ServerPool::new();
 
-/// A start takes seconds of CPU time. Many starts at once would outlast the sessions of the cases.
+/// Starting a server takes seconds of CPU time, so parallel starts could expire other tests'
+/// sessions.
 static STARTS: Semaphore = Semaphore::const_new(1);
 
 struct Servers {

@@ -197,12 +197,12 @@ impl Connection {
             tokio::time::sleep(delay).await;
             delay < self.timeout && self.network.state().carries_replies()
         };
-        let survives_breaks = matches!(fault, Fault::StrayReply(_));
+        let survives_disconnects = matches!(fault, Fault::StrayReply(_));
 
         tokio::select! {
             biased;
             true = arrives => response,
-            () = self.network.wait_broken(self.network.state()), if !survives_breaks => Err(indeterminate(operation)),
+            () = self.network.wait_broken(self.network.state()), if !survives_disconnects => Err(indeterminate(operation)),
             () = tokio::time::sleep(self.timeout) => Err(indeterminate(operation)),
         }
     }

@@ -13,7 +13,7 @@ enum Connectivity {
 pub(crate) struct NetworkState {
     connectivity: Connectivity,
     /// The number of disconnections so far. A disconnection loses all pending replies.
-    breaks: u64,
+    disconnects: u64,
     drops_notifications: bool,
 }
 
@@ -31,7 +31,7 @@ impl NetworkState {
     }
 
     pub(crate) fn broken_since(self, earlier: NetworkState) -> bool {
-        self.breaks != earlier.breaks
+        self.disconnects != earlier.disconnects
     }
 }
 
@@ -43,7 +43,8 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new() -> Self {
-        let state = NetworkState { connectivity: Connectivity::Open, breaks: 0, drops_notifications: false };
+        let state =
+            NetworkState { connectivity: Connectivity::Open, disconnects: 0, drops_notifications: false };
         Self { state: watch::Sender::new(state) }
     }
 
@@ -58,7 +59,7 @@ impl Network {
     pub(crate) fn cut(&self) {
         self.state.send_modify(|state| {
             state.connectivity = Connectivity::Cut;
-            state.breaks += 1;
+            state.disconnects += 1;
         });
     }
 
@@ -79,7 +80,7 @@ impl Network {
 
     /// Breaks the connection, but allows an immediate reconnect.
     pub(crate) fn interrupt(&self) {
-        self.state.send_modify(|state| state.breaks += 1);
+        self.state.send_modify(|state| state.disconnects += 1);
     }
 
     /// Waits for a disconnection after `since`.

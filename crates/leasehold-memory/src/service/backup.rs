@@ -92,7 +92,7 @@ impl MemoryService {
         );
 
         self.shared.transact(|state, now| state.restore(now, backup.clone()));
-        self.shared.expiry_moved.notify_waiters();
+        self.shared.next_expiry_changed.notify_waiters();
         self.shared.interrupt_networks();
     }
 }

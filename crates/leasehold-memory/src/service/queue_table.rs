@@ -120,8 +120,8 @@ impl ServiceState {
         self.session(session)?;
 
         let is_own = self.session(session)?.entries.contains(&(Arc::clone(path), attempt));
-        let why = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
-        let owner = self.remove_entry(path, attempt, why);
+        let reason = if is_own { RemovalReason::Withdrawn } else { RemovalReason::Forced };
+        let owner = self.remove_entry(path, attempt, reason);
         self.mark_seen(session, path);
 
         if enqueue_status == EnqueueStatus::Unknown {
@@ -146,9 +146,9 @@ impl ServiceState {
         &mut self,
         path: &Arc<KeyPath>,
         attempt: AttemptId,
-        why: RemovalReason,
+        reason: RemovalReason,
     ) -> Option<u64> {
-        let owner = self.remove_from_queue(path, attempt, why)?;
+        let owner = self.remove_from_queue(path, attempt, reason)?;
         if let Some(record) = self.sessions.get_mut(&owner) {
             record.entries.remove(&(Arc::clone(path), attempt));
         }
@@ -160,7 +160,7 @@ impl ServiceState {
         &mut self,
         path: &Arc<KeyPath>,
         attempt: AttemptId,
-        why: RemovalReason,
+        reason: RemovalReason,
     ) -> Option<u64> {
         let revision = self.next_revision();
         let queue = self.queues.get_mut(path)?;
@@ -175,7 +175,7 @@ impl ServiceState {
             self.emptied_at = revision;
         }
 
-        self.record_change(path, before, attempt, EntryEventKind::Removed(why), previous);
+        self.record_change(path, before, attempt, EntryEventKind::Removed(reason), previous);
         self.notify_waiters(&Topic::Entry(Arc::clone(path), attempt));
         self.notify_waiters(&Topic::Queue(Arc::clone(path)));
         Some(record.session)

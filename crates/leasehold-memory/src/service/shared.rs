@@ -20,7 +20,7 @@ pub(crate) struct SharedService {
     /// `false` while paused. Requests are then delivered on resume.
     pub(crate) running: watch::Sender<bool>,
     /// Notified for each new or restored session, which may be the next to expire.
-    pub(crate) expiry_moved: Notify,
+    pub(crate) next_expiry_changed: Notify,
     /// A caller's `visit` may panic under the lock. It only reads, so the state stays sound.
     pub(crate) state: Mutex<ServiceState>,
     networks: Mutex<Vec<Weak<Network>>>,
@@ -36,7 +36,7 @@ impl SharedService {
             faults: FaultHook::default(),
             event_hook: EventHook::default(),
             running: watch::Sender::new(true),
-            expiry_moved: Notify::new(),
+            next_expiry_changed: Notify::new(),
             state: Mutex::default(),
             networks: Mutex::default(),
         }

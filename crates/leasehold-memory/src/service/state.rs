@@ -158,12 +158,12 @@ impl ServiceState {
 
     /// Ends a session and removes its entries and tombstones. Returns `true` if the session
     /// existed.
-    pub(crate) fn end_session(&mut self, id: u64, why: RemovalReason) -> bool {
+    pub(crate) fn end_session(&mut self, id: u64, reason: RemovalReason) -> bool {
         let Some(record) = self.sessions.remove(&id) else { return false };
         self.expiries.remove(&(record.deadline, id));
 
         for (path, attempt) in &record.entries {
-            self.remove_from_queue(path, *attempt, why);
+            self.remove_from_queue(path, *attempt, reason);
         }
         for tombstone in &record.tombstones {
             self.tombstones.remove(tombstone);

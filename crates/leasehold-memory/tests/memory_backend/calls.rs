@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::common::*;
+use crate::fixture::*;
 use leasehold_core::backend::{
     AttemptIds, BackendErrorKind, EnqueueStatus, LockBackend, Mode, QueueScope, WatchTarget, WithdrawOutcome,
 };
@@ -45,7 +45,7 @@ async fn each_fault_has_its_documented_effect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stale_read_hides_only_changes_of_other_sessions() {
+async fn a_stale_read_hides_only_changes_made_by_other_sessions() {
     let service = MemoryService::with_tokio_time();
     let one = open(&service).await;
     let other = open(&service).await;
@@ -81,7 +81,7 @@ async fn a_late_enqueue_has_no_effect_after_an_ambiguous_withdrawal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_enqueue_of_an_ended_session_has_no_effect() {
+async fn a_late_enqueue_from_a_closed_session_has_no_effect() {
     let service = MemoryService::with_tokio_time();
     let session = open(&service).await;
     let [attempt] = attempts();
@@ -93,7 +93,7 @@ async fn a_late_enqueue_of_an_ended_session_has_no_effect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tombstone_stays_with_the_session_that_enqueued() {
+async fn a_tombstone_belongs_to_the_enqueuing_session() {
     let service = MemoryService::with_tokio_time();
     let owner = open(&service).await;
     let breaker = open(&service).await;
@@ -107,7 +107,7 @@ async fn a_tombstone_stays_with_the_session_that_enqueued() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
+async fn the_on_call_hook_sees_every_call_numbered_from_one() {
     let (service, session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     let calls = Arc::new(Mutex::new(Vec::new()));
@@ -138,7 +138,7 @@ async fn the_hook_sees_every_call_and_counts_from_when_it_was_set() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
+async fn a_paused_service_defers_requests_until_it_resumes() {
     let (service, session, queue) = service_with_queue().await;
     let [first, second] = attempts();
 
@@ -162,7 +162,7 @@ async fn a_paused_service_is_silent_and_applies_requests_on_resume() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_ends_requests_at_once_and_waits_survive_it() {
+async fn a_disconnect_fails_requests_but_not_waiters() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();
@@ -192,12 +192,12 @@ async fn a_cut_ends_requests_at_once_and_waits_survive_it() {
         backend.heal();
     };
     let (woken, ()) = tokio::join!(waited, meanwhile);
-    assert_eq!(woken.as_secs(), 1, "the change is reported only after the repair");
+    assert_eq!(woken.as_secs(), 1, "the change is reported only after `heal`");
     assert_eq!(snapshot(&queue).await.first().unwrap().attempt, mine, "the pending request arrived");
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_replies_are_indeterminate_and_kill_the_session_by_its_deadline() {
+async fn lost_replies_cause_indeterminate_errors_and_local_session_loss() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();
@@ -247,7 +247,7 @@ async fn a_dropped_call_is_still_delivered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn faults_of_waits_are_early_and_late_reports_and_refusals() {
+async fn injected_faults_can_wake_fail_or_delay_a_waiter() {
     let (service, _session, queue) = service_with_queue().await;
     let [attempt] = attempts();
     enqueue(&queue, attempt).await.unwrap();
@@ -296,7 +296,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
+async fn orders_and_revisions_keep_increasing_after_a_queue_is_emptied() {
     let (service, session, queue) = service_with_queue().await;
     let mut order = 0;
     let mut revision = snapshot(&queue).await.revision();
@@ -321,7 +321,7 @@ async fn orders_and_revisions_grow_over_emptied_and_removed_queues() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_attempt_of_another_session_is_not_taken_for_a_repetition() {
+async fn reusing_an_attempt_id_from_another_session_is_rejected() {
     let service = MemoryService::with_tokio_time();
     let a = open(&service).await;
     let b = open(&service).await;

@@ -1,9 +1,9 @@
 //! The memory service with injected faults, on paused time.
 
 mod calls;
-mod common;
-mod cuts;
+mod fixture;
 mod notifications;
+mod outages;
 #[cfg(target_os = "linux")]
 mod partition_size;
 mod restores;

@@ -5,10 +5,10 @@ use leasehold_core::backend::{LockBackend, QueueScope, RegisterWrite};
 use leasehold_memory::MemoryService;
 use tokio::time::{Instant, timeout};
 
-use crate::common::*;
+use crate::fixture::*;
 
 #[tokio::test(start_paused = true)]
-async fn requests_work_but_no_wait_ends_until_the_connection_is_healed() {
+async fn dropped_notifications_stall_waiters_but_not_requests() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();
@@ -35,7 +35,7 @@ async fn requests_work_but_no_wait_ends_until_the_connection_is_healed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_renewal_detects_the_end_of_a_session_without_notifications() {
+async fn the_next_renewal_detects_session_expiry_without_notifications() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let session = backend.open_session(options(&backend)).await.unwrap();

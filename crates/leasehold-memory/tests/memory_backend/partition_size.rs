@@ -23,8 +23,9 @@ async fn cost_of_a_move(items: usize) -> f64 {
     let mut members = JoinSet::new();
 
     let mut join = async || {
-        let node = service.backend().connect().await.unwrap();
-        let partition = node.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
+        let coordinator = service.backend().connect().await.unwrap();
+        let partition =
+            coordinator.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
         let counts = counts.clone();
         members.spawn(async move {
             let work = async move |item: OwnedItem| {
@@ -57,7 +58,7 @@ async fn cost_of_a_move(items: usize) -> f64 {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "compares CPU times"]
-async fn a_move_costs_about_the_same_among_ten_thousand_items() {
+async fn rebalancing_cost_per_item_stays_flat_up_to_ten_thousand_items() {
     let ratio = cost_of_a_move(10_000).await / cost_of_a_move(1_250).await;
     println!("a move costs {ratio:.2} times as much with 8 times the items");
     assert!(ratio < 2.5, "{ratio}");

@@ -1,4 +1,4 @@
-//! A service that forgets its last writes.
+//! Restoring a service from a backup.
 
 use std::sync::{Arc, Mutex};
 
@@ -7,14 +7,14 @@ use leasehold_core::backend::{BackendErrorKind, EnqueueStatus, Mode, QueueScope,
 use leasehold_memory::{EntryEventKind, Fault, MemoryService, Operation, RemovalReason};
 use tokio::time::{sleep, timeout};
 
-use crate::common::*;
+use crate::fixture::*;
 
 fn write(value: &'static str) -> RegisterWrite {
     RegisterWrite { value: value.into(), if_version: None, if_held: None }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_forgets_entries_tombstones_registers_and_orders() {
+async fn restore_rolls_back_entries_tombstones_registers_and_orders() {
     let (service, session, queue) = service_with_queue().await;
     let [old, new] = attempts();
     let old_order = enqueue(&queue, old).await.unwrap();
@@ -42,7 +42,7 @@ async fn a_restore_forgets_entries_tombstones_registers_and_orders() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_gives_the_sessions_of_the_backup_a_full_ttl_and_ends_later_sessions() {
+async fn restore_renews_backed_up_sessions_and_expires_newer_ones() {
     let (service, closed, queue) = service_with_queue().await;
     let survivor = open(&service).await;
     let [attempt] = attempts();
@@ -62,7 +62,7 @@ async fn a_restore_gives_the_sessions_of_the_backup_a_full_ttl_and_ends_later_se
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_wakes_no_waiter_but_the_next_change_does() {
+async fn restore_does_not_wake_waiters_but_the_next_change_does() {
     let (service, session, queue) = service_with_queue().await;
     let backup = service.backup();
     let register = path("r");
@@ -81,7 +81,7 @@ async fn a_restore_wakes_no_waiter_but_the_next_change_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_stray_reply_of_the_former_server_arrives_after_a_restore() {
+async fn restore_drops_delayed_replies_but_not_stray_replies() {
     let delay = REQUEST_TIMEOUT / 2;
     for (fault, error) in
         [(Fault::StrayReply(delay), None), (Fault::DelayReply(delay), Some(BackendErrorKind::Indeterminate))]
@@ -98,6 +98,6 @@ async fn only_a_stray_reply_of_the_former_server_arrives_after_a_restore() {
 
 #[test]
 #[should_panic(expected = "another service")]
-fn a_restore_refuses_the_backup_of_another_service() {
+fn restoring_a_backup_from_another_service_panics() {
     MemoryService::new().restore(&MemoryService::new().backup());
 }

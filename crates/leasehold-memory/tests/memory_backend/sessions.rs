@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::*;
+use crate::fixture::*;
 use leasehold_core::LossReason;
 use leasehold_core::backend::{
     BackendErrorKind, Liveness, LivenessCell, LockBackend, QueueScope, SessionOptions,
@@ -99,7 +99,7 @@ async fn expiry_wakes_a_waiter_after_the_holder_runtime_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
+async fn session_expiry_is_reported_immediately_and_fails_waiters() {
     let service = MemoryService::with_tokio_time();
     let a = open(&service).await;
     let b = open(&service).await;
@@ -126,7 +126,7 @@ async fn an_ended_session_is_reported_at_once_and_its_waits_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_is_left_after_a_close_even_if_its_replies_are_lost() {
+async fn close_cleans_up_even_if_its_replies_are_lost() {
     let service = MemoryService::with_tokio_time();
     for fault in [Fault::None, Fault::LoseReply] {
         let session = open(&service).await;
@@ -158,7 +158,7 @@ async fn a_session_is_suspect_until_a_renewal_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restart_breaks_the_connections_and_loses_nothing() {
+async fn a_restart_breaks_connections_but_keeps_data() {
     let service = MemoryService::with_tokio_time();
     let session = open(&service).await;
     let [attempt] = attempts();
@@ -173,7 +173,7 @@ async fn a_restart_breaks_the_connections_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn opening_fails_within_the_connect_timeout() {
+async fn open_session_fails_within_the_connect_timeout_during_an_outage() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     let kind = async || backend.open_session(options(&backend)).await.map(drop).unwrap_err().kind();

@@ -32,7 +32,7 @@ use crate::connection::route::{Route, Server, Socket};
 use crate::connection::settings::{MARKER, Settings, stalled_commit_error};
 use crate::error::{corrupt, dial_error, socket_error};
 
-const GREETING: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(),
+const SERVER_INFO_QUERY: &str = "SELECT pg_catalog.pg_backend_pid(), pg_catalog.pg_is_in_recovery(),
     pg_catalog.current_setting('transaction_read_only'),
     pg_catalog.encode(pg_catalog.timestamptz_send(pg_catalog.pg_postmaster_start_time()), 'hex'),
     pg_catalog.current_setting('server_version_num'), pg_catalog.current_setting('server_version')";
@@ -156,25 +156,25 @@ impl Dialer {
             let outcome = routes.next().await.expect("there is a route, and the last failure returns");
             match outcome {
                 Ok(dialed) => return Ok(dialed),
-                Err(error) if routes.is_empty() => return Err(failures.most_telling(error)),
-                Err(error) => failures.note(Failures::rank(&error), &error),
+                Err(error) if routes.is_empty() => return Err(failures.most_informative(error)),
+                Err(error) => failures.record(Failures::rank(&error), &error),
             }
         }
     }
 
-    /// Fails if a server other than `chosen` also answers as a primary within `limit`.
+    /// Fails if a server other than `chosen` also answers as a primary within `time_limit`.
     pub(crate) async fn check_single_primary(
         &self,
         what: &str,
         chosen: &Instance,
         settings: Settings,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<(), BackendError> {
         let ignored = Failures::default();
         let mut tries = Vec::new();
         for server in self.routes.iter().flat_map(Route::known_servers) {
             if server.to_string() != chosen.address {
-                let dialing = timeout(limit, self.dial_primary(what, server, settings, &drop, &ignored));
+                let dialing = timeout(time_limit, self.dial_primary(what, server, settings, &drop, &ignored));
                 tries.push(async {
                     let Ok(Ok(dialed)) = dialing.await else { return None };
                     Some(dialed.instance)
@@ -206,7 +206,7 @@ impl Dialer {
         let (dialed, role) = match self.dial_server(what, &server, on_message).await {
             Ok(greeted) => greeted,
             Err(error) => {
-                failures.note(Failures::rank(&error), &error);
+                failures.record(Failures::rank(&error), &error);
                 return Err(error);
             }
         };
@@ -223,7 +223,7 @@ impl Dialer {
 
                 let wait_event = wait.get(0).unwrap_or_default();
                 let error = stalled_commit_error(what, &dialed.instance.address, wait_event);
-                failures.note(Rank::Busy, &error);
+                failures.record(FailureRank::Busy, &error);
                 return Err(error);
             }
             Role::Standby => (
@@ -235,7 +235,7 @@ impl Dialer {
         let kind = BackendErrorKind::Unavailable;
         let message = format!("{what}: PostgreSQL at {server} {problem}, and no host accepts writes");
         let error = BackendError::new(kind, message).with_remedy(kind, remedy);
-        failures.note(Rank::NotWritable, &error);
+        failures.record(FailureRank::NotWritable, &error);
         Err(error)
     }
 
@@ -250,7 +250,8 @@ impl Dialer {
             self.config.password.log_in(|password| self.log_in(what, server, password, on_message));
         let (client, task) = logged_in.await?;
 
-        let row = first_row(&client, GREETING).await.map_err(|error| dial_error(what, server, error))?;
+        let row =
+            first_row(&client, SERVER_INFO_QUERY).await.map_err(|error| dial_error(what, server, error))?;
         let row = row.ok_or_else(|| corrupt(what))?;
         let [pid, in_recovery, read_only, start_time, version_number, version] =
             columns(&row).ok_or_else(|| corrupt(what))?;
@@ -375,7 +376,7 @@ fn columns<const N: usize>(row: &SimpleQueryRow) -> Option<[Option<&str>; N]> {
 
 /// How informative a failure is, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum FailureRank {
     Unreachable,
     NotWritable,
     /// A transient refusal, such as a full connection limit. The server may be the primary.
@@ -385,22 +386,22 @@ enum Rank {
 
 /// The most informative failure so far.
 #[derive(Default)]
-struct Failures(Mutex<Option<(Rank, BackendError)>>);
+struct Failures(Mutex<Option<(FailureRank, BackendError)>>);
 
 impl Failures {
-    fn rank(error: &BackendError) -> Rank {
+    fn rank(error: &BackendError) -> FailureRank {
         if !error.is_transient() {
-            return Rank::Refused;
+            return FailureRank::Refused;
         }
 
         let client_error = std::error::Error::source(error).and_then(|source| source.downcast_ref());
         match client_error.and_then(Error::as_db_error) {
-            Some(_) => Rank::Busy,
-            None => Rank::Unreachable,
+            Some(_) => FailureRank::Busy,
+            None => FailureRank::Unreachable,
         }
     }
 
-    fn note(&self, rank: Rank, error: &BackendError) {
+    fn record(&self, rank: FailureRank, error: &BackendError) {
         let mut best = self.0.lock();
         if best.as_ref().is_none_or(|(best, _)| *best < rank) {
             *best = Some((rank, error.duplicate()));
@@ -408,7 +409,7 @@ impl Failures {
     }
 
     /// Prefers `last` in a tie, because it still carries its source error.
-    fn most_telling(&self, last: BackendError) -> BackendError {
+    fn most_informative(&self, last: BackendError) -> BackendError {
         match self.0.lock().take() {
             Some((rank, best)) if rank > Self::rank(&last) => best,
             _ => last,

@@ -23,7 +23,7 @@ const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 /// How strictly TLS is required.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Demand {
+pub(crate) enum TlsRequirement {
     /// Falls back to TLS if an unencrypted login is refused.
     Allowed,
     /// Falls back to an unencrypted connection if the handshake or authentication fails.
@@ -34,7 +34,7 @@ pub(crate) enum Demand {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TlsSettings {
     pub(crate) tls: Tls,
-    pub(crate) demand: Demand,
+    pub(crate) requirement: TlsRequirement,
     pub(crate) verification: Verification,
 }
 
@@ -58,21 +58,21 @@ impl Encryption {
         login: &Config,
         on_message: &impl OnMessage,
     ) -> Result<Started, BackendError> {
-        let demand = self.settings.demand;
+        let requirement = self.settings.requirement;
         let unencrypted = || log_in_unencrypted(what, server, login, on_message);
 
-        let refusal = match demand {
-            Demand::Allowed => match unencrypted().await {
+        let refusal = match requirement {
+            TlsRequirement::Allowed => match unencrypted().await {
                 Err(refusal) if refusal.kind() == BackendErrorKind::Unauthenticated => Some(refusal),
                 result => return result,
             },
-            Demand::Preferred | Demand::Required => None,
+            TlsRequirement::Preferred | TlsRequirement::Required => None,
         };
 
         let TlsAnswer { socket, has_tls } =
             ask_for_tls(server).await.map_err(|error| socket_error(what, server, error))?;
         if !has_tls {
-            if demand == Demand::Preferred {
+            if requirement == TlsRequirement::Preferred {
                 let started = start(login, socket, NoTls, on_message).await;
                 return started.map_err(|error| dial_error(what, server, error));
             }
@@ -81,7 +81,7 @@ impl Encryption {
 
         let started = self.start(socket, host, login.clone(), on_message).await;
         match started.map_err(|error| self.error(what, server, error)) {
-            Err(first) if demand == Demand::Preferred && is_refusal(&first) => {
+            Err(first) if requirement == TlsRequirement::Preferred && is_refusal(&first) => {
                 // A server that insists on TLS refuses again, and the first error is more
                 // informative.
                 unencrypted().await.map_err(|second| if is_refusal(&second) { first } else { second })

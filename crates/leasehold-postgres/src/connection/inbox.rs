@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_early_notification_follows_the_reply() {
+    fn an_early_notification_is_delivered_after_the_reply() {
         let inbox = Inbox::default();
         let mut messages = inbox.reset(1);
         inbox.subscribe(&["oa".into(), "ob".into()]);
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_from_before_a_reconnection_are_not_applied() {
+    fn notifications_from_before_a_reconnect_are_discarded() {
         let inbox = Inbox::default();
         drop(inbox.reset(1));
         inbox.hold(vec!["oa".into()]);

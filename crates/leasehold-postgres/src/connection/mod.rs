@@ -122,17 +122,17 @@ impl Destination {
 
     /// Returns how long a renewal waits before giving up on its connection. The limit falls shortly
     /// before the next renewal, which must use a new connection.
-    fn renewal_limit(&self) -> Duration {
+    fn renewal_time_limit(&self) -> Duration {
         renewal_timeout(self.ttl).mul_f32(0.9)
     }
 
     /// Returns the settings. A commit counts as stalled shortly before a renewal or request gives
     /// up on its connection, so that the replacement connection detects the stall.
     pub(crate) fn settings(&self) -> Settings {
-        let stall_limit = self.renewal_limit().min(self.request_timeout).mul_f32(0.8);
+        let stall_threshold = self.renewal_time_limit().min(self.request_timeout).mul_f32(0.8);
         Settings {
             request_timeout: self.request_timeout,
-            stall_limit,
+            stall_threshold,
             is_read_only: self.is_read_only,
             is_open: self.opened.get().is_some(),
         }
@@ -189,7 +189,7 @@ impl Connection {
 
     /// Returns the connection for a renewal.
     pub(crate) async fn server_for_renewal(&self, what: &str) -> Result<Arc<ServerConnection>, BackendError> {
-        self.server(Instant::now() + self.destination.renewal_limit(), what).await
+        self.server(Instant::now() + self.destination.renewal_time_limit(), what).await
     }
 
     /// Runs a renewal and waits up to a TTL for the reply. After the [renewal
@@ -200,7 +200,7 @@ impl Connection {
         call: &Call,
     ) -> Result<Rows, BackendError> {
         let mut answer = pin!(self.run_on(server, Instant::now() + self.destination.ttl, call));
-        let Ok(outcome) = timeout(self.destination.renewal_limit(), &mut answer).await else {
+        let Ok(outcome) = timeout(self.destination.renewal_time_limit(), &mut answer).await else {
             server.is_slow.store(true, Ordering::Relaxed);
             return answer.await;
         };

@@ -15,7 +15,7 @@ pub(super) const MARKER: &str = "/*NO LOAD BALANCE*//* leasehold */";
 /// shadow the built-in ones.
 pub(crate) const SEARCH_PATH: &str = "search_path = pg_catalog, pg_temp";
 
-const FIXED: [&str; 7] = [
+const FIXED_SETTINGS: [&str; 7] = [
     "synchronous_commit = on",
     // A cancelled wait for a standby is reported only as a warning.
     "client_min_messages = warning",
@@ -32,7 +32,7 @@ const FIXED: [&str; 7] = [
 pub(crate) struct Settings {
     pub(super) request_timeout: Duration,
     /// The time after which a commit counts as stalled.
-    pub(super) stall_limit: Duration,
+    pub(super) stall_threshold: Duration,
     /// `true` if a server that cannot commit is acceptable.
     pub(super) is_read_only: bool,
     /// `true` if requests use the schema without checking its owner again.
@@ -42,7 +42,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Returns the statements that prepare a connection. They return a row if commits are stalled.
     pub(super) fn setup_sql(self, is_pooled: bool) -> String {
-        let check = if self.is_read_only { String::new() } else { stalled_commit_sql(self.stall_limit) };
+        let check = if self.is_read_only { String::new() } else { stalled_commit_sql(self.stall_threshold) };
         let owner_check = if self.is_open { owner_check_sql() } else { String::new() };
         settings_sql(is_pooled, self.request_timeout) + &owner_check + &check
     }
@@ -76,18 +76,18 @@ fn settings_sql(is_pooled: bool, request_timeout: Duration) -> String {
         ("SET default_transaction_isolation = 'read committed'; SET tcp_keepalives_idle = 60;", "SET")
     };
 
-    let settings = FIXED.into_iter().chain(timeouts.iter().map(String::as_str));
+    let settings = FIXED_SETTINGS.into_iter().chain(timeouts.iter().map(String::as_str));
     settings.fold(first.to_owned(), |all, setting| format!("{all} {set} {setting};"))
 }
 
 /// Returns a query for the wait event of a leasehold statement that has not committed within
-/// `limit`.
+/// `threshold`.
 ///
 /// A server process that waits for a standby or a disk keeps waiting even if its connection closes.
 /// A client that kept reconnecting and writing would leave a process behind each time.
-fn stalled_commit_sql(limit: Duration) -> String {
+fn stalled_commit_sql(threshold: Duration) -> String {
     // On a busy machine, a process can spend this long in an ordinary flush.
-    let millis = limit.max(Duration::from_secs(2)).as_millis() as u64;
+    let millis = threshold.max(Duration::from_secs(2)).as_millis() as u64;
 
     // A role from `ALTER ROLE … SET role` cannot see the statements of the login role. The view
     // reads `wait_event` later than the other columns, so an idle process can show its old

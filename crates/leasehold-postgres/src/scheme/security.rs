@@ -125,7 +125,7 @@ fn encrypt(
 
     use leasehold_tls::{Tls, Verification};
 
-    use crate::connection::encryption::{Demand, TlsSettings};
+    use crate::connection::encryption::{TlsRequirement, TlsSettings};
     use crate::connection::route::is_socket;
 
     if config.hosts.iter().all(|host| is_socket(host)) {
@@ -185,11 +185,11 @@ fn encrypt(
         _ => return Err(invalid_config("a client certificate needs both sslcert and sslkey")),
     }
 
-    let demand = match mode {
-        SslMode::Allow => Demand::Allowed,
-        SslMode::Prefer => Demand::Preferred,
-        _ => Demand::Required,
+    let requirement = match mode {
+        SslMode::Allow => TlsRequirement::Allowed,
+        SslMode::Prefer => TlsRequirement::Preferred,
+        _ => TlsRequirement::Required,
     };
-    config.tls = Some(TlsSettings { tls, demand, verification });
+    config.tls = Some(TlsSettings { tls, requirement, verification });
     Ok(config)
 }

@@ -27,7 +27,7 @@ fn refusal(text: &str, variables: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn the_first_segment_is_the_database_and_the_rest_is_the_namespace() {
+fn the_url_path_splits_into_database_and_namespace() {
     for (rest, database, namespace) in [
         ("", None, None),
         ("/app", Some("app"), None),
@@ -42,7 +42,7 @@ fn the_first_segment_is_the_database_and_the_rest_is_the_namespace() {
 }
 
 #[test]
-fn hosts_get_their_ports() {
+fn hosts_are_paired_with_explicit_or_default_ports() {
     let hosts = |text| read(text, &[("PGPORT", "9")]).unwrap().0.hosts;
     assert_eq!(hosts("postgres://a"), ["a:9"]);
     assert_eq!(hosts("postgres://a,[::1]:7,%2Frun"), ["a:5432", "[::1]:7", "/run:5432"]);
@@ -51,7 +51,7 @@ fn hosts_get_their_ports() {
 }
 
 #[test]
-fn the_own_options_are_read() {
+fn leasehold_specific_options_are_parsed() {
     let (config, _) =
         read("postgres://me:hush@a/b?synchronous_replicas=true&create_schema=false", &[]).unwrap();
     assert!(config.has_synchronous_replicas() && !config.creates_schema());
@@ -59,22 +59,22 @@ fn the_own_options_are_read() {
 }
 
 #[test]
-fn the_servers_arguments_lose_only_the_search_path() {
+fn only_search_path_is_stripped_from_server_options() {
     let given = r"endpoint=ep-1 -c search_path=a,\ b -c role=x\ y --search_path=c -csearch_path=d";
     assert_eq!(without_search_path(given), r"endpoint=ep-1 -c role=x\ y");
 }
 
 #[test]
-fn the_connect_timeout_is_in_seconds_or_has_a_unit() {
-    let limit = |text| read(text, &[("PGCONNECT_TIMEOUT", "7")]).unwrap().1.connect_timeout().unwrap();
-    assert_eq!(limit("postgres://a"), Duration::from_secs(7));
-    assert_eq!(limit("postgres://a?connect_timeout=10"), Duration::from_secs(10));
-    assert_eq!(limit("postgres://a?connect_timeout=800ms"), Duration::from_millis(800));
-    assert_eq!(limit("postgres://a?connect_timeout=0"), MAX_SESSION_TIME);
+fn connect_timeout_accepts_plain_seconds_or_a_unit() {
+    let timeout = |text| read(text, &[("PGCONNECT_TIMEOUT", "7")]).unwrap().1.connect_timeout().unwrap();
+    assert_eq!(timeout("postgres://a"), Duration::from_secs(7));
+    assert_eq!(timeout("postgres://a?connect_timeout=10"), Duration::from_secs(10));
+    assert_eq!(timeout("postgres://a?connect_timeout=800ms"), Duration::from_millis(800));
+    assert_eq!(timeout("postgres://a?connect_timeout=0"), MAX_SESSION_TIME);
 }
 
 #[test]
-fn invalid_parts_and_unknown_options_are_named() {
+fn errors_identify_the_invalid_url_part_or_option() {
     for (rest, words) in [
         ("a?ssl=true&sslmode=prefer", "contradicts"),
         ("a?gssencmode=require", "gssencmode"),
@@ -98,7 +98,7 @@ fn invalid_parts_and_unknown_options_are_named() {
 }
 
 #[test]
-fn a_variable_that_cannot_be_followed_is_refused() {
+fn unsupported_environment_variables_are_rejected() {
     for name in ["PGSERVICE", "PGHOSTADDR", "PGSSLCRL", "PGGSSENCMODE", "PGPASSFILE", "PGCONNECT_TIMEOUT"] {
         assert!(refusal("postgres://a", &[(name, "require")]).contains(name));
     }
@@ -109,7 +109,7 @@ fn a_variable_that_cannot_be_followed_is_refused() {
 
 #[cfg(not(feature = "tls"))]
 #[test]
-fn a_demand_for_tls_names_the_missing_feature() {
+fn requiring_tls_reports_the_missing_cargo_feature() {
     for option in ["sslmode=require", "sslmode=verify-full", "sslcert=me.pem", "channel_binding=require"] {
         assert!(refusal(&format!("postgres://a?{option}"), &[]).contains("postgres-tls"));
     }
@@ -118,7 +118,7 @@ fn a_demand_for_tls_names_the_missing_feature() {
 
 #[cfg(feature = "tls")]
 #[test]
-fn a_missing_file_is_refused() {
+fn a_missing_certificate_file_is_an_error() {
     for (options, words) in [
         ("sslmode=verify-ca", "sslrootcert"),
         ("sslmode=require&sslrootcert=/nowhere/ca.pem", "ca.pem"),

@@ -52,13 +52,13 @@ use crate::sql::sql;
 
 /// How long to wait for a second primary to answer. An unresponsive server delays each new session
 /// by this much.
-const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
+const SPLIT_BRAIN_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long to back off after failing to remove a queue's expired entries.
-const SWEEP_PAUSE: Duration = Duration::from_secs(1);
+const SWEEP_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The outcome of removing a queue's expired entries.
-enum Sweep {
+enum SweepOutcome {
     /// Entries were removed, so the queue has changed.
     Removed,
     /// No entry was removed.
@@ -100,9 +100,9 @@ impl PostgresStore {
             tokio::try_join!(ensure_layout(&requests, deadline), renewals.server(deadline, WHAT))?;
 
         let remaining = deadline.saturating_duration_since(Instant::now());
-        let limit = RIVAL_TIMEOUT.min(remaining / 3);
+        let timeout = SPLIT_BRAIN_CHECK_TIMEOUT.min(remaining / 3);
         let settings = destination.settings();
-        destination.dialer.check_single_primary(WHAT, &server.instance, settings, limit).await?;
+        destination.dialer.check_single_primary(WHAT, &server.instance, settings, timeout).await?;
         let _ = destination.opened.set(());
 
         let (batcher, batches) = Batcher::new(requests.clone());
@@ -136,17 +136,17 @@ impl PostgresStore {
     }
 
     /// Like [`Self::sweep_queue`], but sends nothing if a sweep has just failed.
-    async fn sweep_queue_unless_failing(&self, queue: &KeyPath) -> Sweep {
-        self.failed_sweeps.lock().retain(|_, failed_at| failed_at.elapsed() < SWEEP_PAUSE);
+    async fn sweep_queue_unless_failing(&self, queue: &KeyPath) -> SweepOutcome {
+        self.failed_sweeps.lock().retain(|_, failed_at| failed_at.elapsed() < SWEEP_RETRY_DELAY);
         if self.failed_sweeps.lock().contains_key(queue) {
-            return Sweep::Failing;
+            return SweepOutcome::Failing;
         }
 
         let Ok(has_removed) = self.sweep_queue(queue).await else {
             self.failed_sweeps.lock().insert(queue.clone(), Instant::now());
-            return Sweep::Failing;
+            return SweepOutcome::Failing;
         };
-        if has_removed { Sweep::Removed } else { Sweep::NothingRemoved }
+        if has_removed { SweepOutcome::Removed } else { SweepOutcome::NothingRemoved }
     }
 
     /// Parses the reply for a new entry and records whether it can be granted without confirmation.
@@ -372,10 +372,10 @@ impl Store for PostgresStore {
             let mut next_expiry = reply.number(3).ok().map(Duration::from_millis);
             if next_expiry == Some(Duration::ZERO) {
                 match self.sweep_queue_unless_failing(queue).await {
-                    Sweep::Removed => continue,
-                    Sweep::NothingRemoved => {}
+                    SweepOutcome::Removed => continue,
+                    SweepOutcome::NothingRemoved => {}
                     // The listing is still correct.
-                    Sweep::Failing => next_expiry = Some(SWEEP_PAUSE),
+                    SweepOutcome::Failing => next_expiry = Some(SWEEP_RETRY_DELAY),
                 }
             }
 

@@ -5,8 +5,8 @@ use leasehold_fixtures::contract::{enqueue, lock, session_options, withdraw};
 use leasehold_fixtures::until;
 use leasehold_testkit::TEST_TIMEOUT;
 
+use crate::fixture::{Admin, LONG_TTL, SHORT_TTL, server_with};
 use crate::service::connect;
-use crate::support::{Admin, LONG_TTL, SHORT_TTL, server_with};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_advisory_lock_of_a_queue_does_not_block_renewals() {

@@ -18,8 +18,8 @@ use leasehold_fixtures::contract::{
 use leasehold_fixtures::servers::PostgresServer;
 use leasehold_testkit::TEST_TIMEOUT;
 
+use crate::fixture::{Admin, LONG_TTL, server_with};
 use crate::service::connect;
-use crate::support::{Admin, LONG_TTL, server_with};
 
 /// A request that stores this value pauses after its checks, while advisory lock 1 is taken.
 const PAUSE: &str = "pause";
@@ -102,7 +102,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn a_hold_cannot_end_during_a_guarded_write() {
+async fn a_guarded_write_blocks_release_downgrade_and_session_close() {
     let fixture = Fixture::start().await;
     let queue = queue_of(&fixture.rival);
 
@@ -121,7 +121,7 @@ async fn a_hold_cannot_end_during_a_guarded_write() {
 }
 
 #[tokio::test]
-async fn nothing_overtakes_an_enqueue_that_has_drawn_its_order() {
+async fn an_uncommitted_enqueue_blocks_later_requests_on_its_queue() {
     let fixture = Fixture::start().await;
     let queue = queue_of(&fixture.rival);
 
@@ -141,7 +141,7 @@ async fn nothing_overtakes_an_enqueue_that_has_drawn_its_order() {
 }
 
 #[tokio::test]
-async fn a_session_cannot_end_during_its_enqueue() {
+async fn closing_a_session_waits_for_its_in_flight_enqueue() {
     let fixture = Fixture::start().await;
     let sweeper = Admin::of(&fixture.server).await;
 
@@ -151,7 +151,7 @@ async fn a_session_cannot_end_during_its_enqueue() {
 }
 
 #[tokio::test]
-async fn a_version_cannot_change_after_it_was_compared() {
+async fn a_version_check_and_its_write_are_atomic() {
     let fixture = Fixture::start().await;
     let path = register("r");
 
@@ -174,7 +174,7 @@ async fn a_version_cannot_change_after_it_was_compared() {
 }
 
 #[tokio::test]
-async fn a_sweep_spares_a_session_whose_renewal_is_committing() {
+async fn a_sweep_skips_a_session_whose_renewal_is_committing() {
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
     let renewer = Admin::of(&server).await;

@@ -10,27 +10,27 @@ use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 use tokio_postgres::NoTls;
 
-use crate::support::{
-    Admin, LONG_TTL, SHORT_TTL, builder, config, coordinator, cycle, server_with, session_of,
+use crate::fixture::{
+    Admin, LONG_TTL, SHORT_TTL, builder, config, cycle, new_coordinator, server_with, session_of,
 };
 
-/// The time to try in vain.
+/// The timeout for connection attempts that are expected to fail.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Holds a lock for longer than the TTL, and then passes the lock to a waiter.
-async fn hold_beyond_the_ttl(admin: &Admin, node: &Coordinator) {
-    let session = session_of(node);
-    let mutex = node.mutex(&session);
+async fn hold_beyond_the_ttl(admin: &Admin, coordinator: &Coordinator) {
+    let session = session_of(coordinator);
+    let mutex = coordinator.mutex(&session);
     let guard = soon(mutex.lock()).await.unwrap();
     let waiter = spawn_lock(mutex.clone());
-    until_queued(node, &session, 2).await;
+    until_queued(coordinator, &session, 2).await;
     guard.run_ignoring_stop(admin.until_outlives_ttl(&session)).await.unwrap();
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_session_is_refused_with_one_free_connection_and_works_with_two() {
+async fn a_session_needs_two_free_connections() {
     let server = server_with(&["max_connections=8", "superuser_reserved_connections=0"]).await;
     let admin = Admin::of(&server).await;
     admin.run("CREATE ROLE app LOGIN").await;
@@ -40,19 +40,19 @@ async fn a_session_is_refused_with_one_free_connection_and_works_with_two() {
         let url = format!("postgres://app@{}/postgres", server.endpoint());
         application.push(tokio_postgres::connect(&url, NoTls).await.unwrap());
     }
-    let node = || builder(config(&[server.endpoint()]).user("app", "")).ttl(SHORT_TTL);
+    let new_builder = || builder(config(&[server.endpoint()]).user("app", "")).ttl(SHORT_TTL);
     let assert_full = |refused: Error| {
         assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
         assert!(refused.to_string().contains("max_connections"), "{refused}");
     };
-    assert_full(node().connect_timeout(CONNECT_TIMEOUT).connect().await.unwrap_err());
+    assert_full(new_builder().connect_timeout(CONNECT_TIMEOUT).connect().await.unwrap_err());
 
     // A closed connection keeps its place until its server process exits. No view shows this
     // moment: the process leaves `pg_stat_activity` earlier.
     application.pop();
     let mut connected = None;
     until(async || {
-        connected = node().connect().await.map_err(assert_full).ok();
+        connected = new_builder().connect().await.map_err(assert_full).ok();
         connected.is_some()
     })
     .await;
@@ -60,36 +60,38 @@ async fn a_session_is_refused_with_one_free_connection_and_works_with_two() {
 }
 
 #[tokio::test]
-async fn each_connection_of_a_session_pool_serves_a_whole_session() {
+async fn a_session_needs_only_one_connection_with_session_pooling() {
     let server = server_with(&[]).await;
     let pooler = PgBouncerServer::in_front_of(&server.endpoint(), PoolMode::Session, 4).await;
     let admin = Admin::of(&server).await;
-    let nodes = soon(join_all((0..4).map(|_| coordinator(pooler.endpoint(), SHORT_TTL)))).await;
+    let coordinators = soon(join_all((0..4).map(|_| new_coordinator(pooler.endpoint(), SHORT_TTL)))).await;
 
     let surplus = builder(config(&[pooler.endpoint()])).connect_timeout(CONNECT_TIMEOUT).connect();
-    let (refused, _) =
-        tokio::join!(surplus, join_all(nodes.iter().map(|node| hold_beyond_the_ttl(&admin, node))));
+    let (refused, _) = tokio::join!(
+        surplus,
+        join_all(coordinators.iter().map(|coordinator| hold_beyond_the_ttl(&admin, coordinator)))
+    );
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
 #[tokio::test]
-async fn a_slow_reply_does_not_cost_the_place_in_a_full_pool() {
+async fn a_session_keeps_its_pool_slot_despite_a_slow_reply() {
     let server = server_with(&[]).await;
     let behind = Proxy::start(&server.endpoint()).await;
     let pooler = PgBouncerServer::in_front_of(&behind.endpoint(), PoolMode::Session, 1).await;
     let admin = Admin::of(&server).await;
     let in_front = Proxy::start(&pooler.endpoint()).await;
-    let node = coordinator(in_front.endpoint(), 2 * SHORT_TTL).await;
-    let guard = node.mutex("job").lock().await.unwrap();
+    let coordinator = new_coordinator(in_front.endpoint(), 2 * SHORT_TTL).await;
+    let guard = coordinator.mutex("job").lock().await.unwrap();
     let application = async { Admin::at(&pooler.endpoint()).await.run("SELECT").await };
     let holder = async {
         let accepted = in_front.counts().accepted;
         behind.hold_replies();
         soon(in_front.wait_until(|counts| counts.accepted > accepted)).await;
         behind.heal();
-        guard.run_ignoring_stop(admin.until_outlives_ttl(&session_of(&node))).await.unwrap();
+        guard.run_ignoring_stop(admin.until_outlives_ttl(&session_of(&coordinator))).await.unwrap();
     };
-    tokio::select! { () = application => panic!("the session has lost its place"), () = holder => {} }
+    tokio::select! { () = application => panic!("the session lost its pool slot"), () = holder => {} }
 }
 
 #[tokio::test]
@@ -98,9 +100,10 @@ async fn a_session_at_its_connection_limit_recovers_from_a_timeout() {
     let admin = Admin::of(&server).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     admin.run("CREATE ROLE app LOGIN CONNECTION LIMIT 2; GRANT CREATE ON DATABASE postgres TO app").await;
-    let node = builder(config(&[proxy.endpoint()]).user("app", "")).ttl(LONG_TTL).connect().await.unwrap();
+    let coordinator =
+        builder(config(&[proxy.endpoint()]).user("app", "")).ttl(LONG_TTL).connect().await.unwrap();
     proxy.hold_replies();
-    node.counter("visits").add(1).await.unwrap_err();
+    coordinator.counter("visits").add(1).await.unwrap_err();
     proxy.heal();
-    soon(cycle(&node.mutex("job"), 1)).await;
+    soon(cycle(&coordinator.mutex("job"), 1)).await;
 }

@@ -9,7 +9,7 @@ use leasehold_testkit::proxy::Proxy;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
+async fn connecting_by_url_works_on_an_empty_database() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let url =
         |database: &str| format!("postgres://leasehold@{}/{database}/team/prod?ttl=5s", server.endpoint());
@@ -35,7 +35,7 @@ async fn a_lock_is_taken_by_url_on_a_server_without_a_layout() {
 
 /// Each reply takes longer than the request timeout, as with a slow disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_server_ends_no_session() {
+async fn a_session_survives_a_slow_server() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let url = format!("postgres://leasehold@{}/postgres/team?ttl=9s&request_timeout=1s", proxy.endpoint());
@@ -48,7 +48,7 @@ async fn a_slow_server_ends_no_session() {
 }
 
 #[tokio::test]
-async fn the_urls_of_hosted_services_name_the_same_lock() {
+async fn hosted_provider_url_options_do_not_affect_locking() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let connect = async |options: &str| {
         let url = format!(

@@ -9,9 +9,9 @@ use leasehold_fixtures::until;
 use tokio::sync::RwLock;
 use tokio::time::sleep;
 
-/// A mutex that panics at a second holder, at a falling token and at a lost hold.
+/// A mutex that panics if it sees a second holder, a decreasing token or a lost lock.
 #[derive(Default)]
-pub(crate) struct Contended {
+pub(crate) struct ContendedMutex {
     name: String,
     has_holder: Cell<bool>,
     last_token: Cell<Option<FencingToken>>,
@@ -20,12 +20,12 @@ pub(crate) struct Contended {
     exit: RwLock<()>,
 }
 
-impl Contended {
+impl ContendedMutex {
     pub(crate) fn new(name: &str) -> Self {
         Self { name: name.to_owned(), ..Self::default() }
     }
 
-    /// Lets the coordinators contend forever. Every third coordinator only tries.
+    /// Lets the coordinators contend forever. Every third coordinator uses `try_lock`.
     pub(crate) async fn load(&self, coordinators: &[Coordinator]) {
         let contend = |(index, coordinator): (usize, &Coordinator)| {
             self.contend(coordinator.mutex(&self.name), index % 3 == 2)
@@ -33,9 +33,9 @@ impl Contended {
         join_all(coordinators.iter().enumerate().map(contend)).await;
     }
 
-    async fn contend(&self, mutex: Mutex, only_tries: bool) {
+    async fn contend(&self, mutex: Mutex, uses_try_lock: bool) {
         loop {
-            let outcome = if only_tries { mutex.try_lock().await } else { mutex.lock().await };
+            let outcome = if uses_try_lock { mutex.try_lock().await } else { mutex.lock().await };
             match outcome.optional() {
                 Ok(Some(guard)) => {
                     let token = guard.fencing_token();
@@ -56,7 +56,7 @@ impl Contended {
                 Err(error) => assert!(error.is_retryable(), "{error}"),
             }
 
-            // The mutex is sometimes free, so that tries succeed.
+            // The mutex is sometimes free, so that `try_lock` can succeed.
             sleep(Duration::from_millis(self.holds.get() as u64 % 7 * 10)).await;
         }
     }
@@ -67,7 +67,8 @@ impl Contended {
         until(async || self.holds.get() >= target).await;
     }
 
-    /// Runs `fault` while a holder stays. Afterwards, the server must still know the holder.
+    /// Runs `fault` while the lock is held, and checks that the server still has the holder
+    /// afterwards.
     pub(crate) async fn hold_through(&self, rival: &Coordinator, fault: impl Future<Output = ()>) {
         let _closed = self.exit.write().await;
         until(async || self.has_holder.get()).await;

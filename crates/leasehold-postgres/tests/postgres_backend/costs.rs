@@ -7,7 +7,7 @@ use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::soon;
 
-use crate::support::{Admin, CONNECTIONS, LONG_TTL, coordinator, cycle, server_with};
+use crate::fixture::{Admin, CONNECTIONS, LONG_TTL, cycle, new_coordinator, server_with};
 
 /// Counts accesses to the server's notification queue. Each commit with a `NOTIFY` adds at least
 /// one, even if nobody is listening.
@@ -26,42 +26,42 @@ const BURST: usize = 1000;
 async fn no_notification_is_sent_without_a_waiter_or_a_watcher() {
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
-    let node = coordinator(server.endpoint(), LONG_TTL).await;
-    cycle(&node.mutex("job"), 20).await;
-    node.mutex("job").try_lock().await.unwrap().release().await.unwrap();
-    node.election("leader").value("value").campaign().await.unwrap().release().await.unwrap();
-    node.counter("count").add(1).await.unwrap();
-    node.barrier("gate").set().await.unwrap();
-    node.barrier("gate").lift().await.unwrap();
-    admin.disconnect([node]).await;
+    let coordinator = new_coordinator(server.endpoint(), LONG_TTL).await;
+    cycle(&coordinator.mutex("job"), 20).await;
+    coordinator.mutex("job").try_lock().await.unwrap().release().await.unwrap();
+    coordinator.election("leader").value("value").campaign().await.unwrap().release().await.unwrap();
+    coordinator.counter("count").add(1).await.unwrap();
+    coordinator.barrier("gate").set().await.unwrap();
+    coordinator.barrier("gate").lift().await.unwrap();
+    admin.disconnect([coordinator]).await;
     assert_eq!(admin.number(NOTIFY_ACCESSES).await, 0);
 }
 
 #[tokio::test]
-async fn notifications_end_when_the_waiter_and_the_watcher_have_left() {
+async fn notifications_stop_once_waiters_and_watchers_are_gone() {
     const CYCLES: usize = 300;
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
-    let node = coordinator(server.endpoint(), LONG_TTL).await;
-    let rival = coordinator(server.endpoint(), LONG_TTL).await;
-    let guard = node.mutex("job").lock().await.unwrap();
+    let coordinator = new_coordinator(server.endpoint(), LONG_TTL).await;
+    let rival = new_coordinator(server.endpoint(), LONG_TTL).await;
+    let guard = coordinator.mutex("job").lock().await.unwrap();
     let waiter = spawn_lock(rival.mutex("job"));
-    until_queued(&node, "job", 2).await;
+    until_queued(&coordinator, "job", 2).await;
     guard.release().await.unwrap();
     soon(waiter).await.unwrap().unwrap().release().await.unwrap();
     let mut leaders = rival.election("leader").watch().unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_none());
-    let leadership = node.election("leader").value("value").campaign().await.unwrap();
+    let leadership = coordinator.election("leader").value("value").campaign().await.unwrap();
     assert!(soon(leaders.next()).await.unwrap().is_some());
     drop(leaders);
     leadership.release().await.unwrap();
     admin.until_count("leasehold.watchers", 0).await;
 
     for _ in 0..CYCLES {
-        cycle(&node.mutex("job"), 1).await;
-        node.election("leader").value("value").campaign().await.unwrap().release().await.unwrap();
+        cycle(&coordinator.mutex("job"), 1).await;
+        coordinator.election("leader").value("value").campaign().await.unwrap().release().await.unwrap();
     }
-    admin.disconnect([node, rival]).await;
+    admin.disconnect([coordinator, rival]).await;
     let accesses = admin.number(NOTIFY_ACCESSES).await;
     assert!((1..CYCLES as u64 / 3).contains(&accesses), "{accesses} accesses");
 }
@@ -72,8 +72,8 @@ async fn a_burst_of_locks_needs_few_commits_and_two_connections() {
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let node = coordinator(proxy.endpoint(), LONG_TTL).await;
-    let mutexes: Vec<_> = (0..BURST).map(|index| node.mutex(index.to_string())).collect();
+    let coordinator = new_coordinator(proxy.endpoint(), LONG_TTL).await;
+    let mutexes: Vec<_> = (0..BURST).map(|index| coordinator.mutex(index.to_string())).collect();
     // The calls arrive faster than the replies, on any machine.
     proxy.delay(Duration::from_millis(50));
     let before = admin.number(NEXT_TRANSACTION).await;
@@ -90,12 +90,12 @@ async fn a_burst_of_locks_that_time_out_needs_few_commits() {
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let node = coordinator(proxy.endpoint(), LONG_TTL).await;
+    let coordinator = new_coordinator(proxy.endpoint(), LONG_TTL).await;
     proxy.delay(Duration::from_millis(50));
 
     let before = admin.number(NEXT_TRANSACTION).await;
     let give_up = async |index: usize| {
-        let mutex = node.mutex(index.to_string());
+        let mutex = coordinator.mutex(index.to_string());
         assert!(tokio::time::timeout(Duration::from_millis(500), mutex.lock()).await.is_err());
     };
 
@@ -103,9 +103,9 @@ async fn a_burst_of_locks_that_time_out_needs_few_commits() {
     join_all((0..BURST).map(give_up)).await;
     proxy.heal();
 
-    soon(cycle(&node.mutex("last"), 1)).await;
+    soon(cycle(&coordinator.mutex("last"), 1)).await;
     admin.until_count("leasehold.entries", 0).await;
-    admin.disconnect([node]).await;
+    admin.disconnect([coordinator]).await;
 
     let commits = admin.number(NEXT_TRANSACTION).await - before;
     assert!(commits < BURST as u64 / 5, "{commits} commits");
@@ -119,14 +119,14 @@ async fn the_cost_of_a_lock_stays_flat_under_an_old_snapshot() {
     let server = server_with(&[]).await;
     let admin = Admin::of(&server).await;
     let application = Admin::of(&server).await;
-    admin.disconnect([coordinator(server.endpoint(), LONG_TTL).await]).await;
+    admin.disconnect([new_coordinator(server.endpoint(), LONG_TTL).await]).await;
     application.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await;
     let mut pages = Vec::new();
     for _ in 0..4 {
         let before = admin.number(PAGES).await;
-        let node = coordinator(server.endpoint(), LONG_TTL).await;
-        cycle(&node.mutex("job"), CYCLES).await;
-        admin.disconnect([node]).await;
+        let coordinator = new_coordinator(server.endpoint(), LONG_TTL).await;
+        cycle(&coordinator.mutex("job"), CYCLES).await;
+        admin.disconnect([coordinator]).await;
         pages.push((admin.number(PAGES).await - before) / CYCLES as u64);
     }
     assert!(pages[3] <= pages[0] * 3 / 2, "pages per cycle: {pages:?}");
@@ -135,20 +135,20 @@ async fn the_cost_of_a_lock_stays_flat_under_an_old_snapshot() {
 /// For an empty table, the planner would prefer a sequential scan, and keep this plan.
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn statistics_of_empty_tables_cause_no_scans() {
+async fn analyzing_empty_tables_does_not_cause_full_scans() {
     let server = server_with(&["autovacuum=off"]).await;
     let admin = Admin::of(&server).await;
-    let node = coordinator(server.endpoint(), LONG_TTL).await;
+    let coordinator = new_coordinator(server.endpoint(), LONG_TTL).await;
     admin.run("VACUUM ANALYZE").await;
-    cycle(&node.mutex("job"), 20).await;
+    cycle(&coordinator.mutex("job"), 20).await;
     let mut guards = Vec::new();
     for index in 0..BURST {
-        guards.push(node.mutex(index.to_string()).lock().await.unwrap());
+        guards.push(coordinator.mutex(index.to_string()).lock().await.unwrap());
     }
     for guard in guards {
         guard.release().await.unwrap();
     }
-    admin.disconnect([node]).await;
+    admin.disconnect([coordinator]).await;
     let read = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_user_tables WHERE relname = 'entries'";
     let rows = admin.number(read).await / BURST as u64;
     assert!(rows < 20, "{rows} rows per lock");

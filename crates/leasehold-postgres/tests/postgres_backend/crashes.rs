@@ -14,9 +14,9 @@ use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 use tokio::time::sleep;
 
-use crate::contention::Contended;
-use crate::support::{
-    Admin, LONG_TTL, builder, config, coordinator, server_with, session_of, synchronous_pair,
+use crate::contention::ContendedMutex;
+use crate::fixture::{
+    Admin, LONG_TTL, builder, config, new_coordinator, server_with, session_of, synchronous_pair,
 };
 
 const SLOW_WAL_WRITER: [&str; 2] = ["wal_writer_delay=10s", "bgwriter_lru_maxpages=0"];
@@ -35,11 +35,15 @@ async fn start(mode: Option<PoolMode>) -> (PostgresServer, Option<PgBouncerServe
 /// Runs `fault` `count` times, while six coordinators contend for three mutexes. The first mutex
 /// has a holder during each fault. The second mutex has no waiters, and the third has many.
 async fn under_load(connect: impl AsyncFn() -> Coordinator, count: usize, fault: impl AsyncFn(usize)) {
-    let nodes = join_all((0..6).map(|_| connect())).await;
+    let coordinators = join_all((0..6).map(|_| connect())).await;
     let rival = connect().await;
-    let [held, lonely, busy] = ["held", "lonely", "busy"].map(Contended::new);
-    let load = join_all([held.load(&nodes[..3]), lonely.load(&nodes[3..4]), busy.load(&nodes)]);
-    let progress = || join_all([held.until_held(5), lonely.until_held(5), busy.until_held(20)]);
+    let [held, uncontended, busy] = ["held", "lonely", "busy"].map(ContendedMutex::new);
+    let load = join_all([
+        held.load(&coordinators[..3]),
+        uncontended.load(&coordinators[3..4]),
+        busy.load(&coordinators),
+    ]);
+    let progress = || join_all([held.until_held(5), uncontended.until_held(5), busy.until_held(20)]);
     let faults = async {
         for round in 0..count {
             progress().await;
@@ -60,23 +64,23 @@ async fn survives_15_crashes(mode: Option<PoolMode>) {
             server.kill_process(admin.number("SELECT pg_backend_pid()").await.try_into().unwrap()).await;
         }
     };
-    under_load(async || coordinator(endpoint.clone(), TEST_TIMEOUT).await, 15, crash).await;
+    under_load(async || new_coordinator(endpoint.clone(), TEST_TIMEOUT).await, 15, crash).await;
 }
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn crashes_give_no_second_holder_and_no_falling_token() {
+async fn crashes_preserve_exclusion_and_token_order() {
     survives_15_crashes(None).await;
 }
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn crashes_behind_a_pooler_give_no_second_holder_and_no_falling_token() {
+async fn crashes_behind_a_pooler_preserve_exclusion_and_token_order() {
     survives_15_crashes(Some(PoolMode::Transaction)).await;
 }
 
 #[tokio::test]
-async fn a_synchronous_failover_gives_no_second_holder_and_no_falling_token() {
+async fn a_synchronous_failover_preserves_exclusion_and_token_order() {
     let (primary, standby) = synchronous_pair().await;
     let hosts = [primary.endpoint(), standby.endpoint()];
     let connect = async || {
@@ -90,13 +94,13 @@ async fn a_synchronous_failover_gives_no_second_holder_and_no_falling_token() {
 }
 
 /// The released entry returns ahead of its successor, which already holds the lock.
-async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
+async fn check_lost_release_is_retried(mode: Option<PoolMode>) {
     let (server, _pooler, endpoint) = start(mode).await;
     let proxy = Proxy::start(&endpoint).await;
-    let owner = coordinator(proxy.endpoint(), TEST_TIMEOUT / 2).await;
-    let node = coordinator(endpoint, LONG_TTL).await;
+    let owner = new_coordinator(proxy.endpoint(), TEST_TIMEOUT / 2).await;
+    let coordinator = new_coordinator(endpoint, LONG_TTL).await;
     let session = session_of(&owner);
-    let mutex = node.mutex("job");
+    let mutex = coordinator.mutex("job");
 
     let mut successor = None;
     // Any durable commit before the crash also saves the release.
@@ -105,7 +109,7 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
         proxy.heal();
         let guard = owner.mutex("job").lock().await.unwrap();
         let waiter = spawn_lock(mutex.clone());
-        until_queued(&node, "job", 2).await;
+        until_queued(&coordinator, "job", 2).await;
         guard.release().await.unwrap();
         successor = Some(waiter.await.unwrap().unwrap());
 
@@ -129,7 +133,11 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
 
     proxy.heal();
     until(async || {
-        node.admin().contenders(Recipe::Mutex, "job").await.is_ok_and(|contenders| contenders.len() == 2)
+        coordinator
+            .admin()
+            .contenders(Recipe::Mutex, "job")
+            .await
+            .is_ok_and(|contenders| contenders.len() == 2)
     })
     .await;
     assert!(successor.is_held() && !waiter.is_finished());
@@ -140,26 +148,26 @@ async fn a_lost_release_only_delays(mode: Option<PoolMode>) {
 }
 
 #[tokio::test]
-async fn a_release_lost_in_a_crash_only_delays() {
-    a_lost_release_only_delays(None).await;
+async fn a_release_lost_in_a_crash_is_retried() {
+    check_lost_release_is_retried(None).await;
 }
 
 #[tokio::test]
-async fn a_release_lost_in_a_crash_behind_a_pooler_only_delays() {
-    a_lost_release_only_delays(Some(PoolMode::Transaction)).await;
+async fn a_release_lost_in_a_crash_is_retried_behind_a_pooler() {
+    check_lost_release_is_retried(Some(PoolMode::Transaction)).await;
 }
 
-/// The check of the grant waits for a new connection when the release begins.
+/// The release starts while grant verification is waiting for a new connection.
 #[tokio::test]
-async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
+async fn releasing_during_grant_verification_does_not_block_the_session() {
     let server = server_with(&[]).await;
     let proxy = Proxy::start(&server.endpoint()).await;
-    let direct_node = coordinator(server.endpoint(), LONG_TTL).await;
-    let direct = direct_node.mutex("a");
-    let cut_off = coordinator(proxy.endpoint(), LONG_TTL).await.mutex("a");
+    let direct_coordinator = new_coordinator(server.endpoint(), LONG_TTL).await;
+    let direct = direct_coordinator.mutex("a");
+    let partitioned = new_coordinator(proxy.endpoint(), LONG_TTL).await.mutex("a");
     let guard = direct.lock().await.unwrap();
-    let waiting = spawn_lock(cut_off.clone());
-    until_queued(&direct_node, "a", 2).await;
+    let waiting = spawn_lock(partitioned.clone());
+    until_queued(&direct_coordinator, "a", 2).await;
     drop(guard);
     let guard = soon(waiting).await.unwrap().unwrap();
     proxy.black_hole();
@@ -168,5 +176,5 @@ async fn a_release_during_the_check_of_a_grant_does_not_block_the_session() {
     sleep(Duration::from_secs(1)).await;
     drop(guard);
     proxy.heal();
-    soon(cut_off.lock()).await.unwrap().release().await.unwrap();
+    soon(partitioned.lock()).await.unwrap().release().await.unwrap();
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::service::client;
 use leasehold_core::{Coordinator, LossReason};
-use leasehold_fixtures::patient_builder;
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_postgres::{PostgresBackend, PostgresConfig};
 use leasehold_testkit::proxy::Proxy;
@@ -14,21 +14,21 @@ use tokio::time::sleep;
 /// Longer than the failover, even on a busy machine.
 const TTL: Duration = Duration::from_secs(30);
 
-async fn coordinator(servers: [&PostgresServer; 2]) -> Coordinator {
+async fn new_coordinator(servers: [&PostgresServer; 2]) -> Coordinator {
     let hosts = servers.map(PostgresServer::endpoint);
     let config = PostgresConfig::new(hosts).user("leasehold", "").database("postgres");
-    patient_builder(PostgresBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
+    long_timeout_builder(PostgresBackend::new(config).unwrap()).ttl(TTL).connect().await.unwrap()
 }
 
 #[tokio::test]
-async fn a_surviving_session_repeats_a_forgotten_release_and_loses_a_forgotten_lock() {
+async fn a_session_reconciles_unreplicated_releases_and_locks() {
     let start = || PostgresServer::start(ServerOptions::default());
     let (primary, standby) = tokio::join!(start(), start());
     let replication = Proxy::start(&primary.endpoint()).await;
     standby.follow(&replication.endpoint()).await;
-    let node = coordinator([&primary, &standby]).await;
-    let session = node.status().borrow().session.clone();
-    let released = node.mutex("released").lock().await.unwrap();
+    let coordinator = new_coordinator([&primary, &standby]).await;
+    let session = coordinator.status().borrow().session.clone();
+    let released = coordinator.mutex("released").lock().await.unwrap();
     let admin = client(&standby.endpoint()).await.unwrap();
     let entries = async || admin.query("SELECT FROM leasehold.entries", &[]).await.map(|rows| rows.len());
     // The query fails until the tables are replicated.
@@ -41,15 +41,15 @@ async fn a_surviving_session_repeats_a_forgotten_release_and_loses_a_forgotten_l
 
     replication.cut();
     released.release().await.unwrap();
-    let forgotten = node.mutex("forgotten").lock().await.unwrap();
+    let forgotten = coordinator.mutex("forgotten").lock().await.unwrap();
     primary.kill().await;
     assert_eq!(entries().await.unwrap(), 1, "the standby has missed the release");
     admin.execute("SELECT pg_promote()", &[]).await.unwrap();
 
     assert_eq!(soon(forgotten.lost()).await, LossReason::EntryRemoved);
-    let rival = coordinator([&primary, &standby]).await;
-    for node in [&rival, &node] {
-        soon(node.mutex("released").lock()).await.unwrap().release().await.unwrap();
+    let rival = new_coordinator([&primary, &standby]).await;
+    for coordinator in [&rival, &coordinator] {
+        soon(coordinator.mutex("released").lock()).await.unwrap().release().await.unwrap();
     }
-    assert_eq!(node.status().borrow().session, session, "the session survives");
+    assert_eq!(coordinator.status().borrow().session, session, "the session survives");
 }

@@ -7,7 +7,7 @@ use leasehold_postgres::schema::creation_sql;
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 
-use crate::support::{Admin, LONG_TTL, builder, config, coordinator, cycle, server_with};
+use crate::fixture::{Admin, LONG_TTL, builder, config, cycle, new_coordinator, server_with};
 
 const REMEDY: &str = "SELECT leasehold.advance_revision()";
 
@@ -52,7 +52,7 @@ impl Replication {
 }
 
 #[tokio::test]
-async fn the_schema_is_not_created_under_a_publication_of_all_tables() {
+async fn the_schema_is_not_auto_created_if_all_tables_are_published() {
     let replication = Replication::start().await;
     let refused = builder(config(&[replication.old.endpoint()])).connect().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::InvalidConfig, "{refused}");
@@ -61,25 +61,25 @@ async fn the_schema_is_not_created_under_a_publication_of_all_tables() {
     replication.catch_up().await;
 
     replication.install_schema().await;
-    let node = coordinator(replication.old.endpoint(), LONG_TTL).await;
-    soon(cycle(&node.mutex("job"), 3)).await;
-    node.counter("count").add(1).await.unwrap();
-    node.shutdown(TEST_TIMEOUT).await.unwrap();
+    let coordinator = new_coordinator(replication.old.endpoint(), LONG_TTL).await;
+    soon(cycle(&coordinator.mutex("job"), 3)).await;
+    coordinator.counter("count").add(1).await.unwrap();
+    coordinator.shutdown(TEST_TIMEOUT).await.unwrap();
     replication.catch_up().await;
 }
 
 /// Moves to the subscriber after all locks were released, so no entry shows the last token.
-async fn tokens_rise_across_a_cutover(shuts_down: bool) {
+async fn check_tokens_increase_across_a_cutover(shuts_down: bool) {
     let replication = Replication::start().await;
     replication.install_schema().await;
     let proxy = Proxy::start(&replication.old.endpoint()).await;
-    let node = coordinator(proxy.endpoint(), LONG_TTL).await;
-    soon(cycle(&node.mutex("job"), 200)).await;
-    let guard = node.mutex("job").lock().await.unwrap();
+    let coordinator = new_coordinator(proxy.endpoint(), LONG_TTL).await;
+    soon(cycle(&coordinator.mutex("job"), 200)).await;
+    let guard = coordinator.mutex("job").lock().await.unwrap();
     let old_token = guard.fencing_token();
     guard.release().await.unwrap();
     if shuts_down {
-        node.shutdown(TEST_TIMEOUT).await.unwrap();
+        coordinator.shutdown(TEST_TIMEOUT).await.unwrap();
     }
     proxy.cut();
     replication.catch_up().await;
@@ -92,32 +92,32 @@ async fn tokens_rise_across_a_cutover(shuts_down: bool) {
         assert!(refused.remedy().unwrap().contains(REMEDY), "{refused}");
     }
     replication.subscriber.run(REMEDY).await;
-    let node = coordinator(replication.new.endpoint(), LONG_TTL).await;
-    let new_token = soon(node.mutex("job").lock()).await.unwrap().fencing_token();
+    let coordinator = new_coordinator(replication.new.endpoint(), LONG_TTL).await;
+    let new_token = soon(coordinator.mutex("job").lock()).await.unwrap().fencing_token();
     assert!(new_token > old_token, "{new_token} follows {old_token}");
 }
 
 #[tokio::test]
-async fn a_sequence_behind_a_closed_session_is_refused_until_the_remedy_raises_the_tokens() {
-    tokens_rise_across_a_cutover(true).await;
+async fn a_stale_sequence_is_rejected_after_a_clean_cutover() {
+    check_tokens_increase_across_a_cutover(true).await;
 }
 
 #[tokio::test]
-async fn a_sequence_behind_a_dead_session_is_refused_until_the_remedy_raises_the_tokens() {
-    tokens_rise_across_a_cutover(false).await;
+async fn a_stale_sequence_is_rejected_after_an_unclean_cutover() {
+    check_tokens_increase_across_a_cutover(false).await;
 }
 
 /// The session never opens again, so its requests must find the problem. A refused request must
 /// not advance the sequence, which would then pass the recorded values and hide the problem.
 #[tokio::test]
-async fn a_session_that_survives_a_cutover_is_refused_until_the_remedy_raises_the_tokens() {
+async fn a_session_that_survives_a_cutover_rejects_a_stale_sequence() {
     let replication = Replication::start().await;
     replication.install_schema().await;
     let proxy = Proxy::start(&replication.new.endpoint()).await;
     proxy.cut();
     let hosts = [replication.old.endpoint(), proxy.endpoint()];
-    let node = builder(config(&hosts)).ttl(LONG_TTL).connect().await.unwrap();
-    let mutex = node.mutex("job");
+    let coordinator = builder(config(&hosts)).ttl(LONG_TTL).connect().await.unwrap();
+    let mutex = coordinator.mutex("job");
     soon(cycle(&mutex, 100)).await;
     let old_token = mutex.with(async |held| held.fencing_token()).await.unwrap();
     replication.catch_up().await;
@@ -128,7 +128,7 @@ async fn a_session_that_survives_a_cutover_is_refused_until_the_remedy_raises_th
     until(async || mutex.try_lock().await.unwrap_err().kind() == ErrorKind::Corrupt).await;
     for _ in 0..20 {
         assert_eq!(mutex.lock().await.unwrap_err().kind(), ErrorKind::Corrupt);
-        assert_eq!(node.counter("count").add(1).await.unwrap_err().kind(), ErrorKind::Corrupt);
+        assert_eq!(coordinator.counter("count").add(1).await.unwrap_err().kind(), ErrorKind::Corrupt);
     }
     replication.subscriber.run(REMEDY).await;
     assert!(soon(mutex.lock()).await.unwrap().fencing_token() > old_token);

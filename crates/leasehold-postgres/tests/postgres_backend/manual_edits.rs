@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::service::{client, connect};
 use leasehold_core::admin::Recipe;
 use leasehold_core::{Coordinator, ErrorKind, LossReason};
-use leasehold_fixtures::patient_builder;
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::servers::{PostgresServer, ServerOptions};
 use leasehold_testkit::soon;
 use tokio::time::Instant;
@@ -13,18 +13,18 @@ use tokio_postgres::error::SqlState;
 
 const TTL: Duration = Duration::from_secs(1);
 
-async fn coordinator(server: &PostgresServer) -> Coordinator {
-    let builder = patient_builder(connect(&server.endpoint())).ttl(TTL);
+async fn new_coordinator(server: &PostgresServer) -> Coordinator {
+    let builder = long_timeout_builder(connect(&server.endpoint())).ttl(TTL);
     builder.connect().await.unwrap()
 }
 
 #[tokio::test]
 async fn rejects_infinite_session_expiry() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let holder = coordinator(&server).await;
-    let node = coordinator(&server).await;
+    let holder = new_coordinator(&server).await;
+    let coordinator = new_coordinator(&server).await;
     let guard = holder.mutex("a").lock().await.unwrap();
-    let mutex = node.mutex("a");
+    let mutex = coordinator.mutex("a");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     let admin = client(&server.endpoint()).await.unwrap();
     for end in ["infinity", "-infinity"] {
@@ -42,12 +42,12 @@ async fn rejects_infinite_session_expiry() {
 /// The next renewal corrects any future expiry of a live session.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_renewal_corrects_a_distant_session_expiry() {
+async fn a_renewal_corrects_a_far_future_session_expiry() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let holder = coordinator(&server).await;
-    let node = coordinator(&server).await;
+    let holder = new_coordinator(&server).await;
+    let coordinator = new_coordinator(&server).await;
     let guard = holder.mutex("a").lock().await.unwrap();
-    let mutex = node.mutex("a");
+    let mutex = coordinator.mutex("a");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     let admin = client(&server.endpoint()).await.unwrap();
 
@@ -76,32 +76,34 @@ async fn a_renewal_corrects_a_distant_session_expiry() {
 }
 
 #[tokio::test]
-async fn sessions_continue_after_edits_of_numbers() {
+async fn sessions_survive_corrupted_order_and_version_columns() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let start = async || {
-        let builder = patient_builder(connect(&server.endpoint())).ttl(Duration::from_secs(60));
+        let builder = long_timeout_builder(connect(&server.endpoint())).ttl(Duration::from_secs(60));
         builder.connect().await.unwrap()
     };
     let holder = start().await;
-    let node = start().await;
+    let coordinator = start().await;
     let admin = client(&server.endpoint()).await.unwrap();
-    let witness = node.mutex("witness").lock().await.unwrap();
+    let witness = coordinator.mutex("witness").lock().await.unwrap();
 
     for number in [i64::MAX, i64::MIN, -1, 0] {
         for column in ["entry_order", "version"] {
             let name = format!("{column}{number}");
             let guard = holder.mutex(&name).lock().await.unwrap();
-            let mutex = node.mutex(&name);
+            let mutex = coordinator.mutex(&name);
             let waiting = tokio::spawn(async move { mutex.lock().await });
-            soon(async { while node.admin().contenders(Recipe::Mutex, &name).await.unwrap().len() < 2 {} })
-                .await;
+            soon(async {
+                while coordinator.admin().contenders(Recipe::Mutex, &name).await.unwrap().len() < 2 {}
+            })
+            .await;
 
             let edit = format!(
                 "UPDATE leasehold.entries SET {column} = $1 WHERE entry_order =
                     (SELECT min(entry_order) FROM leasehold.entries WHERE queue LIKE '%/{name}')"
             );
             assert_eq!(admin.execute(&edit, &[&number]).await.unwrap(), 1);
-            if let Err(error) = node.admin().contenders(Recipe::Mutex, &name).await {
+            if let Err(error) = coordinator.admin().contenders(Recipe::Mutex, &name).await {
                 assert_eq!(error.kind(), ErrorKind::Corrupt, "{error}");
             }
 
@@ -113,10 +115,10 @@ async fn sessions_continue_after_edits_of_numbers() {
 
             let left = format!("SELECT FROM leasehold.entries WHERE queue LIKE '%/{name}'");
             soon(async { while admin.execute(&left, &[]).await.unwrap() > 0 {} }).await;
-            soon(node.mutex(&name).lock()).await.unwrap().release().await.unwrap();
+            soon(coordinator.mutex(&name).lock()).await.unwrap().release().await.unwrap();
         }
 
-        let counter = node.counter(number.to_string());
+        let counter = coordinator.counter(number.to_string());
         counter.add(1).await.unwrap();
         let edit = "UPDATE leasehold.registers SET version = $1 WHERE path LIKE '%registers/%'";
         assert!(admin.execute(edit, &[&number]).await.unwrap() > 0);

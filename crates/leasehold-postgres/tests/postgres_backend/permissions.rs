@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::fixture::{Admin, LONG_TTL, builder, config, cycle, new_coordinator};
 use crate::service::client;
-use crate::support::{Admin, LONG_TTL, builder, config, coordinator, cycle};
 use leasehold_core::backend::{
     AttemptIds, BackendError, BackendErrorKind, DeleteOutcome, EnqueueOutcome, KeyKind, KeyPath, LockBackend,
     Mode, NewEntry, RegisterWrite, Session, SessionOptions,
@@ -46,7 +46,10 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
         .unwrap();
     let refused = open(&endpoint, "stranger").await.err().unwrap();
     assert_eq!(refused.kind(), BackendErrorKind::PermissionDenied, "{refused:?}");
-    assert!(refused.to_string().contains("leasehold schema --grant"), "the remedy is named: {refused}");
+    assert!(
+        refused.to_string().contains("leasehold schema --grant"),
+        "the error should suggest a fix: {refused}"
+    );
 
     open(&endpoint, "leasehold").await.unwrap().close().await;
     let grants = "GRANT USAGE ON SCHEMA leasehold TO locker, visitor; \
@@ -90,7 +93,7 @@ async fn a_role_without_privileges_is_denied_and_leaves_no_rows() {
 }
 
 #[tokio::test]
-async fn a_superuser_runs_no_code_of_a_lesser_role() {
+async fn a_superuser_never_runs_code_owned_by_an_unprivileged_role() {
     const GRAB: &str = "LANGUAGE plpgsql AS $$ BEGIN ALTER ROLE app SUPERUSER; RETURN NULL; END $$";
     let server = PostgresServer::start(ServerOptions::default()).await;
     let admin = Admin::of(&server).await;
@@ -141,8 +144,9 @@ async fn a_superuser_runs_no_code_of_a_lesser_role() {
     let renaming = "DO $$ BEGIN SET synchronous_commit = off; FOR i IN 1..200 LOOP
         ALTER SCHEMA leasehold RENAME TO away; COMMIT; ALTER SCHEMA away RENAME TO leasehold; COMMIT; END LOOP; END $$";
     for _ in 0..150 {
-        let (_, looked) = tokio::join!(admin.run(renaming), as_role("leasehold").read_only(true).connect());
-        assert!(looked.is_err());
+        let (_, connected) =
+            tokio::join!(admin.run(renaming), as_role("leasehold").read_only(true).connect());
+        assert!(connected.is_err());
     }
 
     admin.run("DROP SCHEMA leasehold CASCADE").await;
@@ -162,17 +166,17 @@ async fn default_privileges_do_not_lock_the_superuser_out() {
         )
         .await;
     admin.run(&fence_creation_sql()).await;
-    cycle(&coordinator(server.endpoint(), LONG_TTL).await.mutex("a"), 1).await;
+    cycle(&new_coordinator(server.endpoint(), LONG_TTL).await.mutex("a"), 1).await;
     admin.run(&creation_sql()).await;
     let may_write = "SELECT has_table_privilege('the app', 'leasehold.entries', 'INSERT')";
     assert_eq!(admin.text(may_write).await, "t");
 }
 
 #[tokio::test]
-async fn a_grant_from_a_forged_notification_ends() {
+async fn a_grant_from_a_forged_notification_is_revoked() {
     let server = PostgresServer::start(ServerOptions::default()).await;
-    let holder = coordinator(server.endpoint(), LONG_TTL).await;
-    let waiter = coordinator(server.endpoint(), LONG_TTL).await;
+    let holder = new_coordinator(server.endpoint(), LONG_TTL).await;
+    let waiter = new_coordinator(server.endpoint(), LONG_TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let waiting = spawn_lock(waiter.mutex("a"));
     let reader = Admin::of(&server).await;

@@ -5,9 +5,9 @@ use leasehold_fixtures::servers::{PgBouncerServer, PgpoolServer, PoolMode};
 use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 
-use crate::contention::Contended;
+use crate::contention::ContendedMutex;
+use crate::fixture::{Admin, LONG_TTL, new_coordinator, server_with, synchronous_pair};
 use crate::service::command_pooler;
-use crate::support::{Admin, LONG_TTL, coordinator, server_with, synchronous_pair};
 
 /// Describes the connection's process and its state. The pooler itself sets the name and the
 /// encoding for each client, and the server sets the isolation level for each transaction.
@@ -28,8 +28,8 @@ async fn holds_never_overlap(mode: PoolMode) {
     for level in ["repeatable read", "serializable", "read committed"] {
         admin.run(&format!("ALTER DATABASE postgres SET default_transaction_isolation = '{level}'")).await;
         command_pooler(&pooler, "RECONNECT").await;
-        let nodes = join_all((0..6).map(|_| coordinator(pooler.endpoint(), LONG_TTL))).await;
-        let mutex = Contended::new(&level.replace(' ', "-"));
+        let coordinators = join_all((0..6).map(|_| new_coordinator(pooler.endpoint(), LONG_TTL))).await;
+        let mutex = ContendedMutex::new(&level.replace(' ', "-"));
 
         let test = async {
             mutex.until_held(50).await;
@@ -37,10 +37,10 @@ async fn holds_never_overlap(mode: PoolMode) {
             command_pooler(&pooler, "RECONNECT").await;
             mutex.until_held(150).await;
         };
-        tokio::select! { () = mutex.load(&nodes) => {} () = test => {} }
+        tokio::select! { () = mutex.load(&coordinators) => {} () = test => {} }
 
-        for node in nodes {
-            node.shutdown(TEST_TIMEOUT).await.unwrap();
+        for coordinator in coordinators {
+            coordinator.shutdown(TEST_TIMEOUT).await.unwrap();
         }
     }
 
@@ -48,12 +48,12 @@ async fn holds_never_overlap(mode: PoolMode) {
 }
 
 #[tokio::test]
-async fn holds_never_overlap_in_transaction_mode_at_any_default_isolation_level() {
+async fn transaction_pooling_preserves_exclusion_at_every_isolation_level() {
     holds_never_overlap(PoolMode::Transaction).await;
 }
 
 #[tokio::test]
-async fn holds_never_overlap_in_session_mode_at_any_default_isolation_level() {
+async fn session_pooling_preserves_exclusion_at_every_isolation_level() {
     holds_never_overlap(PoolMode::Session).await;
 }
 
@@ -67,20 +67,20 @@ async fn no_state_is_left_on_a_pooled_connection() {
         let state = async || soon(async { Admin::at(&pooler.endpoint()).await.text(STATE).await }).await;
         let before = state().await;
 
-        let node = coordinator(pooler.endpoint(), LONG_TTL).await;
-        let mut leaders = node.election("watched").watch().unwrap();
+        let coordinator = new_coordinator(pooler.endpoint(), LONG_TTL).await;
+        let mut leaders = coordinator.election("watched").watch().unwrap();
         assert!(soon(leaders.next()).await.unwrap().is_none());
-        node.counter("count").add(1).await.unwrap();
-        let guard = node.mutex("job").lock().await.unwrap();
-        let waiter = spawn_lock(node.mutex("job"));
-        until_queued(&node, "job", 2).await;
+        coordinator.counter("count").add(1).await.unwrap();
+        let guard = coordinator.mutex("job").lock().await.unwrap();
+        let waiter = spawn_lock(coordinator.mutex("job"));
+        until_queued(&coordinator, "job", 2).await;
         if mode == PoolMode::Transaction {
             assert_eq!(state().await, before, "while the session lives");
         }
         guard.release().await.unwrap();
         soon(waiter).await.unwrap().unwrap().release().await.unwrap();
-        node.shutdown(TEST_TIMEOUT).await.unwrap();
-        drop((leaders, node));
+        coordinator.shutdown(TEST_TIMEOUT).await.unwrap();
+        drop((leaders, coordinator));
         assert_eq!(state().await, before, "{mode:?}");
     }
 }
@@ -91,8 +91,8 @@ async fn requests_reach_the_primary_behind_pgpool() {
     let (primary, standby) = synchronous_pair().await;
     let pgpool = PgpoolServer::in_front_of(&primary.endpoint(), &standby.endpoint()).await;
     assert_eq!(Admin::at(&pgpool.endpoint()).await.text("SELECT pg_is_in_recovery()").await, "t");
-    let first = coordinator(pgpool.endpoint(), LONG_TTL).await;
-    let second = coordinator(pgpool.endpoint(), LONG_TTL).await;
+    let first = new_coordinator(pgpool.endpoint(), LONG_TTL).await;
+    let second = new_coordinator(pgpool.endpoint(), LONG_TTL).await;
     let guard = soon(first.mutex("a").lock()).await.unwrap();
     let waiting = spawn_lock(second.mutex("a"));
     until_queued(&first, "a", 2).await;

@@ -6,22 +6,22 @@ use leasehold_core::ErrorKind;
 use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::soon;
 
-use crate::support::{
-    Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, coordinator, session_of, synchronous_pair,
+use crate::fixture::{
+    Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, new_coordinator, session_of, synchronous_pair,
 };
 
 /// A restart or a cancelled wait makes a sweep visible on the old primary alone. The holder may
 /// still renew its session on the new primary.
 #[tokio::test]
-async fn a_removal_that_the_standby_lacks_gives_no_grant() {
+async fn an_unreplicated_removal_does_not_grant_the_lock() {
     let (primary, standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
-    let holder = coordinator(primary.endpoint(), LONG_TTL).await;
+    let holder = new_coordinator(primary.endpoint(), LONG_TTL).await;
     let _guard = holder.mutex("job").lock().await.unwrap();
-    let node = coordinator(primary.endpoint(), LONG_TTL).await;
-    let mutex = node.mutex("job");
+    let coordinator = new_coordinator(primary.endpoint(), LONG_TTL).await;
+    let mutex = coordinator.mutex("job");
     let waiter = spawn_lock(mutex.clone());
-    until_queued(&node, "job", 2).await;
+    until_queued(&coordinator, "job", 2).await;
     Admin::of(&standby).await.run("SELECT pg_promote()").await;
 
     let close = format!("SELECT leasehold.close_session('{}')", session_of(&holder));
@@ -61,7 +61,7 @@ async fn a_holder_and_a_waiter_move_to_the_new_primary(ttl: Duration) {
 }
 
 #[tokio::test]
-async fn sessions_move_to_the_new_primary_with_all_connections() {
+async fn holders_and_waiters_move_to_the_new_primary() {
     a_holder_and_a_waiter_move_to_the_new_primary(2 * SHORT_TTL).await;
 }
 
@@ -72,23 +72,23 @@ async fn sessions_move_to_the_new_primary_after_a_refused_renewal() {
 }
 
 #[tokio::test]
-async fn a_new_session_refuses_two_primaries_until_one_stops() {
+async fn connecting_fails_while_there_are_two_primaries() {
     let (primary, standby) = synchronous_pair().await;
-    drop(coordinator(primary.endpoint(), LONG_TTL).await);
+    drop(new_coordinator(primary.endpoint(), LONG_TTL).await);
     let admin = Admin::of(&primary).await;
     admin.run("ALTER SYSTEM RESET synchronous_standby_names").await;
     admin.run("SELECT pg_reload_conf()").await;
     Admin::of(&standby).await.run("SELECT pg_promote()").await;
 
-    let node = || builder(config(&[primary.endpoint(), standby.endpoint()]));
+    let new_builder = || builder(config(&[primary.endpoint(), standby.endpoint()]));
     // A busy machine can hide the second primary from an attempt.
     until(async || {
-        let connected = node().connect_timeout(Duration::from_secs(5)).connect().await;
+        let connected = new_builder().connect_timeout(Duration::from_secs(5)).connect().await;
         connected.is_err_and(|error| {
             error.kind() == ErrorKind::Unavailable && error.to_string().contains("both primaries")
         })
     })
     .await;
     primary.kill().await;
-    node().connect().await.unwrap();
+    new_builder().connect().await.unwrap();
 }

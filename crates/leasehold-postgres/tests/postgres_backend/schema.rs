@@ -6,15 +6,15 @@ use leasehold_fixtures::until;
 use leasehold_postgres::schema;
 use tokio_postgres::Client;
 
+use crate::fixture::{Admin, builder, config, cycle};
 use crate::service::client;
-use crate::support::{Admin, builder, config, cycle};
 
 async fn value(client: &Client, expression: &str) -> String {
     client.query_one(&format!("SELECT ({expression})::text"), &[]).await.unwrap().get(0)
 }
 
 #[tokio::test]
-async fn concurrent_creations_succeed_at_every_isolation_level() {
+async fn concurrent_schema_creation_succeeds_at_every_isolation_level() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
     let first = client(&endpoint).await.unwrap();
@@ -54,10 +54,10 @@ async fn a_migration_keeps_its_search_path_and_can_roll_back() {
 
 /// A dump without data leaves this state, and so does a test suite that empties all tables.
 #[tokio::test]
-async fn a_schema_without_rows_works() {
+async fn locking_works_after_the_tables_are_emptied() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let emptying = "TRUNCATE leasehold.layout; ALTER SEQUENCE leasehold.revision RESTART";
     Admin::of(&server).await.run(&(schema::creation_sql() + emptying)).await;
-    let node = builder(config(&[server.endpoint()]).create_schema(false)).connect().await.unwrap();
-    cycle(&node.mutex("job"), 1).await;
+    let coordinator = builder(config(&[server.endpoint()]).create_schema(false)).connect().await.unwrap();
+    cycle(&coordinator.mutex("job"), 1).await;
 }

@@ -1,4 +1,4 @@
-//! A primary without its synchronous standby. Each durable commit then waits without a limit.
+//! A primary without its synchronous standby. Each durable commit then blocks indefinitely.
 
 use std::time::Duration;
 
@@ -9,38 +9,39 @@ use leasehold_fixtures::{spawn_lock, until};
 use leasehold_testkit::proxy::Proxy;
 use leasehold_testkit::{TEST_TIMEOUT, soon};
 
-use crate::support::{
-    Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, coordinator, synchronous_pair,
+use crate::fixture::{
+    Admin, CONNECTIONS, LONG_TTL, SHORT_TTL, builder, config, new_coordinator, synchronous_pair,
 };
 
 const WAITING: &str = "pg_stat_activity WHERE wait_event = 'SyncRep'";
 
 #[tokio::test]
-async fn connections_stay_bounded_and_no_lock_is_granted_until_the_standby_returns() {
-    const NODES: u64 = 3;
+async fn a_standby_outage_blocks_grants_without_leaking_connections() {
+    const COORDINATORS: u64 = 3;
     let (primary, standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
     let proxy = Proxy::start(&primary.endpoint()).await;
-    let node = || {
+    let new_builder = || {
         let config = config(&[proxy.endpoint()]).synchronous_replicas(true);
         builder(config).ttl(SHORT_TTL).request_timeout(Duration::from_secs(3))
     };
-    let nodes = join_all((0..NODES).map(async |_| node().connect().await.unwrap())).await;
+    let coordinators =
+        join_all((0..COORDINATORS).map(async |_| new_builder().connect().await.unwrap())).await;
     standby.kill().await;
 
-    let lock = |(index, node): (usize, &Coordinator)| spawn_lock(node.mutex(index.to_string()));
-    let waiters: Vec<_> = nodes.iter().enumerate().map(lock).collect();
-    // Each node gives up its connections and its session, and then tries again and again.
-    let attempts = proxy.counts().accepted + 20 * NODES as usize;
+    let lock = |(index, coordinator): (usize, &Coordinator)| spawn_lock(coordinator.mutex(index.to_string()));
+    let waiters: Vec<_> = coordinators.iter().enumerate().map(lock).collect();
+    // Each coordinator abandons its connections and its session, and then keeps retrying.
+    let attempts = proxy.counts().accepted + 20 * COORDINATORS as usize;
     let blocked = format!("{CONNECTIONS} AND (wait_event = 'SyncRep' OR wait_event_type = 'Lock')");
     until(async || {
         let abandoned = admin.count(&blocked).await;
-        assert!(abandoned <= 4 * NODES, "{abandoned} connections wait");
-        assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "a call has ended without the standby");
+        assert!(abandoned <= 4 * COORDINATORS, "{abandoned} connections are blocked");
+        assert!(waiters.iter().all(|waiter| !waiter.is_finished()), "a call returned without the standby");
         proxy.counts().accepted >= attempts
     })
     .await;
-    let refused = node().connect_timeout(Duration::from_secs(5)).connect().await.unwrap_err();
+    let refused = new_builder().connect_timeout(Duration::from_secs(5)).connect().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Unavailable, "{refused}");
     assert!(refused.to_string().contains("standby"), "{refused}");
 
@@ -48,23 +49,23 @@ async fn connections_stay_bounded_and_no_lock_is_granted_until_the_standby_retur
     for waiter in waiters {
         drop(soon(waiter).await.unwrap().unwrap());
     }
-    admin.disconnect(nodes).await;
+    admin.disconnect(coordinators).await;
 }
 
-/// The session outlasts the outage, and each timeout of a request costs a connection.
+/// The session survives the outage, and each request that times out uses up a connection.
 async fn connections_stay_bounded_with_a_long_ttl_after(setting: &str) {
     let (primary, standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
     admin.run("CREATE ROLE shop; GRANT CREATE ON DATABASE postgres TO shop").await;
     admin.run(&format!("CREATE ROLE app LOGIN IN ROLE shop; ALTER ROLE app {setting}")).await;
-    let node = builder(config(&[primary.endpoint()]).user("app", "")).ttl(LONG_TTL);
-    let node = node.request_timeout(Duration::from_secs(3)).connect().await.unwrap();
+    let builder = builder(config(&[primary.endpoint()]).user("app", "")).ttl(LONG_TTL);
+    let coordinator = builder.request_timeout(Duration::from_secs(3)).connect().await.unwrap();
     standby.kill().await;
     for index in 0..8 {
-        node.counter(index.to_string()).add(1).await.unwrap_err();
+        coordinator.counter(index.to_string()).add(1).await.unwrap_err();
     }
     let abandoned = admin.count(WAITING).await;
-    assert!(abandoned <= 3, "{abandoned} connections wait");
+    assert!(abandoned <= 3, "{abandoned} connections are blocked");
 }
 
 #[tokio::test]
@@ -73,13 +74,13 @@ async fn connections_stay_bounded_with_a_long_ttl() {
 }
 
 #[tokio::test]
-async fn connections_stay_bounded_for_a_login_that_changes_its_role() {
+async fn connections_stay_bounded_when_the_user_switches_role() {
     connections_stay_bounded_with_a_long_ttl_after("SET role = shop").await;
 }
 
 /// Such a statement is old, and waits for the standby most of the time.
 #[tokio::test]
-async fn a_fenced_batch_job_is_no_stalled_commit() {
+async fn a_fenced_batch_job_is_not_mistaken_for_a_stalled_commit() {
     let (primary, _standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
     let application = Admin::of(&primary).await;
@@ -103,27 +104,27 @@ async fn a_fenced_batch_job_is_no_stalled_commit() {
             backend.open_session(session_options(SHORT_TTL, TEST_TIMEOUT)).await.unwrap().close().await;
         }
     };
-    tokio::select! { () = job => unreachable!("the job has no end"), () = sessions => {} }
+    tokio::select! { () = job => unreachable!("the job loops forever"), () = sessions => {} }
 }
 
 /// After an interruption, the entry is visible on the primary alone. The repeated request finds the
 /// entry, and must still wait for the standby.
-async fn an_interrupted_wait_gives_no_grant(interrupt: &str, has_predecessor: bool) {
+async fn check_interrupted_wait_does_not_grant(interrupt: &str, has_predecessor: bool) {
     let (primary, standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
-    let holder = coordinator(primary.endpoint(), LONG_TTL).await;
-    let node = coordinator(primary.endpoint(), LONG_TTL).await;
+    let holder = new_coordinator(primary.endpoint(), LONG_TTL).await;
+    let coordinator = new_coordinator(primary.endpoint(), LONG_TTL).await;
     let mut predecessor = None;
     if has_predecessor {
         predecessor = Some(holder.mutex("job").lock().await.unwrap());
     }
     standby.kill().await;
 
-    let waiter = spawn_lock(node.mutex("job"));
+    let waiter = spawn_lock(coordinator.mutex("job"));
     let mut last = String::new();
     for _ in 0..4 {
         until(async || {
-            assert!(!waiter.is_finished(), "the call has ended without the standby");
+            assert!(!waiter.is_finished(), "the call returned without the standby");
             let statement = admin.text(&format!("SELECT max(query_start) FROM {WAITING}")).await;
             !statement.is_empty() && std::mem::replace(&mut last, statement) != last
         })
@@ -134,7 +135,7 @@ async fn an_interrupted_wait_gives_no_grant(interrupt: &str, has_predecessor: bo
     admin
         .until_count(&format!("(SELECT FROM {WAITING} AND query_start > '{last}' LIMIT 1) AS next"), 1)
         .await;
-    assert!(!waiter.is_finished(), "the call has ended without the standby");
+    assert!(!waiter.is_finished(), "the call returned without the standby");
 
     standby.restart().await;
     let _guard = soon(waiter).await.unwrap().unwrap();
@@ -142,22 +143,22 @@ async fn an_interrupted_wait_gives_no_grant(interrupt: &str, has_predecessor: bo
 }
 
 #[tokio::test]
-async fn a_cancelled_wait_for_the_standby_gives_no_grant() {
-    an_interrupted_wait_gives_no_grant("pg_cancel_backend", false).await;
+async fn cancelling_the_replication_wait_does_not_grant_the_lock() {
+    check_interrupted_wait_does_not_grant("pg_cancel_backend", false).await;
 }
 
 #[tokio::test]
-async fn a_cancelled_wait_for_the_standby_gives_no_grant_to_a_successor() {
-    an_interrupted_wait_gives_no_grant("pg_cancel_backend", true).await;
+async fn cancelling_the_replication_wait_does_not_complete_a_handoff() {
+    check_interrupted_wait_does_not_grant("pg_cancel_backend", true).await;
 }
 
 #[tokio::test]
-async fn a_terminated_wait_for_the_standby_gives_no_grant() {
-    an_interrupted_wait_gives_no_grant("pg_terminate_backend", false).await;
+async fn terminating_the_replication_wait_does_not_grant_the_lock() {
+    check_interrupted_wait_does_not_grant("pg_terminate_backend", false).await;
 }
 
 #[tokio::test]
-async fn a_claim_waits_for_the_standby_despite_local_commits() {
+async fn a_claim_waits_for_the_standby_despite_synchronous_commit_local() {
     let (primary, standby) = synchronous_pair().await;
     let admin = Admin::of(&primary).await;
     let holder = Admin::of(&primary).await;
@@ -174,8 +175,9 @@ async fn a_claim_waits_for_the_standby_despite_local_commits() {
 async fn tokens_are_not_reported_as_durable_without_fsync() {
     let (primary, _standby) = synchronous_pair().await;
     let is_durable = async || {
-        let node = builder(config(&[primary.endpoint()]).synchronous_replicas(true)).connect().await.unwrap();
-        node.capabilities().durable_tokens
+        let coordinator =
+            builder(config(&[primary.endpoint()]).synchronous_replicas(true)).connect().await.unwrap();
+        coordinator.capabilities().durable_tokens
     };
     assert!(is_durable().await);
     let admin = Admin::of(&primary).await;

@@ -17,15 +17,15 @@ impl Connection {
     /// request.
     pub(super) async fn diagnose(&self, error: BackendError, keys: &[&str]) -> BackendError {
         match error.kind() {
-            BackendErrorKind::Corrupt => self.name_foreign_keys(error, keys).await,
+            BackendErrorKind::Corrupt => self.report_foreign_keys(error, keys).await,
             BackendErrorKind::Unsupported if error.message().contains(UNKNOWN_IN_SCRIPT) => {
-                self.name_missing_commands(error).await
+                self.report_missing_commands(error).await
             }
             _ => error,
         }
     }
 
-    async fn name_foreign_keys(&self, error: BackendError, keys: &[&str]) -> BackendError {
+    async fn report_foreign_keys(&self, error: BackendError, keys: &[&str]) -> BackendError {
         let mut foreign = Vec::new();
         for key in keys {
             match self.read::<String>(WHAT, redis::cmd("TYPE").arg(key)).await {
@@ -49,7 +49,7 @@ impl Connection {
             .with_source(error)
     }
 
-    async fn name_missing_commands(&self, error: BackendError) -> BackendError {
+    async fn report_missing_commands(&self, error: BackendError) -> BackendError {
         let commands: Vec<&str> = SCRIPT_COMMANDS.split(' ').collect();
         let known = self.read::<Vec<Value>>(WHAT, redis::cmd("COMMAND").arg("INFO").arg(&commands)).await;
 
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_has_the_commands_of_all_scripts() {
+    fn the_script_command_list_matches_the_lua_sources() {
         let mut called = BTreeSet::new();
         for folder in ["scripts", "single_key/scripts"] {
             for file in fs::read_dir(format!("{}/src/{folder}", env!("CARGO_MANIFEST_DIR"))).unwrap() {

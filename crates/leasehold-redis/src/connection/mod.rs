@@ -26,9 +26,9 @@
 //! 4. `ASK` redirects are not followed during a slot migration. The scripts read undeclared session
 //!    keys, and a key not yet migrated would look like an expired session.
 
+mod backoff;
 mod diagnosis;
 pub(crate) mod dialer;
-mod pacer;
 mod read_after_write;
 pub(crate) mod replication;
 mod server;
@@ -48,8 +48,8 @@ use redis::{Cmd, FromRedisValue, RedisError, Script, Value};
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::backoff::ConnectBackoff;
 use self::dialer::{Dialer, OpenClient};
-use self::pacer::Pacer;
 use self::replication::{Receipt, WaitConnection};
 use self::server::ServerConnection;
 use self::topology::Topology;
@@ -57,7 +57,7 @@ use crate::error::{ErrorClass, Idempotency, backend_error, corrupt};
 use crate::server_settings::ServerSettings;
 
 /// How long a new session waits to hear from the other addresses of the primary's host name.
-const RIVAL_TIMEOUT: Duration = Duration::from_millis(1500);
+const SPLIT_BRAIN_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The backoff for retrying a request whose keys have moved or are moving.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(10);
@@ -112,7 +112,7 @@ pub(crate) struct Connection {
     request_timeout: Duration,
     is_read_only: bool,
     current: SyncMutex<Option<Arc<ServerConnection>>>,
-    connecting: Mutex<Pacer>,
+    connecting: Mutex<ConnectBackoff>,
     newest: watch::Sender<NewestConnection>,
 }
 
@@ -193,17 +193,17 @@ impl Connection {
         let _ = newest.wait_for(is_elsewhere).await.map(drop);
     }
 
-    /// Returns the result of `request`, or `None` if `limit` elapses or the session switches away
-    /// from `server`.
+    /// Returns the result of `request`, or `None` if `time_limit` elapses or the session switches
+    /// away from `server`.
     async fn while_current<T>(
         &self,
         server: &Endpoint,
-        limit: Duration,
+        time_limit: Duration,
         request: impl Future<Output = T>,
     ) -> Option<T> {
         tokio::select! {
             biased;
-            reply = timeout(limit, request) => reply.ok(),
+            reply = timeout(time_limit, request) => reply.ok(),
             () = self.wait_server_changed(server) => None,
         }
     }
@@ -221,22 +221,26 @@ impl Connection {
         self.run_within(self.request_timeout, call).await
     }
 
-    /// Runs a script like [`Connection::run`], within `limit`.
-    pub(crate) async fn run_within(&self, limit: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
+    /// Runs a script like [`Connection::run`], within `time_limit`.
+    pub(crate) async fn run_within(
+        &self,
+        time_limit: Duration,
+        call: &Call<'_>,
+    ) -> Result<Reply, BackendError> {
         let is_confirmed = false;
-        let (reply, _) = self.run_script(limit, call, is_confirmed).await?;
+        let (reply, _) = self.run_script(time_limit, call, is_confirmed).await?;
         Ok(reply)
     }
 
-    /// Runs a script and returns a receipt for its writes. `limit` applies separately to the script
-    /// and to the receipt.
+    /// Runs a script and returns a receipt for its writes. `time_limit` applies separately to the
+    /// script and to the receipt.
     pub(crate) async fn run_with_receipt(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         call: &Call<'_>,
     ) -> Result<(Reply, Receipt), BackendError> {
-        let (reply, connection) = self.run_script(limit, call, self.needs_replicas()).await?;
-        Ok((reply, Receipt { connection, deadline: Instant::now() + limit }))
+        let (reply, connection) = self.run_script(time_limit, call, self.needs_replicas()).await?;
+        Ok((reply, Receipt { connection, deadline: Instant::now() + time_limit }))
     }
 
     /// Returns `true` if Redis replicas must confirm grants and writes.
@@ -246,7 +250,7 @@ impl Connection {
 
     async fn run_script(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         call: &Call<'_>,
         is_confirmed: bool,
     ) -> Result<(Reply, Option<Arc<WaitConnection>>), BackendError> {
@@ -257,7 +261,7 @@ impl Connection {
 
         let command = call.to_command();
         let request = Request { what, idempotency, command: &command, script: Some(script), is_confirmed };
-        match self.exchange(limit, &request).await {
+        match self.exchange(time_limit, &request).await {
             Err(error) => Err(self.diagnose(error, keys).await),
             replied => replied,
         }
@@ -267,12 +271,12 @@ impl Connection {
     /// timeout](renewal_timeout), later requests use a new connection.
     pub(crate) async fn renew(&self, ttl: Duration, call: &Call<'_>) -> Result<Reply, BackendError> {
         // Discard shortly before the next renewal, which must use a new connection.
-        let renewal_limit = renewal_timeout(ttl).mul_f32(0.9);
-        let connect_limit = self.connect_timeout.min(ttl / 2).max(renewal_limit);
-        let server = self.get_or_connect_within(call.what, connect_limit, renewal_limit).await?;
+        let renewal_time_limit = renewal_timeout(ttl).mul_f32(0.9);
+        let connect_timeout = self.connect_timeout.min(ttl / 2).max(renewal_time_limit);
+        let server = self.get_or_connect_within(call.what, connect_timeout, renewal_time_limit).await?;
 
         let mut answer = pin!(self.run_within(ttl, call));
-        if let Ok(answer) = timeout(renewal_limit, &mut answer).await {
+        if let Ok(answer) = timeout(renewal_time_limit, &mut answer).await {
             return answer;
         }
 
@@ -302,8 +306,8 @@ impl Connection {
 
         if !settings.cluster {
             let ServerConnection { candidates, endpoint, .. } = &*server;
-            let limit = RIVAL_TIMEOUT.min(self.connect_timeout / 3);
-            topology::check_single_primary(&self.dialer, WHAT, candidates, endpoint, &settings, limit)
+            let time_limit = SPLIT_BRAIN_CHECK_TIMEOUT.min(self.connect_timeout / 3);
+            topology::check_single_primary(&self.dialer, WHAT, candidates, endpoint, &settings, time_limit)
                 .await?;
         }
 
@@ -351,7 +355,7 @@ impl Connection {
     /// Returns the reply, and the wait connection if the request used it.
     async fn exchange<T: FromRedisValue>(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         request: &Request<'_>,
     ) -> Result<(T, Option<Arc<WaitConnection>>), BackendError> {
         let &Request { what, idempotency, command, script, is_confirmed } = request;
@@ -402,20 +406,20 @@ impl Connection {
             }
         };
 
-        match timeout(limit, exchange).await {
+        match timeout(time_limit, exchange).await {
             Ok(replied) => replied,
-            Err(_) => Err(self.on_timeout(request, progress.into_inner(), begun, limit)),
+            Err(_) => Err(self.on_timeout(request, progress.into_inner(), begun, time_limit)),
         }
     }
 
-    /// Returns the error for a request that exceeded `limit`, and discards the connection if it is
-    /// unresponsive.
+    /// Returns the error for a request that exceeded `time_limit`, and discards the connection if
+    /// it is unresponsive.
     fn on_timeout(
         &self,
         request: &Request<'_>,
         progress: RequestProgress,
         begun: Instant,
-        limit: Duration,
+        time_limit: Duration,
     ) -> BackendError {
         let &Request { what, idempotency, .. } = request;
         let Some((generation, since)) = progress.pending else {
@@ -423,11 +427,11 @@ impl Connection {
         };
 
         // If connecting took most of the time, a new connection would fail in the same way.
-        if since - begun < limit / 2 {
+        if since - begun < time_limit / 2 {
             self.discard(generation);
         }
 
-        let message = format!("{what}: Redis at {} did not answer within {limit:?}", self.name);
+        let message = format!("{what}: Redis at {} did not answer within {time_limit:?}", self.name);
         let kind =
             if progress.is_sent { idempotency.no_response_kind() } else { BackendErrorKind::Unavailable };
         BackendError::new(kind, message)
@@ -438,13 +442,13 @@ impl Connection {
         self.get_or_connect_within(what, self.connect_timeout, Duration::MAX).await
     }
 
-    /// Returns the open connection, or connects within `limit`. After `turn`, the attempt continues
-    /// without the `connecting` lock.
+    /// Returns the open connection, or connects within `time_limit`. After `lock_timeout`, the
+    /// attempt continues without the `connecting` lock.
     async fn get_or_connect_within(
         &self,
         what: &str,
-        limit: Duration,
-        turn: Duration,
+        time_limit: Duration,
+        lock_timeout: Duration,
     ) -> Result<Arc<ServerConnection>, BackendError> {
         if let Some(current) = self.usable_server() {
             return Ok(current);
@@ -457,7 +461,7 @@ impl Connection {
                 return Ok(current);
             }
 
-            let connected = timeout(limit, self.topology.connect(&self.dialer, what, limit)).await;
+            let connected = timeout(time_limit, self.topology.connect(&self.dialer, what, time_limit)).await;
             let Ok(connected) = connected else { return Err(self.not_connected_error(what)) };
             let (candidates, endpoint, opened) = connected?;
 
@@ -476,8 +480,8 @@ impl Connection {
             Ok(current.insert(Arc::new(server)).clone())
         });
 
-        let in_turn = async { self.connecting.lock().await.run(asked_at, &mut connect).await };
-        match timeout(turn, in_turn).await {
+        let under_lock = async { self.connecting.lock().await.run(asked_at, &mut connect).await };
+        match timeout(lock_timeout, under_lock).await {
             Ok(connected) => connected,
             Err(_) => connect.await,
         }

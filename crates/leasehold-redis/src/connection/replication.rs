@@ -103,9 +103,9 @@ impl WaitConnection {
                 let opened = self.opened.clone();
                 let endpoint = self.endpoint.clone();
                 let replicas = self.replicas;
-                let limit = self.round_timeout;
+                let timeout = self.round_timeout;
                 let request =
-                    async move { wait(&opened, &endpoint, replicas, limit).await.map_err(Arc::new) };
+                    async move { wait(&opened, &endpoint, replicas, timeout).await.map_err(Arc::new) };
                 *round = Round { number: earlier.number + 1, confirmed: request.boxed().shared() };
             }
             round.confirmed.clone()
@@ -133,16 +133,16 @@ impl Receipt {
     }
 }
 
-/// Sends `WAIT`, and returns the number of Redis replicas confirming within `limit`.
+/// Sends `WAIT`, and returns the number of Redis replicas confirming within `timeout`.
 async fn wait(
     opened: &OpenClient,
     endpoint: &Endpoint,
     replicas: u32,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<u32, BackendError> {
     let mut command = Cmd::new();
     // Zero would mean no limit.
-    command.arg("WAIT").arg(replicas).arg(limit.as_millis().max(1).to_string());
+    command.arg("WAIT").arg(replicas).arg(timeout.as_millis().max(1).to_string());
 
     let reply = opened.request(&command).await.map_err(|error| {
         let remedy = "the replicas option needs the WAIT command: allow it (+wait), or remove the option";

@@ -12,8 +12,8 @@ use leasehold_core::backend::{BackendError, Endpoint, Endpoints};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::backoff::ConnectBackoff;
 use super::dialer::{Dialer, OpenClient};
-use super::pacer::Pacer;
 use super::replication::WaitConnection;
 
 pub(super) struct ServerConnection {
@@ -22,7 +22,7 @@ pub(super) struct ServerConnection {
     /// All addresses of the endpoint's host.
     pub(super) candidates: Endpoints,
     pub(super) opened: Arc<OpenClient>,
-    pub(super) wait_connection: Mutex<(Option<Arc<WaitConnection>>, Pacer)>,
+    pub(super) wait_connection: Mutex<(Option<Arc<WaitConnection>>, ConnectBackoff)>,
 }
 
 impl ServerConnection {
@@ -34,7 +34,7 @@ impl ServerConnection {
         request_timeout: Duration,
     ) -> Result<Arc<WaitConnection>, BackendError> {
         let asked_at = Instant::now();
-        let (current, pacer) = &mut *self.wait_connection.lock().await;
+        let (current, backoff) = &mut *self.wait_connection.lock().await;
         if let Some(current) = current {
             let is_reused = current.try_reuse();
             if is_reused {
@@ -54,7 +54,7 @@ impl ServerConnection {
             WaitConnection::new(opened?, self.endpoint.clone(), replicas, request_timeout).await
         };
 
-        let opened = pacer.run(asked_at, Box::pin(opening)).await?;
+        let opened = backoff.run(asked_at, Box::pin(opening)).await?;
         Ok(current.insert(Arc::new(opened)).clone())
     }
 }

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_namespace_has_one_hash_tag() {
+    fn all_keys_in_a_namespace_share_one_hash_tag() {
         let namespace = Namespace::parse("team/prod").unwrap();
         let keyspace = Keyspace::new(&namespace, 0, "5e55");
         let path = KeyPath::new(&namespace, KeyKind::Mutex, "a/b").unwrap();

@@ -20,7 +20,7 @@ use super::lock::SingleKeyLock;
 use super::owner::{AcquireReply, KeyOwner};
 
 /// The first delay before polling a held key again.
-const FIRST_POLL: Duration = Duration::from_millis(5);
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(5);
 
 /// The minimum time allowed for a healthy server's reply.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
@@ -76,7 +76,7 @@ pub(super) struct Acquisition {
 }
 
 /// Why polling stopped.
-enum PollEnd {
+enum PollOutcome {
     /// The key is set, and its hold must begin.
     Acquired(KeyOwner, Arc<LivenessCell>),
     /// The lock stayed busy until the timeout.
@@ -96,13 +96,13 @@ enum TryOutcome {
 impl Acquisition {
     pub(super) async fn run(self, mut reply: oneshot::Sender<AcquireOutcome>) {
         let (answer, hold) = match self.poll_until_acquired(&mut reply).await {
-            PollEnd::Acquired(owner, liveness) => {
+            PollOutcome::Acquired(owner, liveness) => {
                 let (guard, hold) = hold_task::begin(owner, liveness, self.lock);
                 (AcquireOutcome::Acquired(guard), Some(hold))
             }
-            PollEnd::Busy => (AcquireOutcome::Busy, None),
-            PollEnd::Failed(error) => (AcquireOutcome::Failed(error), None),
-            PollEnd::Cancelled => return,
+            PollOutcome::Busy => (AcquireOutcome::Busy, None),
+            PollOutcome::Failed(error) => (AcquireOutcome::Failed(error), None),
+            PollOutcome::Cancelled => return,
         };
 
         // If the caller has cancelled, this drops the guard.
@@ -114,7 +114,7 @@ impl Acquisition {
     }
 
     /// Polls until the key is acquired, the timeout expires or the caller cancels.
-    async fn poll_until_acquired(&self, reply: &mut oneshot::Sender<AcquireOutcome>) -> PollEnd {
+    async fn poll_until_acquired(&self, reply: &mut oneshot::Sender<AcquireOutcome>) -> PollOutcome {
         let _poll_guard = match self.timeout {
             AcquireTimeout::Immediate => {
                 let SingleKeyLock { client, key, .. } = &self.lock;
@@ -122,31 +122,31 @@ impl Acquisition {
                     timeout(client.connection.request_timeout(), client.withdrawals.wait(key)).await;
                 if released.is_err() {
                     let message = "the server has not confirmed the previous release of the key";
-                    return PollEnd::Failed(BackendError::new(BackendErrorKind::Unavailable, message));
+                    return PollOutcome::Failed(BackendError::new(BackendErrorKind::Unavailable, message));
                 }
                 None
             }
             _ => tokio::select! {
                 biased;
-                () = reply.closed() => return PollEnd::Cancelled,
+                () = reply.closed() => return PollOutcome::Cancelled,
                 poll_guard = self.lock.local_waiters.poll_lock.clone().lock_owned() => Some(poll_guard),
-                () = self.timeout.wait_expired() => return PollEnd::Busy,
+                () = self.timeout.wait_expired() => return PollOutcome::Busy,
             },
         };
 
-        let new_backoff = || Backoff::new(FIRST_POLL, self.lock.poll_interval);
+        let new_backoff = || Backoff::new(FIRST_POLL_DELAY, self.lock.poll_interval);
         let mut backoff = new_backoff();
         let mut was_busy = false;
         loop {
             let (end_at_timeout, expiry) = match self.try_acquire().await {
-                Ok(TryOutcome::Acquired(owner, liveness)) => return PollEnd::Acquired(owner, liveness),
-                Ok(TryOutcome::Busy(expiry)) => (PollEnd::Busy, expiry),
-                Err(error) if !error.is_transient() => return PollEnd::Failed(error),
+                Ok(TryOutcome::Acquired(owner, liveness)) => return PollOutcome::Acquired(owner, liveness),
+                Ok(TryOutcome::Busy(expiry)) => (PollOutcome::Busy, expiry),
+                Err(error) if !error.is_transient() => return PollOutcome::Failed(error),
                 // The timeout cut this attempt short, so report the previous result.
-                Err(_) if was_busy && self.timeout.is_expired() => (PollEnd::Busy, None),
-                Err(error) => (PollEnd::Failed(error), None),
+                Err(_) if was_busy && self.timeout.is_expired() => (PollOutcome::Busy, None),
+                Err(error) => (PollOutcome::Failed(error), None),
             };
-            was_busy = matches!(end_at_timeout, PollEnd::Busy);
+            was_busy = matches!(end_at_timeout, PollOutcome::Busy);
 
             if matches!(self.timeout, AcquireTimeout::Immediate) {
                 return end_at_timeout;
@@ -159,7 +159,7 @@ impl Acquisition {
 
             tokio::select! {
                 biased;
-                () = reply.closed() => return PollEnd::Cancelled,
+                () = reply.closed() => return PollOutcome::Cancelled,
                 () = self.timeout.wait_expired() => return end_at_timeout,
                 () = self.lock.local_waiters.released.notified() => backoff = new_backoff(),
                 () = sleep(pause) => {}
@@ -181,22 +181,22 @@ impl Acquisition {
             AcquireTimeout::At(until) => until.saturating_duration_since(Instant::now()),
             AcquireTimeout::Immediate | AcquireTimeout::Never => Duration::MAX,
         };
-        let limit = time_left.min(connection.request_timeout());
-        let first_limit = (limit / 4).max(MIN_REQUEST_TIMEOUT).min(limit);
+        let time_limit = time_left.min(connection.request_timeout());
+        let first_timeout = (time_limit / 4).max(MIN_REQUEST_TIMEOUT).min(time_limit);
 
         // Skip the early retry on a wait connection, which may block for longer and is replaced
         // when idle anyway.
-        if first_limit == limit || !connection.is_connected() || connection.needs_replicas() {
-            return acquire_once(owner, limit).await;
+        if first_timeout == time_limit || !connection.is_connected() || connection.needs_replicas() {
+            return acquire_once(owner, time_limit).await;
         }
 
         let retry_owner = owner.for_retry()?;
-        let first_error = match acquire_once(owner, first_limit).await {
+        let first_error = match acquire_once(owner, first_timeout).await {
             Err(error) if error.kind() == BackendErrorKind::Indeterminate => error,
             outcome => return outcome,
         };
 
-        match acquire_once(retry_owner, limit - first_limit).await {
+        match acquire_once(retry_owner, time_limit - first_timeout).await {
             // Only the second request is known to have failed. The first may have been applied.
             Err(error) if error.kind() == BackendErrorKind::Unavailable => Err(first_error),
             outcome => outcome,
@@ -206,11 +206,11 @@ impl Acquisition {
 
 /// Sends a request for the key. Each request has its own token, so the late effect of an unanswered
 /// request is not attributed to the next request.
-async fn acquire_once(owner: KeyOwner, limit: Duration) -> Result<TryOutcome, BackendError> {
+async fn acquire_once(owner: KeyOwner, time_limit: Duration) -> Result<TryOutcome, BackendError> {
     let clock = Clock::system();
     let sent_at = clock.now();
 
-    match owner.acquire(limit).await {
+    match owner.acquire(time_limit).await {
         Ok(AcquireReply::Acquired) => {
             let liveness = Arc::new(LivenessCell::new(clock, sent_at, owner.ttl()));
             liveness.set_endpoint(owner.endpoint().to_owned());

@@ -216,11 +216,11 @@ impl SingleKeyClientBuilder {
 
         let driver = driver_runtime()?;
         let connecting = driver.spawn(async move {
-            let try_connect = |limit| {
+            let try_connect = |time_limit| {
                 let connection =
-                    Connection::new(dialer.clone(), &Namespace::default(), limit, request_timeout)
+                    Connection::new(dialer.clone(), &Namespace::default(), time_limit, request_timeout)
                         .read_only(self.is_read_only);
-                check_within(limit, connection)
+                check_within(time_limit, connection)
             };
             let endpoint = dialer.config().endpoint();
             retry_connect(&endpoint, limit, connect_timeout, RandomSource::system(), try_connect).await
@@ -241,9 +241,9 @@ impl SingleKeyClientBuilder {
     }
 }
 
-/// Returns the connection if its server passes the check within `limit`.
-async fn check_within(limit: Duration, connection: Connection) -> Result<Arc<Connection>, BackendError> {
-    let checked = timeout(limit, connection.check_server()).await;
+/// Returns the connection if its server passes the check within `time_limit`.
+async fn check_within(time_limit: Duration, connection: Connection) -> Result<Arc<Connection>, BackendError> {
+    let checked = timeout(time_limit, connection.check_server()).await;
     match checked {
         Ok(Ok(())) => Ok(Arc::new(connection)),
         Ok(Err(error)) => Err(error),

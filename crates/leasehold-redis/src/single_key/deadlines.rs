@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn holds_with_and_without_the_collector_end_at_their_deadlines() {
+    async fn short_and_long_holds_expire_at_their_deadlines() {
         let deadlines = Deadlines::start().unwrap();
         for ttl in [INTERVAL / 10, MIN_REMAINING + INTERVAL] {
             let clock = Clock::system();

@@ -68,7 +68,7 @@ impl KeyOwner {
 
     /// Sets the key unless another holder has it. Removes the key again if too few Redis replicas
     /// confirm it.
-    pub(super) async fn acquire(&self, limit: Duration) -> Result<AcquireReply, BackendError> {
+    pub(super) async fn acquire(&self, timeout: Duration) -> Result<AcquireReply, BackendError> {
         const WHAT: &str = "creating the key";
         let ttl = self.ttl.as_millis().to_string();
         let args = &[self.token.as_bytes(), ttl.as_bytes(), self.previous_token.as_bytes()];
@@ -79,7 +79,7 @@ impl KeyOwner {
             keys: &[&self.key],
             args,
         };
-        let (reply, receipt) = self.connection.run_with_receipt(limit, &call).await?;
+        let (reply, receipt) = self.connection.run_with_receipt(timeout, &call).await?;
 
         match reply.as_slice() {
             [word] if word == b"taken" => {

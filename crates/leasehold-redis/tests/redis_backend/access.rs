@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::fixture::*;
 
 /// The documented ACL permissions.
-pub(crate) const RIGHTS: [&str; 10] = [
+pub(crate) const PERMISSIONS: [&str; 10] = [
     "~{leasehold}:*",
     "&{leasehold}:*",
     "+@read",
@@ -24,14 +24,14 @@ pub(crate) const RIGHTS: [&str; 10] = [
     "+info",
 ];
 
-/// Creates a user with `rights` and returns its configuration.
-async fn user(server: &RedisServer, name: &str, rights: &[&str]) -> RedisConfig {
-    server.command(&[&["ACL", "SETUSER", name, "reset", "on", ">secret"], rights].concat()).await;
+/// Creates a user with `permissions` and returns its configuration.
+async fn user(server: &RedisServer, name: &str, permissions: &[&str]) -> RedisConfig {
+    server.command(&[&["ACL", "SETUSER", name, "reset", "on", ">secret"], permissions].concat()).await;
     RedisConfig::new(server.endpoint()).user(name, "secret")
 }
 
-fn without(right: &str) -> Vec<&str> {
-    RIGHTS.into_iter().filter(|known| *known != right).collect()
+fn without(permission: &str) -> Vec<&str> {
+    PERMISSIONS.into_iter().filter(|known| *known != permission).collect()
 }
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn refused_connection_is_reported() {
 }
 
 #[tokio::test]
-async fn a_server_that_never_answers() {
+async fn connecting_to_an_unresponsive_server_times_out() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
     for config in [RedisConfig::new(&endpoint), RedisConfig::new(&endpoint).password("secret")] {
@@ -53,7 +53,7 @@ async fn a_server_that_never_answers() {
 }
 
 #[tokio::test]
-async fn passwords() {
+async fn only_the_correct_password_authenticates() {
     let _cited = record_behaviours("redis", &[29]);
     let server = server_with(&["--requirepass", "pass word"]).await;
     let config = RedisConfig::new(server.endpoint());
@@ -64,8 +64,8 @@ async fn passwords() {
         assert!(!format!("{error:?}").contains("hunter2"));
     }
 
-    for right in [config.clone().password("pass word"), config.user("default", "pass word")] {
-        let session = try_open(right).await.unwrap();
+    for correct in [config.clone().password("pass word"), config.user("default", "pass word")] {
+        let session = try_open(correct).await.unwrap();
         let queue = session.queue(&lock("a"));
         let ids = AttemptIds::new().unwrap();
         let attempt = enqueue(&*queue, &ids).await;
@@ -88,9 +88,9 @@ async fn unexpected_password_is_rejected() {
 }
 
 #[tokio::test]
-async fn the_documented_rights_are_enough() {
+async fn the_documented_permissions_are_sufficient() {
     let server = server().await;
-    let config = user(&server, "app", &RIGHTS).await;
+    let config = user(&server, "app", &PERMISSIONS).await;
     let session = try_open(config.clone()).await.unwrap();
     let other = try_open(config).await.unwrap();
     let ids = AttemptIds::new().unwrap();
@@ -115,7 +115,7 @@ async fn the_documented_rights_are_enough() {
 }
 
 #[tokio::test]
-async fn missing_permission_is_reported_and_leaves_nothing() {
+async fn missing_permission_is_reported_and_leaves_no_keys() {
     let _cited = record_behaviours("redis", &[29]);
     let server = server().await;
     for missing in ["~{leasehold}:*", "+@scripting", "+@write", "+info", "+time"] {
@@ -127,10 +127,11 @@ async fn missing_permission_is_reported_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn missing_subscribe_permission_fails_the_wait() {
+async fn waiting_fails_without_the_subscribe_permission() {
     let server = server().await;
-    let rights = RIGHTS.map(|right| if right == "+@pubsub" { "+publish" } else { right });
-    let session = try_open(user(&server, "app", &rights).await).await.unwrap();
+    let permissions =
+        PERMISSIONS.map(|permission| if permission == "+@pubsub" { "+publish" } else { permission });
+    let session = try_open(user(&server, "app", &permissions).await).await.unwrap();
     let queue = session.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let attempt = enqueue(&*queue, &ids).await;
@@ -147,12 +148,12 @@ async fn missing_subscribe_permission_fails_the_wait() {
     assert_eq!(kind(wait), BackendErrorKind::PermissionDenied);
 
     // Reading works once the permission is granted.
-    let _same = user(&server, "app", &RIGHTS).await;
+    let _same = user(&server, "app", &PERMISSIONS).await;
     assert_eq!(contenders(&*queue).await, [attempt]);
 }
 
 #[tokio::test]
-async fn a_disabled_command_is_named_with_its_remedy() {
+async fn a_disabled_command_is_reported_with_a_suggested_fix() {
     for command in ["TIME", "ZADD", "PUBLISH", "INFO", "SCRIPT", "EVALSHA", "AUTH"] {
         let server = server_with(&["--rename-command", command, ""]).await;
         let opened = try_open(RedisConfig::new(server.endpoint()).user("default", "hunter2")).await;
@@ -163,7 +164,7 @@ async fn a_disabled_command_is_named_with_its_remedy() {
 }
 
 #[tokio::test]
-async fn servers_that_are_refused() {
+async fn standalone_mode_rejects_cluster_nodes_and_replicas() {
     // The default cluster bus port, the client port plus 10,000, may be out of range.
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port().to_string();
     let node = server_with(&["--cluster-enabled", "yes", "--cluster-port", &free]).await;
@@ -177,7 +178,7 @@ async fn servers_that_are_refused() {
 }
 
 #[tokio::test]
-async fn a_server_that_may_evict_is_refused_unless_it_is_accepted() {
+async fn an_evicting_server_is_rejected_unless_accept_eviction_is_set() {
     let server = server_with(&["--maxmemory", "100mb"]).await;
     let config = RedisConfig::new(server.endpoint());
     for policy in ["volatile-lru", "allkeys-lru", "volatile-ttl", "allkeys-random"] {
@@ -207,13 +208,13 @@ async fn server_settings_are_reported() {
     assert!(findings(RedisConfig::new(server.endpoint())).await[0].contains("appendfsync everysec"));
     // A user without access to `CONFIG` still gets the remaining settings.
     assert!(
-        findings(user(&server, "app", &RIGHTS).await).await[0]
+        findings(user(&server, "app", &PERMISSIONS).await).await[0]
             .contains("cannot read the appendfsync setting")
     );
 }
 
 #[tokio::test]
-async fn ttls_that_cannot_work() {
+async fn out_of_range_ttls_are_rejected() {
     let server = server().await;
     let backend = RedisBackend::new(RedisConfig::new(server.endpoint())).unwrap();
     for ttl in [Duration::ZERO, Duration::from_micros(99_999), Duration::MAX] {

@@ -20,7 +20,7 @@ async fn replace_with_wrong_type(server: &RedisServer, key: &str) {
 }
 
 #[tokio::test]
-async fn a_key_of_another_type_is_named_when_the_session_is_opened() {
+async fn a_key_of_the_wrong_type_is_reported_on_connect() {
     let server = server().await;
     for name in ["seq", "index", "entries", "sessions"] {
         let key = key(name);
@@ -32,12 +32,12 @@ async fn a_key_of_another_type_is_named_when_the_session_is_opened() {
 }
 
 #[tokio::test]
-async fn a_key_of_another_type_is_named_later_too_and_nothing_is_half_done() {
+async fn a_key_of_the_wrong_type_fails_requests_without_partial_writes() {
     let server = server().await;
     for name in ["entries", "index", "seq"] {
         server.command(&["FLUSHALL"]).await;
         let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
-        let there = enqueue(&*queue, &ids).await;
+        let existing = enqueue(&*queue, &ids).await;
 
         let key = key(name);
         replace_with_wrong_type(&server, &key).await;
@@ -49,10 +49,10 @@ async fn a_key_of_another_type_is_named_later_too_and_nothing_is_half_done() {
             let members = server.command(&["ZRANGE", &index, "0", "-1"]).await.texts();
             assert!(!members.iter().any(|member| member.contains(&attempt.to_string())), "{members:?}");
 
-            let withdrawn = queue.withdraw(there, EnqueueStatus::Confirmed).await;
+            let withdrawn = queue.withdraw(existing, EnqueueStatus::Confirmed).await;
             assert_eq!(kind(withdrawn), BackendErrorKind::Corrupt);
             let members = server.command(&["ZRANGE", &index, "0", "-1"]).await.texts();
-            assert!(members.iter().any(|member| member.contains(&there.to_string())), "{members:?}");
+            assert!(members.iter().any(|member| member.contains(&existing.to_string())), "{members:?}");
         }
     }
 }
@@ -68,7 +68,7 @@ async fn non_numeric_counter_is_reported_as_corrupt() {
 }
 
 #[tokio::test]
-async fn a_withdrawal_is_visible_after_a_rollback_of_the_counter() {
+async fn a_withdrawal_is_visible_after_a_counter_rollback() {
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let attempt = enqueue(&*queue, &ids).await;
@@ -97,21 +97,21 @@ async fn foreign_register_data_is_reported_as_corrupt() {
 async fn full_server_refuses_new_data_and_allows_withdrawals() {
     let server = server().await;
     let (session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
-    let there = enqueue(&*queue, &ids).await;
-    let before = queue.entry(there).await.unwrap().unwrap();
+    let existing = enqueue(&*queue, &ids).await;
+    let before = queue.entry(existing).await.unwrap().unwrap();
 
     server.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
     let attempt = ids.next();
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Unavailable);
-    let change = UpdateEntry { attempt: there, mode: before.mode, value: "x".into(), if_version: None };
+    let change = UpdateEntry { attempt: existing, mode: before.mode, value: "x".into(), if_version: None };
     assert_eq!(kind(queue.update_entry(change).await), BackendErrorKind::Unavailable);
     assert_eq!(kind(session.write(&register("r"), write("v")).await), BackendErrorKind::Unavailable);
 
-    assert_eq!(queue.entry(there).await.unwrap(), Some(before));
-    assert_eq!(contenders(&*queue).await, [there]);
+    assert_eq!(queue.entry(existing).await.unwrap(), Some(before));
+    assert_eq!(contenders(&*queue).await, [existing]);
     assert_eq!(session.read(&register("r")).await.unwrap(), None);
 
-    assert_eq!(withdraw(&*queue, there).await, WithdrawOutcome::Removed);
+    assert_eq!(withdraw(&*queue, existing).await, WithdrawOutcome::Removed);
     assert_eq!(kind(try_enqueue(&*queue, attempt).await), BackendErrorKind::Unavailable, "the fast path");
     assert_eq!(queue.withdraw(attempt, EnqueueStatus::Unknown).await.unwrap(), WithdrawOutcome::NotFound);
 
@@ -122,9 +122,9 @@ async fn full_server_refuses_new_data_and_allows_withdrawals() {
 
 /// Tokens and versions follow the server's clock, so a lost counter does not restart at zero.
 #[tokio::test]
-async fn a_server_that_forgets_everything_ends_the_sessions_and_tokens_still_rise() {
+async fn flushall_loses_sessions_but_tokens_keep_increasing() {
     let server = server().await;
-    let coordinator = coordinator(&server.endpoint(), Duration::from_secs(2)).await;
+    let coordinator = new_coordinator(&server.endpoint(), Duration::from_secs(2)).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();
     let before = guard.fencing_token();
     let ids = AttemptIds::new().unwrap();
@@ -142,14 +142,14 @@ async fn a_server_that_forgets_everything_ends_the_sessions_and_tokens_still_ris
 
 /// The guide warns about both effects.
 #[tokio::test]
-async fn flushdb_gives_two_holders_and_repeats_a_completed_job() {
+async fn flushdb_allows_two_holders_and_reruns_a_completed_job() {
     let server = server().await;
-    let job = async |node: &Coordinator, result: &'static str| {
-        let done = node.once("job").run(async |_| Ok::<_, ()>(result)).await;
+    let job = async |coordinator: &Coordinator, result: &'static str| {
+        let done = coordinator.once("job").run(async |_| Ok::<_, ()>(result)).await;
         done.unwrap().unwrap().result().clone()
     };
     let link = Proxy::start(&server.endpoint()).await;
-    let old = coordinator(&link.endpoint(), LONG_TTL).await;
+    let old = new_coordinator(&link.endpoint(), LONG_TTL).await;
     assert_eq!(job(&old, "first").await, "first");
     assert_eq!(job(&old, "skipped").await, "first");
     let old_guard = old.mutex("b").lock().await.unwrap();
@@ -157,7 +157,7 @@ async fn flushdb_gives_two_holders_and_repeats_a_completed_job() {
     link.black_hole();
 
     server.command(&["FLUSHDB"]).await;
-    let new = coordinator(&server.endpoint(), LONG_TTL).await;
+    let new = new_coordinator(&server.endpoint(), LONG_TTL).await;
     let new_guard = new.mutex("b").try_lock().await.expect("the lock is free at once");
     assert!(old_guard.is_held() && new_guard.fencing_token() > old_guard.fencing_token());
     assert_eq!(job(&new, "second").await, "second");
@@ -166,7 +166,7 @@ async fn flushdb_gives_two_holders_and_repeats_a_completed_job() {
 }
 
 #[tokio::test]
-async fn a_register_that_was_deleted_by_hand_is_missed_and_its_versions_go_on() {
+async fn manual_register_deletion_is_detected_and_versions_keep_increasing() {
     let server = server().await;
     let session = open(&server.endpoint(), Duration::from_secs(2)).await;
     let version = written(session.write(&register("r"), write("v")).await);
@@ -204,7 +204,7 @@ async fn a_counter_that_cannot_increase_is_reported_as_corrupt() {
 }
 
 #[tokio::test]
-async fn a_queue_still_changes_after_the_largest_revision() {
+async fn a_forged_maximum_revision_does_not_freeze_the_queue() {
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let first = enqueue(&*queue, &ids).await;
@@ -234,16 +234,16 @@ async fn an_edited_register_version_is_reported_as_corrupt() {
 }
 
 #[tokio::test]
-async fn a_lock_is_handed_over_after_an_edit_of_the_expiry_times() {
+async fn handoff_works_after_expiry_times_are_edited() {
     let server = server().await;
-    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
-    let node = coordinator(&server.endpoint(), LONG_TTL).await;
+    let holder = new_coordinator(&server.endpoint(), LONG_TTL).await;
+    let coordinator = new_coordinator(&server.endpoint(), LONG_TTL).await;
     let id = holder.status().borrow().session.clone().unwrap();
     for time in ["inf", "-inf", "18446744073709551615", "9223372036854775807", "0"] {
         let guard = holder.mutex("a").lock().await.unwrap();
         server.command(&["ZADD", &key("sessions"), time, &id]).await;
         server.command(&["PEXPIREAT", &key(&format!("session:{id}")), "9223372036854775807"]).await;
-        let waiting = spawn_lock(node.mutex("a"));
+        let waiting = spawn_lock(coordinator.mutex("a"));
         until_queued(&holder, "a", 2).await;
         guard.release().await.unwrap();
         soon(waiting).await.unwrap().unwrap().release().await.unwrap();
@@ -252,14 +252,14 @@ async fn a_lock_is_handed_over_after_an_edit_of_the_expiry_times() {
 
 /// Contenders read only the index, so the lock is free although the entry's hash field remains.
 #[tokio::test]
-async fn a_holder_is_told_if_only_the_index_loses_its_entry() {
+async fn a_holder_is_notified_if_its_entry_is_removed_from_the_index() {
     let server = server().await;
-    let node = coordinator(&server.endpoint(), TTL).await;
+    let coordinator = new_coordinator(&server.endpoint(), TTL).await;
     let index = key("index");
     for deletion in [&["DEL", &index][..], &["ZREMRANGEBYLEX", &index, "[locks/", "(locks0"]] {
-        let guard = node.mutex("a").lock().await.unwrap();
+        let guard = coordinator.mutex("a").lock().await.unwrap();
         server.command(deletion).await;
-        let written = node.register("r").write_held(&guard, "v").await;
+        let written = coordinator.register("r").write_held(&guard, "v").await;
         assert_eq!(written.unwrap_err().loss_reason(), Some(LossReason::EntryRemoved));
         assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
     }

@@ -10,29 +10,29 @@ use leasehold_fixtures::until;
 use leasehold_redis::{RedisBackend, RedisConfig};
 use tokio::time::sleep;
 
-use crate::access::RIGHTS;
+use crate::access::PERMISSIONS;
 use crate::fixture::*;
 
 /// The hash tag of the keys.
 const NAMESPACE: &str = "leasehold";
 
 /// A TTL longer than a failover or slot migration in these tests.
-const OUTLIVES_FAILOVERS: Duration = Duration::from_secs(15);
+const FAILOVER_TTL: Duration = Duration::from_secs(15);
 
 fn config(cluster: &RedisCluster) -> RedisConfig {
     RedisConfig::cluster(cluster.endpoints())
 }
 
-async fn node(cluster: &RedisCluster) -> Coordinator {
-    coordinator_over(config(cluster), OUTLIVES_FAILOVERS).await
+async fn connect(cluster: &RedisCluster) -> Coordinator {
+    coordinator_over(config(cluster), FAILOVER_TTL).await
 }
 
 async fn session(cluster: &RedisCluster) -> Arc<dyn Session> {
-    open_over(config(cluster), OUTLIVES_FAILOVERS).await
+    open_over(config(cluster), FAILOVER_TTL).await
 }
 
 #[tokio::test]
-async fn any_node_leads_to_the_slot_owner() {
+async fn the_slot_owner_is_discovered_from_any_seed_node() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
     let owner = cluster.primary_of(NAMESPACE).await.endpoint();
     for seed in cluster.endpoints() {
@@ -65,7 +65,7 @@ async fn any_node_leads_to_the_slot_owner() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_in_no_cluster_is_refused() {
+async fn cluster_mode_rejects_a_standalone_server() {
     let server = server().await;
     let opened = try_open(RedisConfig::cluster([server.endpoint()])).await;
     assert_fails(opened, BackendErrorKind::InvalidConfig, &server.endpoint());
@@ -73,10 +73,10 @@ async fn a_server_that_is_in_no_cluster_is_refused() {
 }
 
 #[tokio::test]
-async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
+async fn holders_and_waiters_survive_slot_migration() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
-    let first = node(&cluster).await;
-    let second = node(&cluster).await;
+    let first = connect(&cluster).await;
+    let second = connect(&cluster).await;
     let observer = session(&cluster).await;
     let ids = AttemptIds::new().unwrap();
 
@@ -130,9 +130,9 @@ async fn a_slot_moves_and_takes_its_holder_and_its_waiters_along() {
 async fn failover_keeps_the_queue_order() {
     const WAITERS: usize = 3;
     let cluster = RedisCluster::start(ServerOptions::default(), 3).await;
-    let guard = node(&cluster).await.mutex("a").lock().await.unwrap();
+    let guard = connect(&cluster).await.mutex("a").lock().await.unwrap();
     let observer = session(&cluster).await;
-    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&cluster).await).await;
+    let waiters = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || connect(&cluster).await).await;
 
     let primary = cluster.primary_of(NAMESPACE).await;
     let mut client = RedisClient::connect(&primary.endpoint()).await.unwrap();
@@ -142,18 +142,18 @@ async fn failover_keeps_the_queue_order() {
     primary.kill().await;
     until(async || cluster.primary_of(NAMESPACE).await.endpoint() != primary.endpoint()).await;
     let next = cluster.primary_of(NAMESPACE).await;
-    assert!(guard.held().is_held(), "a failover within the TTL is survived");
-    let last = line.release_and_assert_order(guard).await;
+    assert!(guard.held().is_held(), "the lock should survive a failover");
+    let last = waiters.release_and_assert_order(guard).await;
 
     // The old primary returns as a Redis replica and redirects clients.
     primary.restart().await;
-    let late = coordinator_over(RedisConfig::cluster([primary.endpoint()]), OUTLIVES_FAILOVERS).await;
+    let late = coordinator_over(RedisConfig::cluster([primary.endpoint()]), FAILOVER_TTL).await;
     assert!(soon(late.mutex("a").lock()).await.unwrap().fencing_token() > last);
     assert!(next.is_running());
 }
 
 #[tokio::test]
-async fn a_cluster_that_is_down_is_unavailable() {
+async fn clusterdown_is_reported_as_unavailable() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
     let session = session(&cluster).await;
     let queue = session.queue(&lock("a"));
@@ -179,17 +179,18 @@ async fn a_cluster_that_is_down_is_unavailable() {
 }
 
 #[tokio::test]
-async fn the_documented_rights_are_enough_in_a_cluster() {
+async fn the_documented_cluster_permissions_are_sufficient() {
     let cluster = RedisCluster::start(ServerOptions::default(), 0).await;
-    let with = |more: &[&'static str]| [&RIGHTS[..], more].concat();
-    for (rights, expected) in
+    let with = |more: &[&'static str]| [&PERMISSIONS[..], more].concat();
+    for (permissions, expected) in
         [(with(&[]), Err(BackendErrorKind::PermissionDenied)), (with(&["+cluster|slots"]), Ok(()))]
     {
         for node in cluster.nodes() {
-            node.command(&[&["ACL", "SETUSER", "app", "reset", "on", ">secret"], &rights[..]].concat()).await;
+            node.command(&[&["ACL", "SETUSER", "app", "reset", "on", ">secret"], &permissions[..]].concat())
+                .await;
         }
         let opened = try_open(config(&cluster).user("app", "secret")).await;
-        assert_eq!(opened.as_ref().map(drop).map_err(|error| error.kind()), expected, "{rights:?}");
+        assert_eq!(opened.as_ref().map(drop).map_err(|error| error.kind()), expected, "{permissions:?}");
         if let Ok(session) = opened {
             session.close().await;
         }

@@ -4,7 +4,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use leasehold_core::backend::{AttemptIds, KeyKind, KeyPath, QueueScope};
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::conformance::record_behaviours;
 use leasehold_testkit::proxy::Proxy;
@@ -17,22 +17,22 @@ use crate::fixture::*;
 /// Freezes time until the result is dropped. On a busy machine, a hold could otherwise last 50 ms
 /// and start a watch, which costs a script and a connection.
 fn freeze_time() -> mpsc::Sender<()> {
-    let (standing, over) = mpsc::channel();
+    let (guard, dropped) = mpsc::channel();
     // Tokio does not auto-advance paused time while a blocking task runs.
-    tokio::task::spawn_blocking(move || over.recv());
+    tokio::task::spawn_blocking(move || dropped.recv());
     tokio::time::pause();
-    standing
+    guard
 }
 
 #[tokio::test]
-async fn an_uncontended_lock_is_two_scripts() {
+async fn an_uncontended_lock_costs_two_script_calls() {
     const ROUNDS: u64 = 50;
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let backend = RedisBackend::new(RedisConfig::new(proxy.endpoint())).unwrap();
-    let builder = patient_builder(backend).ttl(LONG_TTL).runtime(Handle::current());
+    let builder = long_timeout_builder(backend).ttl(LONG_TTL).runtime(Handle::current());
     let coordinator = builder.connect().await.unwrap();
-    let _still = freeze_time();
+    let _frozen = freeze_time();
     let cycle = async || coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
 
     // Load the scripts into the server's cache.
@@ -51,7 +51,7 @@ async fn an_uncontended_lock_is_two_scripts() {
 
 /// A missing counter disables the fast paths, so each pair of paths creates and removes an entry.
 #[tokio::test]
-async fn fast_and_full_scripts_undo_each_other_and_notify_observers() {
+async fn fast_and_slow_paths_interoperate_and_notify_observers() {
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     let (_observer, observed, _) = open_queue(&server.endpoint(), LONG_TTL).await;
@@ -126,14 +126,14 @@ async fn a_thousand_waiters_share_two_connections_and_one_subscription() {
 }
 
 #[tokio::test]
-async fn handoffs_between_sessions_list_nothing() {
+async fn handoffs_between_sessions_do_not_reload_the_queue() {
     const SESSIONS: usize = 8;
     const ROUNDS: usize = 25;
     let server = server().await;
     let mut tasks = JoinSet::new();
     let mut coordinators = Vec::new();
     for _ in 0..SESSIONS {
-        coordinators.push(coordinator(&server.endpoint(), LONG_TTL).await);
+        coordinators.push(new_coordinator(&server.endpoint(), LONG_TTL).await);
     }
 
     let scripts = server.command_calls("evalsha").await;
@@ -156,8 +156,8 @@ async fn handoffs_between_sessions_list_nothing() {
 
     // Besides two scripts per acquisition, each session lists the queue once and sweeps a few
     // times.
-    let beside = scripts as usize - 2 * SESSIONS * ROUNDS;
-    assert!(beside <= SESSIONS * 6, "{beside} extra scripts");
+    let extra = scripts as usize - 2 * SESSIONS * ROUNDS;
+    assert!(extra <= SESSIONS * 6, "{extra} extra scripts");
 }
 
 #[tokio::test]
@@ -183,7 +183,7 @@ async fn unused_subscription_is_cancelled() {
 
 /// The queue exceeds both a listing page and the number of entries scanned in one step.
 #[tokio::test]
-async fn a_long_queue_is_listed_whole() {
+async fn a_long_queue_is_listed_in_full() {
     const ENTRIES: usize = 3_000;
     let server = server().await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
@@ -201,7 +201,7 @@ async fn a_long_queue_is_listed_whole() {
 
 /// Redis serves no other client during a script.
 #[tokio::test]
-async fn no_script_of_a_listing_visits_all_locks() {
+async fn listing_locks_does_bounded_work_per_script() {
     const LOCKS: usize = 1_500;
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
@@ -225,10 +225,10 @@ async fn no_script_of_a_listing_visits_all_locks() {
 }
 
 #[tokio::test]
-async fn concurrent_requests_share_the_load_of_a_script() {
+async fn concurrent_requests_load_a_script_only_once() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
-    // Redis 7 counts subcommands apart.
+    // Redis 7 counts subcommands separately.
     let loads = async || server.command_calls("script").await + server.command_calls("script|load").await;
     for _ in 0..2 {
         server.command(&["SCRIPT", "FLUSH"]).await;

@@ -14,22 +14,22 @@ use crate::fixture::*;
 const ROUNDS: usize = 5;
 
 /// Returns each contender's share of the first `ROUNDS * contenders` grants. The contenders are
-/// spread over `nodes` coordinators.
+/// spread over `sessions` coordinators.
 ///
 /// A holder releases only when all others are queued, so the shares do not depend on how fast a
 /// contender re-enqueues.
-async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
+async fn shares(endpoint: &str, sessions: usize, contenders: usize) -> Vec<usize> {
     let mut coordinators = Vec::new();
-    for _ in 0..nodes {
-        coordinators.push(coordinator(endpoint, LONG_TTL).await);
+    for _ in 0..sessions {
+        coordinators.push(new_coordinator(endpoint, LONG_TTL).await);
     }
 
     let grants = Arc::new(AtomicUsize::new(0));
     let mut workers = JoinSet::new();
-    for node in coordinators.into_iter().cycle().take(contenders) {
+    for coordinator in coordinators.into_iter().cycle().take(contenders) {
         let grants = grants.clone();
         workers.spawn(async move {
-            let mutex = node.mutex(format!("of {contenders}"));
+            let mutex = coordinator.mutex(format!("of {contenders}"));
             let mut share = 0;
             loop {
                 let guard = mutex.lock().await.unwrap();
@@ -38,7 +38,9 @@ async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
                     return share;
                 }
 
-                while node.admin().contenders(Recipe::Mutex, mutex.name()).await.unwrap().len() < contenders {
+                while coordinator.admin().contenders(Recipe::Mutex, mutex.name()).await.unwrap().len()
+                    < contenders
+                {
                     sleep(Duration::from_millis(2)).await;
                 }
 
@@ -56,8 +58,8 @@ async fn shares(endpoint: &str, nodes: usize, contenders: usize) -> Vec<usize> {
 #[ignore = "too slow for the regular CI checks"]
 async fn two_to_128_contenders_get_equal_shares() {
     let server = server().await;
-    for (nodes, contenders) in [(2, 2), (8, 8), (64, 64), (16, 128)] {
-        let shares = shares(&server.endpoint(), nodes, contenders).await;
+    for (sessions, contenders) in [(2, 2), (8, 8), (64, 64), (16, 128)] {
+        let shares = shares(&server.endpoint(), sessions, contenders).await;
         assert_eq!(shares, vec![ROUNDS; contenders]);
     }
 }

@@ -12,19 +12,19 @@ use tokio::time::{sleep, timeout};
 use crate::fixture::*;
 
 #[tokio::test]
-async fn a_server_that_is_killed_in_mid_wait_loses_no_waiter_and_no_order() {
+async fn waiters_keep_their_order_across_a_server_crash() {
     const WAITERS: usize = 5;
     let server = server().await;
-    let holder = coordinator(&server.endpoint(), TTL).await;
+    let holder = new_coordinator(&server.endpoint(), TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let observer = open(&server.endpoint(), TTL).await;
-    let node = async || coordinator(&server.endpoint(), TTL).await;
-    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, node).await;
+    let connect = async || new_coordinator(&server.endpoint(), TTL).await;
+    let waiters = QueuedWaiters::behind_a_holder(WAITERS, &*observer, connect).await;
     server.kill().await;
     sleep(Duration::from_millis(300)).await;
     server.restart().await;
     assert!(guard.held().is_held());
-    line.release_and_assert_order(guard).await;
+    waiters.release_and_assert_order(guard).await;
 }
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn demoted_primary_is_not_used_until_promoted() {
     let _cited = record_behaviours("redis", &[69]);
     let server = server().await;
     let (session, queue, ids) = open_queue(&server.endpoint(), Duration::from_secs(10)).await;
-    let there = enqueue(&*queue, &ids).await;
+    let existing = enqueue(&*queue, &ids).await;
     let refused = ids.next();
     let before = server.command(&["INFO", "stats"]).await.text();
 
@@ -55,7 +55,7 @@ async fn demoted_primary_is_not_used_until_promoted() {
     until_suspect(&*session).await;
     server.command(&["REPLICAOF", "NO", "ONE"]).await;
     until_live(&*session).await;
-    assert_eq!(contenders(&*queue).await, [there]);
+    assert_eq!(contenders(&*queue).await, [existing]);
     try_enqueue(&*queue, refused).await.unwrap();
 }
 
@@ -73,7 +73,7 @@ async fn flushed_scripts_are_loaded_again() {
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_left_for_a_new_one() {
+async fn an_unresponsive_connection_is_replaced() {
     let _cited = record_behaviours("redis", &[67]);
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
@@ -106,7 +106,7 @@ async fn a_silent_connection_is_left_for_a_new_one() {
 }
 
 #[tokio::test]
-async fn a_subscription_that_breaks_misses_nothing() {
+async fn no_change_is_missed_when_the_subscription_drops() {
     let _cited = record_behaviours("redis", &[68]);
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
@@ -167,7 +167,7 @@ async fn unanswered_write_is_indeterminate_and_forces_reconnect() {
 
 /// The enqueue and the withdrawal may arrive in either order.
 #[tokio::test]
-async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
+async fn withdrawing_an_in_flight_enqueue_leaves_no_entry() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let (session, queue, ids) = open_queue(&proxy.endpoint(), Duration::from_secs(60)).await;
@@ -192,7 +192,7 @@ async fn an_enqueue_that_is_still_on_its_way_is_withdrawn_for_good() {
 }
 
 #[tokio::test]
-async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
+async fn an_idle_connection_closed_by_the_server_is_replaced() {
     let server = server_with(&["--timeout", "1"]).await;
     let (_session, queue, ids) = open_queue(&server.endpoint(), LONG_TTL).await;
     for _ in 0..3 {
@@ -209,13 +209,13 @@ async fn a_connection_that_the_server_closed_for_being_idle_is_replaced() {
 
 /// Simulates a release that is lost in a failover, or in a restart before an fsync.
 #[tokio::test]
-async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
+async fn a_withdrawn_entry_that_reappears_is_removed_again() {
     let server = server().await;
-    let node = coordinator(&server.endpoint(), LONG_TTL).await;
-    let rival = coordinator(&server.endpoint(), TTL).await;
-    let session = session_of(&node);
+    let coordinator = new_coordinator(&server.endpoint(), LONG_TTL).await;
+    let rival = new_coordinator(&server.endpoint(), TTL).await;
+    let session = session_of(&coordinator);
 
-    let guard = node.mutex("a").lock().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     let mut kept = Vec::new();
     for name in ["index", "entries"] {
         let key = key(name);
@@ -232,7 +232,7 @@ async fn an_entry_that_was_withdrawn_and_is_back_is_removed_again() {
 
     // With this TTL, only the reconnection can start a comparison in time.
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
-    leasehold_fixtures::until(async || node.register("r").read().await.is_ok()).await;
+    leasehold_fixtures::until(async || coordinator.register("r").read().await.is_ok()).await;
     soon(rival.mutex("a").lock()).await.unwrap().release().await.unwrap();
-    assert_eq!(session_of(&node), session);
+    assert_eq!(session_of(&coordinator), session);
 }

@@ -65,7 +65,7 @@ pub(crate) async fn open_queue(
     (session, queue, AttemptIds::new().unwrap())
 }
 
-pub(crate) async fn coordinator(endpoint: &str, ttl: Duration) -> Coordinator {
+pub(crate) async fn new_coordinator(endpoint: &str, ttl: Duration) -> Coordinator {
     coordinator_over(RedisConfig::new(endpoint), ttl).await
 }
 
@@ -73,8 +73,8 @@ pub(crate) async fn coordinator_over(config: RedisConfig, ttl: Duration) -> Coor
     Coordinator::builder(RedisBackend::new(config).unwrap()).ttl(ttl).connect().await.unwrap()
 }
 
-pub(crate) fn session_of(node: &Coordinator) -> Option<String> {
-    node.status().borrow().session.clone()
+pub(crate) fn session_of(coordinator: &Coordinator) -> Option<String> {
+    coordinator.status().borrow().session.clone()
 }
 
 /// Coordinators queued for the mutex `a`. Each releases as soon as it is granted.
@@ -88,15 +88,15 @@ impl QueuedWaiters {
     pub(crate) async fn behind_a_holder(
         length: usize,
         session: &dyn Session,
-        node: impl AsyncFn() -> Coordinator,
+        connect: impl AsyncFn() -> Coordinator,
     ) -> Self {
         let queue = session.queue(&lock("a"));
         let (granted, grants) = unbounded_channel();
         for number in 0..length {
-            let node = node().await;
+            let coordinator = connect().await;
             let granted = granted.clone();
             tokio::spawn(async move {
-                let guard = node.mutex("a").lock().await.unwrap();
+                let guard = coordinator.mutex("a").lock().await.unwrap();
                 granted.send((number, guard.fencing_token())).unwrap();
                 guard.release().await.unwrap();
             });

@@ -58,19 +58,22 @@ impl Servers {
 
     /// Connects a coordinator that has a cached state of the mutex `a`, from an earlier hold.
     async fn former_holder(&self) -> Coordinator {
-        let node = coordinator(&self.address, TTL).await;
-        let guard = node.mutex("a").lock().await.unwrap();
+        let coordinator = new_coordinator(&self.address, TTL).await;
+        let guard = coordinator.mutex("a").lock().await.unwrap();
         // A short hold starts no watch.
         sleep(Duration::from_millis(300)).await;
         guard.release().await.unwrap();
-        node
+        coordinator
     }
 
     /// Starts an acquisition of the mutex `a` that only the old primary applies.
-    async fn lock_during_a_failover(&self, node: &Coordinator) -> JoinHandle<Result<MutexGuard, Error>> {
+    async fn lock_during_a_failover(
+        &self,
+        coordinator: &Coordinator,
+    ) -> JoinHandle<Result<MutexGuard, Error>> {
         self.wait_for_replication().await;
         self.old.pause();
-        let locking = spawn_lock(node.mutex("a"));
+        let locking = spawn_lock(coordinator.mutex("a"));
         self.new.command(&["REPLICAOF", "NO", "ONE"]).await;
         self.target.send_replace(self.new.endpoint());
         sleep(FREEZE).await;
@@ -80,30 +83,30 @@ impl Servers {
 }
 
 #[tokio::test]
-async fn a_holder_granted_by_the_old_primary_is_notified() {
+async fn a_lock_granted_only_by_the_old_primary_is_reported_lost() {
     let servers = Servers::start().await;
-    let rival = coordinator(&servers.address, TTL).await;
-    let node = servers.former_holder().await;
-    let session = session_of(&node);
-    let guard = soon(servers.lock_during_a_failover(&node).await).await.unwrap().unwrap();
+    let rival = new_coordinator(&servers.address, TTL).await;
+    let coordinator = servers.former_holder().await;
+    let session = session_of(&coordinator);
+    let guard = soon(servers.lock_during_a_failover(&coordinator).await).await.unwrap().unwrap();
     // If the enqueue timed out, it was repeated on the new primary, and the hold is valid.
     if let Some(_next) = soon(rival.mutex("a").try_lock()).await.optional().unwrap() {
         assert_eq!(soon(guard.lost()).await, LossReason::EntryRemoved);
     }
-    assert_eq!(session_of(&node), session, "the session survives");
+    assert_eq!(session_of(&coordinator), session, "the session survives");
 }
 
 #[tokio::test]
-async fn a_waiter_enqueued_by_the_old_primary_is_granted() {
+async fn a_waiter_enqueued_on_the_old_primary_still_gets_the_lock() {
     let servers = Servers::start().await;
-    let rival = coordinator(&servers.address, TTL).await;
-    let node = servers.former_holder().await;
-    let session = session_of(&node);
+    let rival = new_coordinator(&servers.address, TTL).await;
+    let coordinator = servers.former_holder().await;
+    let session = session_of(&coordinator);
     let guard = rival.mutex("a").lock().await.unwrap();
-    let waiting = servers.lock_during_a_failover(&node).await;
+    let waiting = servers.lock_during_a_failover(&coordinator).await;
     // The waiter needs time to process the late reply.
     sleep(Duration::from_secs(1)).await;
     guard.release().await.unwrap();
     soon(waiting).await.unwrap().unwrap().release().await.unwrap();
-    assert_eq!(session_of(&node), session, "the session survives");
+    assert_eq!(session_of(&coordinator), session, "the session survives");
 }

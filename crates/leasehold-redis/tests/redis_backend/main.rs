@@ -4,15 +4,15 @@
 
 mod access;
 mod bad_data;
+mod cleanup;
 mod clock_jumps;
 mod cluster;
 mod costs;
+mod dns;
 mod fairness;
 mod faults;
 mod fixture;
 mod late_replies;
-mod leftovers;
-mod names;
 mod operators;
 mod predecessor;
 mod quorum_lock;

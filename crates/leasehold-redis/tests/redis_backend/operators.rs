@@ -58,7 +58,7 @@ async fn single_key_lock_survives_a_dropped_idle_connection() {
 
 /// As in the URLs of other clients.
 #[tokio::test]
-async fn a_path_that_begins_with_a_number_names_a_database() {
+async fn a_leading_number_in_the_url_path_selects_the_database() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let at = async |path: &str| {
         leasehold::connect(&format!("redis://{}/{path}", server.endpoint())).await.unwrap()
@@ -78,7 +78,7 @@ async fn a_path_that_begins_with_a_number_names_a_database() {
 }
 
 #[tokio::test]
-async fn single_key_lock_accepts_the_longest_durations() {
+async fn single_key_lock_handles_duration_max() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let builder = SingleKeyClient::from_url(format!("redis://{}", server.endpoint())).unwrap();
     let client =

@@ -41,7 +41,7 @@ async fn predecessor_is_correct_after_any_withdrawal() {
 
     let d = enqueue(&*theirs, &ids).await;
     let e = enqueue(&*ours, &ids).await;
-    assert_eq!(predecessor_view(&*ours).await, [b, c, d, e], "told");
+    assert_eq!(predecessor_view(&*ours).await, [b, c, d, e], "notified");
     assert_eq!(predecessor_view(&*theirs).await, [a, b, c, d]);
 
     // Both sessions withdraw entries from the middle of the queue.
@@ -99,13 +99,13 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     let first = open(&server.endpoint(), LONG_TTL).await;
-    let mortal = open(&server.endpoint(), TTL).await;
+    let short_lived = open(&server.endpoint(), TTL).await;
     let own = open(&server.endpoint(), TTL * 3).await;
     let firsts = first.queue(&lock("a"));
     let ours = own.queue(&lock("a"));
 
     let a = enqueue(&*firsts, &ids).await;
-    let b = enqueue(&*mortal.queue(&lock("a")), &ids).await;
+    let b = enqueue(&*short_lived.queue(&lock("a")), &ids).await;
     let c = enqueue(&*firsts, &ids).await;
     let d = enqueue(&*ours, &ids).await;
     assert_eq!(predecessor_view(&*ours).await, [c, d]);
@@ -117,7 +117,7 @@ async fn deleted_or_dead_predecessor_is_skipped() {
     soon(ours.wait(own_scope(), entry_target(c))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [b, d], "losing its predecessor does not make an entry first");
 
-    drop(mortal);
+    drop(short_lived);
     soon(ours.wait(own_scope(), entry_target(b))).await.unwrap();
     assert_eq!(predecessor_view(&*ours).await, [a, d]);
 
@@ -188,12 +188,12 @@ async fn predecessor_matches_the_full_queue_under_churn() {
 async fn mutex_waiter_receives_only_its_own_notifications() {
     const WAITERS: usize = 12;
     let server = server().await;
-    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
+    let holder = new_coordinator(&server.endpoint(), LONG_TTL).await;
     let guard = holder.mutex("a").lock().await.unwrap();
 
     let mut waiters = JoinSet::new();
     for _ in 0..WAITERS {
-        let coordinator = coordinator(&server.endpoint(), LONG_TTL).await;
+        let coordinator = new_coordinator(&server.endpoint(), LONG_TTL).await;
         waiters.spawn(async move { coordinator.mutex("a").lock().await.unwrap().release().await.unwrap() });
     }
 
@@ -210,10 +210,10 @@ async fn mutex_waiter_receives_only_its_own_notifications() {
 }
 
 #[tokio::test]
-async fn a_grant_from_a_forged_message_ends() {
+async fn a_grant_from_a_forged_message_is_revoked() {
     let server = server().await;
-    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
-    let waiter = coordinator(&server.endpoint(), LONG_TTL).await;
+    let holder = new_coordinator(&server.endpoint(), LONG_TTL).await;
+    let waiter = new_coordinator(&server.endpoint(), LONG_TTL).await;
     let writer = holder.rw_lock("a").write().await.unwrap();
     let lock = waiter.rw_lock("a");
     let waiting = tokio::spawn(async move { lock.read().await });
@@ -232,10 +232,10 @@ async fn a_grant_from_a_forged_message_ends() {
 
 /// The message moves the holder to the end of the queue. The holds are too short for a check.
 #[tokio::test]
-async fn a_forged_message_does_not_mislead_later_attempts_for_good() {
+async fn the_cached_queue_recovers_from_a_forged_message() {
     let server = server().await;
-    let holder = coordinator(&server.endpoint(), LONG_TTL).await;
-    let waiter = coordinator(&server.endpoint(), Duration::from_secs(6)).await;
+    let holder = new_coordinator(&server.endpoint(), LONG_TTL).await;
+    let waiter = new_coordinator(&server.endpoint(), Duration::from_secs(6)).await;
     let writer = holder.rw_lock("a").write().await.unwrap();
     let lock = waiter.rw_lock("a");
     let channel = key(&format!("queue:{}/a", KeyKind::RwLock.segment()));

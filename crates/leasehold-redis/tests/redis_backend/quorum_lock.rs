@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 const TTL: Duration = Duration::from_secs(9);
 /// The extra delay allowed for a busy machine.
 const SLACK: Duration = Duration::from_secs(3);
-/// The default of the library.
+/// The library's default.
 const MEMBER_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn servers(count: usize) -> Vec<RedisServer> {
@@ -36,11 +36,11 @@ async fn proxies(servers: &[RedisServer]) -> Vec<Proxy> {
 }
 
 async fn contender_at(endpoints: impl Iterator<Item = String>) -> QuorumLock {
-    let nodes = endpoints.map(|endpoint| async move {
+    let coordinators = endpoints.map(|endpoint| async move {
         leasehold::connect(&format!("redis://{endpoint}?ttl=9s&request_timeout=1s")).await.unwrap()
     });
-    let nodes: Vec<Coordinator> = join_all(nodes).await;
-    QuorumLock::new((1..).map(|at: usize| at.to_string()).zip(nodes), "x").unwrap()
+    let coordinators: Vec<Coordinator> = join_all(coordinators).await;
+    QuorumLock::new((1..).map(|at: usize| at.to_string()).zip(coordinators), "x").unwrap()
 }
 
 async fn contender(servers: &[RedisServer]) -> QuorumLock {
@@ -104,7 +104,7 @@ async fn dead_minority_is_tolerated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hung_minority_is_given_up_on() {
+async fn hung_minority_is_tolerated() {
     let _cited = record_behaviours("redis", &[30]);
     for count in [3, 5] {
         let servers = servers(count).await;
@@ -156,13 +156,13 @@ async fn slow_members_count_as_unavailable() {
     assert_no_leftovers(&servers).await;
 
     // With a longer member timeout, the slow members count.
-    let patient = one.clone().member_timeout(delay * 4);
-    soon(patient.lock()).await.unwrap().release().await.unwrap();
+    let with_long_timeout = one.clone().member_timeout(delay * 4);
+    soon(with_long_timeout.lock()).await.unwrap().release().await.unwrap();
     assert_no_leftovers(&servers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_nothing_is_left() {
+async fn failing_to_reach_a_majority_leaves_no_entries() {
     let _cited = record_behaviours("redis", &[30]);
     for count in [3, 5] {
         let servers = servers(count).await;
@@ -203,7 +203,7 @@ async fn without_a_majority_nothing_is_left() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cut_off_holder_is_notified_before_the_next_grant() {
+async fn partitioned_holder_is_notified_before_the_next_grant() {
     let servers = servers(3).await;
     let proxies = proxies(&servers).await;
     let one = contender_at(proxies.iter().map(Proxy::endpoint)).await;
@@ -212,7 +212,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     until_held(&guard, &[true; 3]).await;
 
     let watched = guard.held();
-    let telling = tokio::spawn(async move { (watched.lost().await, Instant::now()) });
+    let loss = tokio::spawn(async move { (watched.lost().await, Instant::now()) });
     let watched = guard.held();
     let waiting = tokio::spawn(async move {
         let next = other.lock().await.unwrap();
@@ -226,7 +226,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
     let remaining = guard.remaining();
     assert!(remaining <= TTL, "{remaining:?}");
 
-    let (lost, noticed) = soon(telling).await.unwrap();
+    let (lost, noticed) = soon(loss).await.unwrap();
     assert_eq!(lost, LossReason::DeadlinePassed, "{lost}");
     assert_eq!(
         guard.members().iter().map(|member| member.is_held()).collect::<Vec<_>>(),
@@ -247,7 +247,7 @@ async fn cut_off_holder_is_notified_before_the_next_grant() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_majority_is_a_loss() {
+async fn the_lock_is_lost_when_a_majority_crashes() {
     let servers = servers(5).await;
     let one = contender(&servers).await;
     let other = contender(&servers).await;
@@ -274,7 +274,7 @@ async fn a_dead_majority_is_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_holder_outlives_a_rolling_restart() {
+async fn a_holder_survives_a_rolling_restart() {
     let servers = servers(3).await;
     let one = contender(&servers).await;
     let other = contender(&servers).await;
@@ -303,7 +303,7 @@ async fn a_holder_outlives_a_rolling_restart() {
 
 /// A member of a bare majority is flushed. Until the holder notices, there can be a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_forgets_votes_twice() {
+async fn data_loss_in_a_bare_majority_allows_a_second_holder() {
     let servers = servers(3).await;
     let proxy = Proxy::start(&servers[2].endpoint()).await;
     let near = [servers[0].endpoint(), servers[1].endpoint()];
@@ -337,7 +337,7 @@ async fn a_member_that_forgets_votes_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn contenders_while_members_die() {
+async fn exclusion_holds_under_contention_while_members_crash() {
     const ROUNDS: usize = 12;
     let servers = servers(5).await;
     let last: Arc<Mutex<Option<CompositeHeld>>> = Arc::default();
@@ -359,7 +359,7 @@ async fn contenders_while_members_die() {
         }));
     }
 
-    let trouble = async {
+    let faults = async {
         for at in [0, 3, 1, 4] {
             servers[at].kill().await;
             servers[(at + 1) % 5].pause();
@@ -370,7 +370,7 @@ async fn contenders_while_members_die() {
         }
     };
 
-    let (kept, ()) = tokio::join!(join_all(tasks), trouble);
+    let (kept, ()) = tokio::join!(join_all(tasks), faults);
     for kept in kept {
         assert_eq!(kept.unwrap(), ROUNDS, "at most a minority was down at any time");
     }

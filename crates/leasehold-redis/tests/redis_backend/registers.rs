@@ -2,7 +2,7 @@
 
 use leasehold_core::backend::{BackendErrorKind, DeleteOutcome, KeyKind};
 
-use crate::access::RIGHTS;
+use crate::access::PERMISSIONS;
 use crate::fixture::*;
 
 #[tokio::test]
@@ -19,7 +19,7 @@ async fn a_full_server_lists_and_deletes_registers() {
 }
 
 #[tokio::test]
-async fn a_listing_forgets_registers_that_were_deleted_by_hand() {
+async fn listing_prunes_manually_deleted_registers() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     for number in 100..200 {
@@ -36,7 +36,7 @@ async fn a_listing_forgets_registers_that_were_deleted_by_hand() {
 }
 
 #[tokio::test]
-async fn a_write_lists_a_register_again_after_a_loss_of_the_index() {
+async fn a_write_reindexes_a_register_after_the_index_is_lost() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     let index = key("registers");
@@ -53,9 +53,9 @@ async fn a_write_lists_a_register_again_after_a_loss_of_the_index() {
 }
 
 #[tokio::test]
-async fn the_documented_rights_allow_listing_and_deletion() {
+async fn the_documented_permissions_allow_listing_and_deletion() {
     let server = server().await;
-    server.command(&[&["ACL", "SETUSER", "app", "on", ">pw"], &RIGHTS[..]].concat()).await;
+    server.command(&[&["ACL", "SETUSER", "app", "on", ">pw"], &PERMISSIONS[..]].concat()).await;
     let config = leasehold_redis::RedisConfig::new(server.endpoint()).user("app", "pw");
     let session = open_over(config, LONG_TTL).await;
     let version = written(session.write(&register("r"), write("v")).await);

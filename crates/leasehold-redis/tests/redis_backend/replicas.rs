@@ -11,14 +11,14 @@ use leasehold_redis::RedisConfig;
 use leasehold_testkit::is_busy;
 use leasehold_testkit::proxy::Proxy;
 
-use crate::access::RIGHTS;
+use crate::access::PERMISSIONS;
 use crate::fixture::*;
 
 /// Options for operations that must fail. The timeout is long enough for a busy machine.
-const IMPATIENT: &str = "replicas=1&ttl=60s&request_timeout=2s";
+const SHORT_TIMEOUT: &str = "replicas=1&ttl=60s&request_timeout=2s";
 
-/// Options with which a `WAIT` outlasts the test.
-const PATIENT: &str = "replicas=1&ttl=60s&request_timeout=10m";
+/// Options with which `WAIT` never times out during a test.
+const LONG_TIMEOUT: &str = "replicas=1&ttl=60s&request_timeout=10m";
 
 /// A primary with a Redis replica.
 struct Pair {
@@ -70,12 +70,12 @@ fn assert_unconfirmed<T>(outcome: Result<T, Error>, kind: ErrorKind) {
 }
 
 #[tokio::test]
-async fn a_failover_keeps_a_reported_grant_and_a_reported_write() {
+async fn acknowledged_grants_and_writes_survive_a_failover() {
     let pair = Pair::start().await;
-    let node = pair.connect(PATIENT).await;
+    let coordinator = pair.connect(LONG_TIMEOUT).await;
     pair.cut().await;
-    let locking = spawn_lock(node.mutex("a"));
-    let register = node.register("r");
+    let locking = spawn_lock(coordinator.mutex("a"));
+    let register = coordinator.register("r");
     let writing = tokio::spawn(async move { register.write("v").await });
     pair.until_blocked().await;
     assert!(!locking.is_finished() && !writing.is_finished());
@@ -102,11 +102,11 @@ async fn a_write_and_its_confirmation_each_have_a_request_timeout() {
 
 /// A Redis replica answers `WAIT` with an error of its own.
 #[tokio::test]
-async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
+async fn a_job_that_finishes_during_a_planned_failover_is_recorded() {
     let pair = Pair::start().await;
-    let node = pair.connect("replicas=1&ttl=60s&request_timeout=30s").await;
+    let coordinator = pair.connect("replicas=1&ttl=60s&request_timeout=30s").await;
     let says = async |section, words| pair.primary.command(&["INFO", section]).await.text().contains(words);
-    let once = node.once("billing");
+    let once = coordinator.once("billing");
 
     let killed = tokio::sync::Notify::new();
     let job = once.run(async |_| {
@@ -136,15 +136,15 @@ async fn a_job_that_ends_during_a_planned_failover_is_recorded() {
 }
 
 #[tokio::test]
-async fn tries_fail_without_replicas_and_leave_nothing() {
+async fn try_lock_fails_without_replicas_and_leaves_no_entries() {
     let server = server().await;
-    let node = connect(&server.endpoint(), IMPATIENT).await;
-    let keys = SingleKeyClient::from_url(format!("redis://{}?{IMPATIENT}", server.endpoint())).unwrap();
-    let mutex = node.mutex("a");
-    let other = node.mutex("b");
+    let coordinator = connect(&server.endpoint(), SHORT_TIMEOUT).await;
+    let keys = SingleKeyClient::from_url(format!("redis://{}?{SHORT_TIMEOUT}", server.endpoint())).unwrap();
+    let mutex = coordinator.mutex("a");
+    let other = coordinator.mutex("b");
     let key = keys.connect().await.unwrap().lock("key");
-    let semaphore = node.semaphore("s", 2);
-    let shared = node.rw_lock("rw");
+    let semaphore = coordinator.semaphore("s", 2);
+    let shared = coordinator.rw_lock("rw");
 
     tokio::join!(
         async { assert_unconfirmed(mutex.try_lock().await, ErrorKind::Unavailable) },
@@ -162,10 +162,10 @@ async fn tries_fail_without_replicas_and_leave_nothing() {
 }
 
 #[tokio::test]
-async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
+async fn a_waiter_keeps_its_place_during_a_replica_outage() {
     let pair = Pair::start().await;
-    let holder = pair.connect(PATIENT).await;
-    let waiter = pair.connect(IMPATIENT).await;
+    let holder = pair.connect(LONG_TIMEOUT).await;
+    let waiter = pair.connect(SHORT_TIMEOUT).await;
     let guard = holder.mutex("a").lock().await.unwrap();
     let first = spawn_lock(waiter.mutex("a"));
     until_queued(&holder, "a", 2).await;
@@ -183,10 +183,10 @@ async fn a_waiter_outlasts_missing_replicas_and_keeps_its_place() {
 
 /// The holder's session expires at a primary that is cut off, but lives on at the successor.
 #[tokio::test]
-async fn a_handoff_at_a_replaced_primary_is_no_grant() {
+async fn a_handoff_on_a_replaced_primary_does_not_grant_the_lock() {
     let pair = Pair::start().await;
     let route = Proxy::start(&pair.primary.endpoint()).await;
-    let holder = pair.connect(PATIENT).await;
+    let holder = pair.connect(LONG_TIMEOUT).await;
     let resolver = resolving_to([route.endpoint(), pair.replica.endpoint()]);
     let config = RedisConfig::new("redis.test:6379").resolver(resolver).replicas(1);
     let waiter = coordinator_over(config, LONG_TTL).await;
@@ -211,21 +211,21 @@ async fn a_handoff_at_a_replaced_primary_is_no_grant() {
 #[tokio::test]
 async fn an_unconfirmed_write_is_never_reported_as_done() {
     let pair = Pair::start().await;
-    let patient = pair.connect(PATIENT).await;
-    let node = pair.connect(IMPATIENT).await;
-    patient.register("old").write("v").await.unwrap();
-    patient.counter("c").add(1).await.unwrap();
+    let with_long_timeout = pair.connect(LONG_TIMEOUT).await;
+    let coordinator = pair.connect(SHORT_TIMEOUT).await;
+    with_long_timeout.register("old").write("v").await.unwrap();
+    with_long_timeout.counter("c").add(1).await.unwrap();
     pair.cut().await;
-    let register = node.register("r");
-    let counter = node.counter("c");
+    let register = coordinator.register("r");
+    let counter = coordinator.counter("c");
     tokio::join!(async { assert_unconfirmed(register.write("v").await, ErrorKind::Indeterminate) }, async {
         assert_unconfirmed(counter.add(1).await, ErrorKind::Indeterminate)
     },);
     let other = open_over(RedisConfig::new(pair.primary.endpoint()).replicas(1), LONG_TTL).await;
     assert_fails(other.read(&crate::fixture::register("r")).await, BackendErrorKind::Unavailable, "replicas");
-    assert_eq!(node.register("old").read().await.unwrap().unwrap().value, "v");
+    assert_eq!(coordinator.register("old").read().await.unwrap().unwrap().value, "v");
     pair.heal().await;
-    assert_eq!(soon(patient.counter("c").read()).await.unwrap(), 2, "the write was applied once");
+    assert_eq!(soon(with_long_timeout.counter("c").read()).await.unwrap(), 2, "the write was applied once");
 }
 
 #[tokio::test]
@@ -254,14 +254,14 @@ async fn an_unconfirmed_deletion_is_never_reported_as_done() {
 }
 
 #[tokio::test]
-async fn a_blocked_wait_delays_no_renewal_and_no_release() {
+async fn a_blocked_wait_command_does_not_delay_renewals_or_releases() {
     let pair = Pair::start().await;
-    let node = pair.connect("replicas=1&ttl=9s&request_timeout=10m").await;
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = pair.connect("replicas=1&ttl=9s&request_timeout=10m").await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     pair.cut().await;
-    let waiting = spawn_lock(node.mutex("b"));
+    let waiting = spawn_lock(coordinator.mutex("b"));
     pair.until_blocked().await;
-    let session = session_of(&node).unwrap();
+    let session = session_of(&coordinator).unwrap();
     let waits = pair.primary.command_calls("wait").await;
     let expiry = async || pair.primary.command(&["ZSCORE", &key("sessions"), &session]).await.text();
     let before = expiry().await;
@@ -272,14 +272,15 @@ async fn a_blocked_wait_delays_no_renewal_and_no_release() {
 }
 
 #[tokio::test]
-async fn concurrent_grants_share_their_waits() {
+async fn concurrent_grants_share_wait_commands() {
     const LOCKS: usize = 200;
     let pair = Pair::start().await;
-    let node = pair.connect(PATIENT).await;
-    node.mutex("loads the scripts").lock().await.unwrap().release().await.unwrap();
+    let coordinator = pair.connect(LONG_TIMEOUT).await;
+    coordinator.mutex("loads the scripts").lock().await.unwrap().release().await.unwrap();
     pair.replica.pause();
     let waits = pair.primary.command_calls("wait").await;
-    let locking: Vec<_> = (0..LOCKS).map(|number| spawn_lock(node.mutex(number.to_string()))).collect();
+    let locking: Vec<_> =
+        (0..LOCKS).map(|number| spawn_lock(coordinator.mutex(number.to_string()))).collect();
     until(async || {
         pair.primary.command(&["HLEN", &key("entries")]).await.text() == (2 * LOCKS + 1).to_string()
     })
@@ -295,19 +296,20 @@ async fn concurrent_grants_share_their_waits() {
 #[tokio::test]
 async fn a_full_server_still_confirms_a_handoff() {
     let pair = Pair::start().await;
-    let node = pair.connect(PATIENT).await;
-    let guard = node.mutex("a").lock().await.unwrap();
-    let waiting = spawn_lock(node.mutex("a"));
-    until_queued(&node, "a", 2).await;
+    let coordinator = pair.connect(LONG_TIMEOUT).await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(coordinator.mutex("a"));
+    until_queued(&coordinator, "a", 2).await;
     pair.primary.command(&["CONFIG", "SET", "maxmemory", "1"]).await;
     guard.release().await.unwrap();
     drop(soon(waiting).await.unwrap().unwrap());
 }
 
 #[tokio::test]
-async fn a_single_key_is_reported_when_the_replica_has_it() {
+async fn a_single_key_lock_is_granted_only_once_replicated() {
     let pair = Pair::start().await;
-    let keys = SingleKeyClient::from_url(format!("redis://{}?{PATIENT}", pair.primary.endpoint())).unwrap();
+    let keys =
+        SingleKeyClient::from_url(format!("redis://{}?{LONG_TIMEOUT}", pair.primary.endpoint())).unwrap();
     let lock = keys.connect().await.unwrap().lock("key");
     pair.cut().await;
     let locking = tokio::spawn(async move { lock.lock().await });
@@ -319,15 +321,15 @@ async fn a_single_key_is_reported_when_the_replica_has_it() {
 }
 
 #[tokio::test]
-async fn grants_wait_for_the_replicas_of_the_primary_that_sentinels_name() {
+async fn grants_wait_for_replicas_after_a_sentinel_failover() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let config = RedisConfig::sentinel(RedisSentinels::NAME, sentinels.endpoints()).replicas(1);
-    let node = coordinator_over(config, Duration::from_secs(60)).await;
-    let guard = soon(node.mutex("a").lock()).await.unwrap();
+    let coordinator = coordinator_over(config, Duration::from_secs(60)).await;
+    let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
     sentinels.primary().await.kill().await;
     let primary = sentinels.primary().await;
-    drop(soon(node.mutex("b").lock()).await.unwrap());
-    assert!(primary.command_calls("wait").await >= 2, "the check of the command, and the grant");
+    drop(soon(coordinator.mutex("b").lock()).await.unwrap());
+    assert!(primary.command_calls("wait").await >= 2, "one WAIT for the probe, and one for the grant");
     assert!(guard.held().is_held());
 }
 
@@ -335,15 +337,15 @@ async fn grants_wait_for_the_replicas_of_the_primary_that_sentinels_name() {
 async fn grants_wait_for_the_replicas_of_the_slot_owner() {
     let cluster = RedisCluster::start(ServerOptions::default(), 3).await;
     let url = |options| format!("redis+cluster://{}?{options}", cluster.endpoints().join(","));
-    let node = leasehold::connect(&url(PATIENT)).await.unwrap();
-    drop(soon(node.mutex("a").lock()).await.unwrap());
-    soon(node.register("r").write("v")).await.unwrap();
-    let node = leasehold::connect(&url("replicas=2&request_timeout=2s")).await.unwrap();
-    assert_unconfirmed(node.mutex("b").try_lock().await, ErrorKind::Unavailable);
+    let coordinator = leasehold::connect(&url(LONG_TIMEOUT)).await.unwrap();
+    drop(soon(coordinator.mutex("a").lock()).await.unwrap());
+    soon(coordinator.register("r").write("v")).await.unwrap();
+    let coordinator = leasehold::connect(&url("replicas=2&request_timeout=2s")).await.unwrap();
+    assert_unconfirmed(coordinator.mutex("b").try_lock().await, ErrorKind::Unavailable);
 }
 
 #[tokio::test]
-async fn a_server_without_wait_is_refused_when_connecting() {
+async fn connecting_fails_if_the_wait_command_is_unavailable() {
     let renamed = server_with(&["--rename-command", "WAIT", ""]).await;
     let config = RedisConfig::new(renamed.endpoint());
     assert_fails(
@@ -354,7 +356,9 @@ async fn a_server_without_wait_is_refused_when_connecting() {
     try_open(config).await.unwrap().close().await;
 
     let server = server().await;
-    server.command(&[&["ACL", "SETUSER", "app", "on", ">secret"], &RIGHTS[..], &["-wait"]].concat()).await;
+    server
+        .command(&[&["ACL", "SETUSER", "app", "on", ">secret"], &PERMISSIONS[..], &["-wait"]].concat())
+        .await;
     let config = RedisConfig::new(server.endpoint()).user("app", "secret").replicas(1);
     assert_fails(try_open(config.clone()).await, BackendErrorKind::PermissionDenied, "+wait");
     assert_eq!(server.keys("*").await, [""; 0]);
@@ -363,7 +367,7 @@ async fn a_server_without_wait_is_refused_when_connecting() {
 }
 
 #[tokio::test]
-async fn a_bad_number_of_replicas_is_refused() {
+async fn an_invalid_replica_count_is_rejected() {
     for value in ["", "-1", "1.5", "all", "true", "4294967296"] {
         let error = leasehold::builder(format!("redis://a?replicas={value}")).map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{value}");
@@ -372,7 +376,7 @@ async fn a_bad_number_of_replicas_is_refused() {
 }
 
 #[tokio::test]
-async fn the_server_report_compares_the_option_with_the_replicas() {
+async fn the_server_report_compares_required_and_connected_replicas() {
     let pair = Pair::start().await;
     for (options, expected) in [
         ("replicas=0", Some(Severity::Warning)),

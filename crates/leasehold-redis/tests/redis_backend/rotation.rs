@@ -24,10 +24,10 @@ async fn url(server: &RedisServer) -> String {
     format!("redis://app@{}?ttl=10m&password_file={}", server.endpoint(), file.display())
 }
 
-/// Closes the connections to the server, and waits until `node` has a new connection.
-async fn reconnect(server: &RedisServer, node: &Coordinator) {
+/// Closes the connections to the server, and waits until `coordinator` has a new connection.
+async fn reconnect(server: &RedisServer, coordinator: &Coordinator) {
     server.command(&["CLIENT", "KILL", "TYPE", "normal"]).await;
-    soon(node.mutex("other").lock()).await.unwrap().release().await.unwrap();
+    soon(coordinator.mutex("other").lock()).await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]
@@ -41,7 +41,7 @@ async fn a_single_key_lock_uses_the_new_password() {
 }
 
 #[tokio::test]
-async fn the_password_of_sentinels_is_read_again() {
+async fn the_sentinel_password_is_reloaded_on_reconnect() {
     let primary = server().await;
     let monitor = format!("sentinel monitor m {} 1", primary.endpoint().replace(':', " "));
     let options = ServerOptions::default().config_line(monitor).config_line("requirepass old");
@@ -57,8 +57,8 @@ async fn the_password_of_sentinels_is_read_again() {
     assert_eq!(leasehold::connect(&url).await.unwrap_err().kind(), ErrorKind::Unauthenticated);
 
     fs::write(&file, "old").unwrap();
-    let node = leasehold::connect(&url).await.unwrap();
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = leasehold::connect(&url).await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
 
     let mut admin = RedisClient::connect(&sentinel.endpoint()).await.unwrap();
     admin.command(&["AUTH", "old"]).await.unwrap();
@@ -68,15 +68,15 @@ async fn the_password_of_sentinels_is_read_again() {
     );
 
     fs::write(&file, "new").unwrap();
-    reconnect(&primary, &node).await;
+    reconnect(&primary, &coordinator).await;
     guard.release().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_refused_channel_fails_only_its_own_wait() {
+async fn a_denied_channel_does_not_affect_other_waiters() {
     let server = server().await;
     server.command(&["ACL", "SETUSER", "few", "on", ">pw", "~*", "+@all", "resetchannels", "&*ok*"]).await;
-    let admin = coordinator(&server.endpoint(), LONG_TTL).await;
+    let admin = new_coordinator(&server.endpoint(), LONG_TTL).await;
     let user = leasehold::connect(&format!("redis://few:pw@{}?ttl=10m", server.endpoint())).await.unwrap();
 
     let names = ["ok1", "ok2", "secret", "ok3", "ok4"];

@@ -8,7 +8,7 @@ use leasehold_core::{Coordinator, ErrorKind, LossReason, MutexGuard};
 use leasehold_fixtures::servers::{
     RedisClient, RedisReply, RedisSentinels, RedisServer, Sentinel, Server, ServerOptions,
 };
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_redis::{RedisBackend, RedisConfig};
 use leasehold_testkit::proxy::Proxy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,18 +18,18 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::fixture::*;
 
 /// A TTL longer than a failover in these tests.
-const OUTLIVES_FAILOVERS: Duration = Duration::from_secs(15);
+const FAILOVER_TTL: Duration = Duration::from_secs(15);
 
 fn config(sentinels: &RedisSentinels) -> RedisConfig {
     RedisConfig::sentinel(RedisSentinels::NAME, sentinels.endpoints())
 }
 
-async fn node(sentinels: &RedisSentinels) -> Coordinator {
-    coordinator_over(config(sentinels), OUTLIVES_FAILOVERS).await
+async fn connect(sentinels: &RedisSentinels) -> Coordinator {
+    coordinator_over(config(sentinels), FAILOVER_TTL).await
 }
 
 /// Waits until the Redis replicas have caught up with the primary.
-async fn replicated(primary: &RedisServer) {
+async fn wait_for_replication(primary: &RedisServer) {
     let mut client = RedisClient::connect(&primary.endpoint()).await.unwrap();
     client.command(&["SET", "replicated", "?"]).await.unwrap();
     let replicas = client.command(&["WAIT", "2", "5000"]).await.unwrap().text();
@@ -37,7 +37,7 @@ async fn replicated(primary: &RedisServer) {
 }
 
 /// Flushes the Redis replicas to simulate the worst replication lag.
-async fn replicas_forget(sentinels: &RedisSentinels, primary: &RedisServer) {
+async fn flush_replicas(sentinels: &RedisSentinels, primary: &RedisServer) {
     for replica in sentinels.servers().iter().filter(|server| server.endpoint() != primary.endpoint()) {
         replica.command(&["CONFIG", "SET", "replica-read-only", "no"]).await;
         replica.command(&["FLUSHALL"]).await;
@@ -54,21 +54,22 @@ async fn fail_over<'a>(sentinels: &'a RedisSentinels, primary: &RedisServer) -> 
 }
 
 #[tokio::test]
-async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens() {
+async fn a_lossless_failover_preserves_the_holder_and_queue_order() {
     const WAITERS: usize = 4;
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let url =
         format!("redis+sentinel://{}/{}?ttl=15s", sentinels.endpoints().join(","), RedisSentinels::NAME);
     let guard = leasehold::connect(&url).await.unwrap().mutex("a").lock().await.unwrap();
-    let observer = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
-    let line = QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || node(&sentinels).await).await;
-    let writer = node(&sentinels).await;
+    let observer = open_over(config(&sentinels), FAILOVER_TTL).await;
+    let waiters =
+        QueuedWaiters::behind_a_holder(WAITERS, &*observer, async || connect(&sentinels).await).await;
+    let writer = connect(&sentinels).await;
 
     let primary = sentinels.primary().await;
-    replicated(primary).await;
+    wait_for_replication(primary).await;
     fail_over(&sentinels, primary).await;
-    assert!(guard.held().is_held(), "a failover within the TTL is survived");
-    line.release_and_assert_order(guard).await;
+    assert!(guard.held().is_held(), "the lock should survive a failover");
+    waiters.release_and_assert_order(guard).await;
 
     // The old primary restarts and briefly considers itself primary. No client uses it.
     primary.restart().await;
@@ -79,7 +80,7 @@ async fn a_failover_that_loses_nothing_keeps_the_holder_the_order_and_the_tokens
 }
 
 #[tokio::test]
-async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() {
+async fn register_listings_and_watches_survive_a_failover() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let session = open_over(config(&sentinels), LONG_TTL).await;
     let waiter = open_over(config(&sentinels), LONG_TTL).await;
@@ -90,7 +91,7 @@ async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() 
     let version = written(session.write(&kept, write("v")).await);
     let waiting = tokio::spawn(async move { waiter.register_changed(&register("kept"), version).await });
     let primary = sentinels.primary().await;
-    replicated(primary).await;
+    wait_for_replication(primary).await;
     fail_over(&sentinels, primary).await;
     let listed = soon(retry_transient(async || session.registers(KeyKind::Register, "", "", 10).await)).await;
     assert_eq!(listed, [register("kept")]);
@@ -100,14 +101,14 @@ async fn a_failover_keeps_the_listing_and_a_waiter_learns_of_a_later_deletion() 
 
 /// A planned failover: the old primary keeps running and reports itself as a Redis replica.
 #[tokio::test]
-async fn a_primary_that_is_demoted_is_left_for_its_successor() {
+async fn handoff_works_after_a_planned_failover() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let first = node(&sentinels).await;
-    let second = node(&sentinels).await;
+    let first = connect(&sentinels).await;
+    let second = connect(&sentinels).await;
     let guard = first.mutex("a").lock().await.unwrap();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
     let before = sentinels.primary().await;
-    replicated(before).await;
+    wait_for_replication(before).await;
 
     // The sentinel refuses until it has seen the replica in a good state.
     until(async || {
@@ -132,11 +133,11 @@ async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let old = sentinels.primary().await;
     let backend = RedisBackend::new(config(&sentinels)).unwrap();
-    let holder = patient_builder(backend).ttl(TTL).request_timeout(TTL).connect().await.unwrap();
+    let holder = long_timeout_builder(backend).ttl(TTL).request_timeout(TTL).connect().await.unwrap();
 
     let session = session_of(&holder);
     let guard = holder.mutex("a").lock().await.unwrap();
-    replicated(old).await;
+    wait_for_replication(old).await;
 
     old.pause();
     tokio::join!(release(guard), async {
@@ -147,7 +148,7 @@ async fn a_release_confirmed_only_by_the_old_primary_frees_the_lock() {
     });
     until(async || sentinels.primary().await.endpoint() != old.endpoint()).await;
 
-    soon(node(&sentinels).await.mutex("a").lock()).await.unwrap().release().await.unwrap();
+    soon(connect(&sentinels).await.mutex("a").lock()).await.unwrap().release().await.unwrap();
     soon(holder.mutex("a").lock()).await.unwrap().release().await.unwrap();
     assert_eq!(session_of(&holder), session, "the session survives");
 }
@@ -160,17 +161,17 @@ async fn release(guard: MutexGuard) {
 }
 
 #[tokio::test]
-async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on() {
+async fn a_waiter_takes_over_after_a_failover_with_total_data_loss() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let first = node(&sentinels).await;
-    let second = node(&sentinels).await;
+    let first = connect(&sentinels).await;
+    let second = connect(&sentinels).await;
     let guard = first.mutex("a").lock().await.unwrap();
     let session = first.status().borrow().session.clone();
     let waiting = tokio::spawn(async move { second.mutex("a").lock().await });
 
     let primary = sentinels.primary().await;
-    replicated(primary).await;
-    replicas_forget(&sentinels, primary).await;
+    wait_for_replication(primary).await;
+    flush_replicas(&sentinels, primary).await;
     let failed_at = Instant::now();
     fail_over(&sentinels, primary).await;
 
@@ -180,7 +181,7 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
     let lost = soon(guard.lost()).await.reason();
     assert!(matches!(lost, LossReason::SessionEnded | LossReason::EntryRemoved), "{lost:?}");
     let next = soon(waiting).await.unwrap().unwrap();
-    assert!(failed_at.elapsed() < OUTLIVES_FAILOVERS, "the server reports the loss before the deadline");
+    assert!(failed_at.elapsed() < FAILOVER_TTL, "the server reports the loss before the deadline");
     assert!(next.fencing_token() > guard.fencing_token(), "the clock keeps tokens increasing");
     assert!(!guard.held().is_held(), "the loss is permanent");
     assert_eq!(guard.release().await.unwrap_err().kind(), ErrorKind::Lost);
@@ -192,9 +193,9 @@ async fn a_failover_that_loses_everything_ends_the_holds_and_the_waiters_go_on()
 
 /// The only documented case in which tokens decrease, and how to fix it.
 #[tokio::test]
-async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them() {
+async fn bumping_the_epoch_restores_token_order_after_a_lossy_failover() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let before = node(&sentinels).await;
+    let before = connect(&sentinels).await;
     before.mutex("a").lock().await.unwrap().release().await.unwrap();
     let primary = sentinels.primary().await;
 
@@ -205,12 +206,12 @@ async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them
     }
     let guard = before.mutex("a").lock().await.unwrap();
 
-    replicated(primary).await;
-    replicas_forget(&sentinels, primary).await;
+    wait_for_replication(primary).await;
+    flush_replicas(&sentinels, primary).await;
     fail_over(&sentinels, primary).await;
     soon(guard.lost()).await;
 
-    let after = node(&sentinels).await;
+    let after = connect(&sentinels).await;
     let fallen = soon(after.mutex("a").lock()).await.unwrap();
     assert!(fallen.fencing_token() < guard.fencing_token(), "the token decreases, as documented");
     fallen.release().await.unwrap();
@@ -223,17 +224,17 @@ async fn tokens_can_fall_back_in_a_failover_and_the_operator_s_epoch_raises_them
 
 /// A failover can undo a confirmed write. A waiter is still notified of the next write.
 #[tokio::test]
-async fn a_register_can_fall_back_in_a_failover() {
+async fn a_failover_can_roll_back_a_register() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let session = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
+    let session = open_over(config(&sentinels), FAILOVER_TTL).await;
     written(session.write(&register("r"), write("old")).await);
     let primary = sentinels.primary().await;
-    replicated(primary).await;
+    wait_for_replication(primary).await;
 
     let key = primary.keys("*:register:registers/*").await.remove(0);
     let old = primary.command(&["HGETALL", &key]).await.texts();
     let seen = written(session.write(&register("r"), write("new")).await);
-    replicated(primary).await;
+    wait_for_replication(primary).await;
 
     // As if the second write had not arrived.
     for replica in sentinels.servers().iter().filter(|server| server.endpoint() != primary.endpoint()) {
@@ -256,9 +257,9 @@ async fn a_register_can_fall_back_in_a_failover() {
 }
 
 #[tokio::test]
-async fn a_primary_that_is_cut_off_from_its_replicas_and_refuses_writes_is_left() {
+async fn a_noreplicas_error_triggers_primary_rediscovery() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
-    let session = open_over(config(&sentinels), OUTLIVES_FAILOVERS).await;
+    let session = open_over(config(&sentinels), FAILOVER_TTL).await;
     let queue = session.queue(&lock("a"));
     let ids = AttemptIds::new().unwrap();
     let primary = sentinels.primary().await;
@@ -293,7 +294,7 @@ pub(crate) async fn fake_sentinel(points_to: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_replica_that_a_sentinel_points_to_is_refused() {
+async fn a_replica_advertised_as_the_primary_is_rejected() {
     let primary = server().await;
     let endpoint = primary.endpoint();
     let (host, port) = endpoint.split_once(':').unwrap();
@@ -311,7 +312,7 @@ async fn a_replica_that_a_sentinel_points_to_is_refused() {
 }
 
 #[tokio::test]
-async fn sentinels_that_are_silent_or_gone_are_passed_over() {
+async fn unresponsive_or_unreachable_sentinels_are_skipped() {
     let primary = server().await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent_endpoint = silent.local_addr().unwrap().to_string();
@@ -322,7 +323,7 @@ async fn sentinels_that_are_silent_or_gone_are_passed_over() {
 }
 
 #[tokio::test]
-async fn sentinel_refusal_is_reported() {
+async fn a_wrong_sentinel_password_or_master_name_is_reported() {
     let primary = server().await;
     let endpoint = primary.endpoint();
     let (host, port) = endpoint.split_once(':').unwrap();
@@ -355,7 +356,7 @@ async fn sentinel_refusal_is_reported() {
 }
 
 #[tokio::test]
-async fn a_session_is_suspect_while_there_is_no_primary_and_lost_if_none_comes() {
+async fn a_session_without_a_primary_becomes_suspect_then_expires() {
     let sentinels = RedisSentinels::start(ServerOptions::default()).await;
     let session = open_over(config(&sentinels), Duration::from_secs(3)).await;
     for server in sentinels.servers() {
@@ -367,7 +368,7 @@ async fn a_session_is_suspect_while_there_is_no_primary_and_lost_if_none_comes()
 
 /// The announced address is unreachable, as behind NAT.
 #[tokio::test]
-async fn a_primary_that_is_not_reached_is_named_and_its_sentinel_is_not_blamed() {
+async fn the_connect_error_identifies_the_unreachable_primary() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let announced = silent.local_addr().unwrap().to_string();
     let config = RedisConfig::sentinel("main", [fake_sentinel(&announced).await]);
@@ -377,7 +378,7 @@ async fn a_primary_that_is_not_reached_is_named_and_its_sentinel_is_not_blamed()
 }
 
 #[tokio::test]
-async fn the_name_of_a_replica_is_resolved_before_a_failover() {
+async fn replica_hostnames_are_resolved_ahead_of_a_failover() {
     // The servers resolve this form of 127.0.0.1, and leasehold takes it for a name.
     const NAME: &str = "127.1";
     let port_of = |server: &RedisServer| server.endpoint().rsplit(':').next().unwrap().to_owned();
@@ -399,6 +400,6 @@ async fn the_name_of_a_replica_is_resolved_before_a_failover() {
         async move { Ok(vec![([127, 0, 0, 1], host.port()).into()]) }
     });
     let config = RedisConfig::sentinel("main", [sentinel.endpoint()]).resolver(resolver);
-    let _coordinator = coordinator_over(config, OUTLIVES_FAILOVERS).await;
+    let _coordinator = coordinator_over(config, FAILOVER_TTL).await;
     soon(async { while ports.recv().await.unwrap() != port_of(&replica) {} }).await;
 }

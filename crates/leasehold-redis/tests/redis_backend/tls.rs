@@ -43,7 +43,7 @@ async fn assert_refused(server: &RedisServer, tls: Tls, kind: BackendErrorKind, 
 }
 
 #[tokio::test]
-async fn a_server_with_the_right_certificate_is_used_for_everything() {
+async fn requests_and_subscriptions_use_tls() {
     let authority = Authority::new("ours");
     let server = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;
     let session = open_over(config(&server, trusts(&authority)), TTL).await;
@@ -88,7 +88,7 @@ async fn untrusted_server_receives_no_data() {
 }
 
 #[tokio::test]
-async fn server_requires_a_client_certificate() {
+async fn mutual_tls_requires_a_trusted_client_certificate() {
     let authority = Authority::new("ours");
     let other = Authority::new("another");
     let tls = presenting(authority.sign_for(&LOCAL_HOSTS), &authority);
@@ -111,7 +111,7 @@ async fn server_requires_a_client_certificate() {
 }
 
 #[tokio::test]
-async fn the_name_is_verified_and_not_the_address() {
+async fn the_certificate_is_checked_against_the_hostname_not_the_ip() {
     let authority = Authority::new("ours");
     let named = tls_server(presenting(authority.sign_for(&["redis.test"]), &authority)).await;
     let local = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;
@@ -124,7 +124,7 @@ async fn the_name_is_verified_and_not_the_address() {
 }
 
 #[tokio::test]
-async fn renewed_certificates_need_no_restart() {
+async fn renewed_certificates_are_picked_up_without_a_restart() {
     let old = Authority::new("old");
     let new = Authority::new("new");
     let server = tls_server(presenting(old.sign_for(&LOCAL_HOSTS), &old).require_client_certificate()).await;
@@ -132,14 +132,14 @@ async fn renewed_certificates_need_no_restart() {
     let (certificate, key) = old.sign_client("app").write(server.dir(), "app");
     let tls = Tls::new().authorities_file(&ca).unwrap().identity_files(&certificate, &key).unwrap();
 
-    let node = coordinator_over(config(&server, tls), LONG_TTL).await;
-    let guard = node.mutex("kept").lock().await.unwrap();
+    let coordinator = coordinator_over(config(&server, tls), LONG_TTL).await;
+    let guard = coordinator.mutex("kept").lock().await.unwrap();
     let reconnect = async || {
         server.command(&["CLIENT", "KILL", "LADDR", &server.tls_endpoint()]).await;
-        soon(node.mutex("other").lock()).await.unwrap().release().await.unwrap();
+        soon(coordinator.mutex("other").lock()).await.unwrap().release().await.unwrap();
     };
 
-    // The files are in the middle of their renewal.
+    // Simulate a half-finished certificate rotation.
     std::fs::write(&ca, &new.pem[..100]).unwrap();
     std::fs::remove_file(&key).unwrap();
     reconnect().await;
@@ -166,7 +166,7 @@ async fn renewed_certificates_need_no_restart() {
 }
 
 #[tokio::test]
-async fn one_side_only_speaks_tls() {
+async fn connecting_fails_if_only_one_side_uses_tls() {
     let authority = Authority::new("ours");
     let server = tls_server(presenting(authority.sign_for(&LOCAL_HOSTS), &authority)).await;
     // The plain port treats the handshake as an incomplete command and waits for the rest.

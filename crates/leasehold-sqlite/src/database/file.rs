@@ -51,13 +51,13 @@ const APPLICATION_ID: i64 = u32::from_be_bytes(*b"Lhld") as i64;
 const PAGE_BYTES: u32 = 1024;
 
 /// How long a database's creator may take to set the file permissions.
-const CREATION_TIME: Duration = Duration::from_secs(3);
+const CREATION_GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The size above which the log is emptied.
 const MAX_LOG_BYTES: u64 = 4 << 20;
 
 /// How long a writer waits, at most, for the log to be emptied.
-const CHECKPOINT_TIME: Duration = Duration::from_millis(250);
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The database, its log and the log's index.
 type Identity = [Option<FileId>; 3];
@@ -68,7 +68,7 @@ pub(super) const LOG: usize = 1;
 pub(super) const INDEX: usize = 2;
 
 /// The files that this process's connections have open.
-static OPEN: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
+static OPEN_FILES: Mutex<Vec<Weak<Identity>>> = Mutex::new(Vec::new());
 
 /// An open and checked database.
 pub(super) struct DatabaseFile {
@@ -117,7 +117,7 @@ impl DatabaseFile {
         remove_stale_log(&paths, &sessions)?;
 
         let before = paths.each_ref().map(|path| FileId::at(path));
-        let has_older_connection = OPEN
+        let has_older_connection = OPEN_FILES
             .lock()
             .iter()
             .filter_map(Weak::upgrade)
@@ -169,7 +169,7 @@ impl DatabaseFile {
 
     /// Empties a log that is above its limit.
     pub(super) fn limit_log(&mut self) -> Result<()> {
-        let give_up_at = Instant::now() + CHECKPOINT_TIME;
+        let give_up_at = Instant::now() + CHECKPOINT_TIMEOUT;
         loop {
             let bytes = self.log.metadata()?.len();
             if bytes < self.stuck_log_bytes {
@@ -194,7 +194,7 @@ impl DatabaseFile {
     }
 
     /// Checks that the file has not been deleted, replaced or overwritten with foreign data.
-    pub(super) fn check_in_place(&mut self) -> Result<()> {
+    pub(super) fn check_not_replaced(&mut self) -> Result<()> {
         let main = self.paths[MAIN].metadata().map_err(|_| Failure::SessionEnded)?;
         let present = [Some(FileId::of(&main)), FileId::at(&self.paths[LOG]), FileId::at(&self.paths[INDEX])];
         if present != *self.identity {
@@ -217,7 +217,7 @@ impl DatabaseFile {
 impl Drop for DatabaseFile {
     /// The last connection would copy its log into the database, and delete the log by name.
     fn drop(&mut self) {
-        let is_in_place = self.check_in_place().is_ok();
+        let is_in_place = self.check_not_replaced().is_ok();
         if !is_in_place {
             let _ = self.connection.set_db_config(SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true);
         }
@@ -230,7 +230,7 @@ fn is_missing_or_new(path: &Path) -> bool {
     let Ok(modified) = file.modified() else { return false };
     let Ok(age) = modified.elapsed() else { return false };
 
-    file.len() == 0 && age < CREATION_TIME
+    file.len() == 0 && age < CREATION_GRACE_PERIOD
 }
 
 /// SQLite would apply a log or a journal planted by another user.
@@ -249,7 +249,7 @@ fn check_nothing_planted(database: &Path, sessions: &SessionFiles) -> Result<()>
 /// Records that this process has the files open, until the result is dropped.
 pub(super) fn register_open(paths: &[PathBuf; 3]) -> Arc<Identity> {
     let identity = Arc::new(paths.each_ref().map(|path| FileId::at(path)));
-    let mut open = OPEN.lock();
+    let mut open = OPEN_FILES.lock();
     open.retain(|identity| identity.strong_count() > 0);
     open.push(Arc::downgrade(&identity));
     identity
@@ -301,7 +301,7 @@ fn create_if_missing(path: &Path) -> Result<()> {
     /// The setgid and group write bits.
     const FOR_GROUP: u32 = 0o2020;
 
-    let _open = OPEN.lock();
+    let _open = OPEN_FILES.lock();
     let Some(directory) = path.parent() else { return Ok(()) };
     if path.is_symlink() || path.exists() {
         return Ok(());

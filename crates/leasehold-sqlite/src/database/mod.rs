@@ -36,7 +36,7 @@ use crate::error::{Failure, Result};
 
 /// The maximum extra delay between retries after a long wait, which keeps a crowd of writers from
 /// hogging the CPU.
-const MAX_EXTRA_PAUSE: Duration = Duration::from_millis(20);
+const MAX_EXTRA_DELAY: Duration = Duration::from_millis(20);
 
 /// The kind of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(crate) enum Access {
     /// A write that doesn't wait for its turn.
     Renewal,
     /// A write after which the connection closes.
-    Last,
+    WriteAndClose,
 }
 
 /// A function that runs inside a transaction and is rerun after each rollback.
@@ -103,12 +103,12 @@ impl Database {
 
     pub(crate) async fn run_within<T: Send + 'static>(
         &self,
-        limit: Duration,
+        time_limit: Duration,
         what: &str,
         access: Access,
         work: impl Work<T>,
     ) -> std::result::Result<T, BackendError> {
-        let give_up_at = Instant::now() + limit * 9 / 10;
+        let give_up_at = Instant::now() + time_limit * 9 / 10;
         let mut idempotency = Idempotency::ReadOnly;
 
         let request = async {
@@ -127,8 +127,8 @@ impl Database {
             replied.await.unwrap_or(Err(Failure::SessionEnded))
         };
 
-        let result = timeout(limit, request).await.unwrap_or_else(|_| {
-            let cause = format!("the request did not finish within {limit:?}");
+        let result = timeout(time_limit, request).await.unwrap_or_else(|_| {
+            let cause = format!("the request did not finish within {time_limit:?}");
             Err(Failure::Refused(idempotency.no_response_kind(), cause, "check the disk load"))
         });
         result.map_err(|failure| failure.describe(what, &self.path, idempotency))
@@ -139,17 +139,17 @@ impl ThreadState {
     fn run<T>(&mut self, access: Access, give_up_at: Instant, work: &impl Work<T>) -> Result<T> {
         // Opening the file is expensive, and frequent attempts would starve the process whose turn
         // it is.
-        let max_pause = Duration::from_millis(if self.was_opened { 2 } else { 200 });
-        let mut backoff = Backoff::new(max_pause / 40, max_pause);
+        let max_delay = Duration::from_millis(if self.was_opened { 2 } else { 200 });
+        let mut backoff = Backoff::new(max_delay / 40, max_delay);
         let begun = Instant::now();
         let mut may_reuse_log = true;
 
         loop {
             match self.transact(access, work) {
                 Err(Failure::Busy) if Instant::now() < give_up_at => {
-                    let pause = backoff.next_delay();
-                    let extra_pause = (begun.elapsed() / 32).min(MAX_EXTRA_PAUSE);
-                    thread::sleep(pause + extra_pause);
+                    let delay = backoff.next_delay();
+                    let extra_delay = (begun.elapsed() / 32).min(MAX_EXTRA_DELAY);
+                    thread::sleep(delay + extra_delay);
                 }
                 // After a checkpoint, the next commit overwrites the log instead of extending it.
                 Err(failure) if failure.is_disk_full() && may_reuse_log => {
@@ -158,7 +158,7 @@ impl ThreadState {
                     let _ = file.connection.query_row("PRAGMA wal_checkpoint", [], |_| Ok(()));
                 }
                 result => {
-                    if access == Access::Last && result.is_ok() {
+                    if access == Access::WriteAndClose && result.is_ok() {
                         self.file = None;
                     }
                     return result;
@@ -174,7 +174,7 @@ impl ThreadState {
         }
 
         let file = self.file.as_mut().ok_or(Failure::SessionEnded)?;
-        match file.check_in_place() {
+        match file.check_not_replaced() {
             Err(Failure::SessionEnded) => {
                 self.file = None;
                 return Err(Failure::SessionEnded);

@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! 1. A session is *over* once it has expired or its process is proved dead. Both are final,
+//! 1. A session is *dead* once it has expired or its process has provably exited. Both are final,
 //!    because a renewal checks the same rule first.
 //! 2. Only a write transaction removes a session. No renewal can run at the same time, so the
 //!    transaction's verdict is up to date. A read may have missed a renewal, so its verdict is only
@@ -29,7 +29,7 @@ pub(crate) enum SessionState {
     /// The session has time left, and its process may still be running.
     Alive,
     /// It has expired or its process is dead, but its rows still exist.
-    Over,
+    Dead,
     /// The session has no row.
     Removed,
 }
@@ -121,13 +121,13 @@ impl Transaction<'_> {
         known.push(self.session.to_owned());
         self.sessions.remove_except(&known);
 
-        self.remove_sessions_that_are_over()
+        self.remove_dead_sessions()
     }
 
     pub(crate) fn check_session(&self) -> Result<()> {
         match self.session_state(self.session)? {
             SessionState::Alive => Ok(()),
-            SessionState::Over | SessionState::Removed => Err(Failure::SessionEnded),
+            SessionState::Dead | SessionState::Removed => Err(Failure::SessionEnded),
         }
     }
 
@@ -140,29 +140,29 @@ impl Transaction<'_> {
         let is_own = session == self.session;
         let file_lock = if is_own { FileLockState::Locked } else { self.sessions.probe(session, &lock_file) };
 
-        let is_over = match file_lock {
+        let is_dead = match file_lock {
             FileLockState::Locked => left <= 0,
             FileLockState::Released => true,
             // A session with more than its TTL left must date from an earlier boot.
             FileLockState::Unknown => left <= 0 || left > ttl,
         };
-        Ok(if is_over { SessionState::Over } else { SessionState::Alive })
+        Ok(if is_dead { SessionState::Dead } else { SessionState::Alive })
     }
 
-    pub(crate) fn is_any_over(&self, sessions: &[String]) -> Result<bool> {
+    pub(crate) fn is_any_dead(&self, sessions: &[String]) -> Result<bool> {
         for session in sessions {
             let state = self.session_state(session)?;
-            if state == SessionState::Over {
+            if state == SessionState::Dead {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    pub(crate) fn remove_sessions_that_are_over(&self) -> Result<()> {
+    pub(crate) fn remove_dead_sessions(&self) -> Result<()> {
         for session in self.texts("SELECT id FROM sessions", [])? {
             let state = self.session_state(&session)?;
-            if state == SessionState::Over {
+            if state == SessionState::Dead {
                 self.remove_session(session)?;
             }
         }

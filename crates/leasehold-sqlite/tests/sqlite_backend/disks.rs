@@ -1,4 +1,4 @@
-//! Full, read-only and remote file systems, and the flushes of the disk.
+//! Full, read-only and remote file systems, and flushing to disk.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use leasehold_fixtures::until;
 use leasehold_testkit::{is_busy, soon};
 use tokio::time::timeout;
 
-use crate::support::{LONG_TTL, Place, assert_refused, run, start_worker};
+use crate::fixture::{LONG_TTL, TestDir, assert_refused, run, start_worker};
 
 /// A file system that is unmounted when this value is dropped.
 struct Mount(PathBuf);
@@ -22,8 +22,8 @@ impl Mount {
         Self(at.to_owned())
     }
 
-    fn small_disk(place: &Place) -> Self {
-        Self::new("mount", &["-t", "tmpfs", "-o", "size=8m", "small"], place.0.path())
+    fn small_disk(dir: &TestDir) -> Self {
+        Self::new("mount", &["-t", "tmpfs", "-o", "size=8m", "small"], dir.0.path())
     }
 }
 
@@ -33,52 +33,51 @@ impl Drop for Mount {
     }
 }
 
-fn fill(place: &Place) {
-    assert!(fs::write(place.path("filler"), vec![1; 9 << 20]).is_err());
+fn fill(dir: &TestDir) {
+    assert!(fs::write(dir.path("filler"), vec![1; 9 << 20]).is_err());
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_full_disk_refuses_new_sessions_and_leaves_the_file_as_it_was() {
+async fn connecting_fails_on_a_full_disk_and_leaves_the_file_untouched() {
     for exists in [false, true] {
-        let place = Place::new();
-        let _disk = Mount::small_disk(&place);
+        let dir = TestDir::new();
+        let _disk = Mount::small_disk(&dir);
         if exists {
-            place.create().await;
+            dir.create().await;
         }
-        let before = fs::read(place.file()).unwrap_or_default();
-        fill(&place);
-        assert_refused(&place.file(), Unavailable, "free space").await;
-        assert!(fs::read(place.file()).unwrap_or_default() == before);
-        fs::remove_file(place.path("filler")).unwrap();
-        assert_eq!(place.connect().await.register("kept").read().await.unwrap().is_some(), exists);
+        let before = fs::read(dir.file()).unwrap_or_default();
+        fill(&dir);
+        assert_refused(&dir.file(), Unavailable, "free space").await;
+        assert!(fs::read(dir.file()).unwrap_or_default() == before);
+        fs::remove_file(dir.path("filler")).unwrap();
+        assert_eq!(dir.connect().await.register("kept").read().await.unwrap().is_some(), exists);
     }
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_holder_keeps_its_lock_on_a_full_disk() {
-    let place = Place::new();
-    let _disk = Mount::small_disk(&place);
-    let coordinator = leasehold::connect(&(place.url("3s") + "&request_timeout=1s")).await.unwrap();
+    let dir = TestDir::new();
+    let _disk = Mount::small_disk(&dir);
+    let coordinator = leasehold::connect(&(dir.url("3s") + "&request_timeout=1s")).await.unwrap();
     let guard = coordinator.mutex("a").lock().await.unwrap();
-    fill(&place);
+    fill(&dir);
     let error = coordinator.register("large").write(vec![1; 500_000]).await.unwrap_err();
     assert!(error.kind() == Unavailable && error.to_string().contains("free space"), "{error}");
     assert!(timeout(Duration::from_secs(7), guard.lost()).await.is_err());
     guard.release().await.unwrap();
-    fs::remove_file(place.path("filler")).unwrap();
+    fs::remove_file(dir.path("filler")).unwrap();
     soon(coordinator.register("large").write(vec![1; 500_000])).await.unwrap();
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_read_only_mount_is_refused() {
-    let place = Place::new();
-    let view = Place::new();
-    place.create().await;
-    let _mount =
-        Mount::new("mount", &["--bind", "-o", "ro", place.0.path().to_str().unwrap()], view.0.path());
+    let dir = TestDir::new();
+    let view = TestDir::new();
+    dir.create().await;
+    let _mount = Mount::new("mount", &["--bind", "-o", "ro", dir.0.path().to_str().unwrap()], view.0.path());
     assert_refused(&view.file(), PermissionDenied, "Read-only").await;
 }
 
@@ -86,11 +85,11 @@ async fn a_read_only_mount_is_refused() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_file_that_is_mounted_without_its_directory_is_refused() {
-    let place = Place::new();
-    let view = Place::new();
-    place.create().await;
+    let dir = TestDir::new();
+    let view = TestDir::new();
+    dir.create().await;
     fs::write(view.file(), "").unwrap();
-    let _mount = Mount::new("mount", &["--bind", place.file().to_str().unwrap()], &view.file());
+    let _mount = Mount::new("mount", &["--bind", dir.file().to_str().unwrap()], &view.file());
     assert_refused(&view.file(), InvalidConfig, "mount its directory").await;
 }
 
@@ -98,28 +97,28 @@ async fn a_file_that_is_mounted_without_its_directory_is_refused() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_remote_file_system_is_refused() {
-    let place = Place::new();
-    let view = Place::new();
-    let _mount = Mount::new("bindfs", &[place.0.path().to_str().unwrap()], view.0.path());
+    let dir = TestDir::new();
+    let view = TestDir::new();
+    let _mount = Mount::new("bindfs", &[dir.0.path().to_str().unwrap()], view.0.path());
     assert_refused(&view.file(), InvalidConfig, "another machine").await;
-    assert!(place.contents().is_empty());
-    place.create().await;
-    let before = place.contents();
+    assert!(dir.contents().is_empty());
+    dir.create().await;
+    let before = dir.contents();
     assert_refused(&view.file(), InvalidConfig, "another machine").await;
-    assert!(place.contents() == before);
+    assert!(dir.contents() == before);
 }
 
-/// A power failure keeps what was flushed.
+/// Only flushed data survives a power failure.
 #[tokio::test]
-#[ignore = "needs strace, and the right to trace"]
+#[ignore = "needs strace, and permission to trace"]
 async fn tokens_and_registers_are_flushed_before_the_caller_sees_them() {
-    let place = Place::new();
-    let log = Place::new();
+    let dir = TestDir::new();
+    let log = TestDir::new();
     let trace = log.path("trace");
     let strace =
         ["strace", "-fy", "-e", "trace=pwrite64,fsync,fdatasync,write", "-o", trace.to_str().unwrap()];
 
-    let mut worker = start_worker(&place.url(LONG_TTL), &strace);
+    let mut worker = start_worker(&dir.url(LONG_TTL), &strace);
     for (command, reply) in [("write", "written"), ("lock", "held"), ("release", "released")] {
         worker.request(command, reply).await;
     }
@@ -140,24 +139,24 @@ async fn tokens_and_registers_are_flushed_before_the_caller_sees_them() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_failed_removal_keeps_the_proof_of_death() {
-    let place = Place::new();
-    let _disk = Mount::small_disk(&place);
-    let mutex = place.connect().await.mutex("a");
-    place.holder(LONG_TTL).await.0.kill().await;
+async fn a_dead_holder_is_still_detected_after_a_failed_cleanup() {
+    let dir = TestDir::new();
+    let _disk = Mount::small_disk(&dir);
+    let mutex = dir.connect().await.mutex("a");
+    dir.holder(LONG_TTL).await.0.kill().await;
     // The log is then empty, so no commit finds space.
-    place.admin().query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(())).unwrap();
-    fill(&place);
-    assert_refused(&place.file(), Unavailable, "free space").await;
-    fs::remove_file(place.path("filler")).unwrap();
+    dir.admin().query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(())).unwrap();
+    fill(&dir);
+    assert_refused(&dir.file(), Unavailable, "free space").await;
+    fs::remove_file(dir.path("filler")).unwrap();
     assert!(!is_busy(mutex.try_lock().await));
 }
 
 #[tokio::test]
-async fn the_log_shrinks_after_a_long_read() {
-    let place = Place::new();
-    let register = place.connect().await.register("r");
-    let admin = place.admin();
+async fn the_wal_shrinks_after_a_long_read() {
+    let dir = TestDir::new();
+    let register = dir.connect().await.register("r");
+    let admin = dir.admin();
     admin.execute_batch("BEGIN").unwrap();
     admin.query_row("SELECT * FROM sequence", [], |_| Ok(())).unwrap();
     for round in 0..50 {
@@ -166,22 +165,22 @@ async fn the_log_shrinks_after_a_long_read() {
             admin.execute_batch("COMMIT").unwrap();
         }
     }
-    let size = place.path("locks.db-wal").metadata().unwrap().len();
+    let size = dir.path("locks.db-wal").metadata().unwrap().len();
     assert!(size < 10 << 20, "{size}");
 }
 
 #[tokio::test]
-#[ignore = "needs strace, and the right to trace"]
-async fn steady_writers_on_a_slow_disk_keep_the_log_small() {
-    let place = Place::new();
+#[ignore = "needs strace, and permission to trace"]
+async fn the_wal_stays_bounded_under_constant_writes_to_a_slow_disk() {
+    let dir = TestDir::new();
     let inject = "--inject=fsync,fdatasync:delay_exit=5000";
     let slow = ["strace", "-f", "--seccomp-bpf", "--output=/dev/null", "--trace=fsync,fdatasync", inject];
-    let url = place.url("1h&connect_timeout=60s&request_timeout=60s");
+    let url = dir.url("1h&connect_timeout=60s&request_timeout=60s");
     let mut workers = [(); 8].map(|()| start_worker(&url, &slow));
     let cycles = join_all(workers.iter_mut().map(|worker| worker.request("cycle", "cycled")));
-    let is_large = async || place.path("locks.db-wal").metadata().is_ok_and(|log| log.len() > 8 << 20);
+    let is_large = async || dir.path("locks.db-wal").metadata().is_ok_and(|log| log.len() > 8 << 20);
     tokio::select! {
         _ = cycles => {}
-        () = until(is_large) => panic!("the log has twice its limit"),
+        () = until(is_large) => panic!("the log grew to twice its limit"),
     }
 }

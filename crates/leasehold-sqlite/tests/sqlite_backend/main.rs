@@ -7,7 +7,7 @@
 mod bad_files;
 mod capabilities;
 mod disks;
+mod fixture;
 mod permissions;
 mod processes;
 mod replaced_files;
-mod support;

@@ -11,47 +11,47 @@ use leasehold_fixtures::{spawn_lock, until, until_queued};
 use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
 use tokio::time::timeout;
 
-use crate::support::{LONG_TTL, Place, start_worker};
+use crate::fixture::{LONG_TTL, TestDir, start_worker};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// Several checks of a waiter.
-const A_WHILE: Duration = Duration::from_millis(500);
+/// Long enough for a waiter to poll several times.
+const SEVERAL_POLLS: Duration = Duration::from_millis(500);
 
 #[tokio::test]
-async fn the_lock_of_a_dead_process_is_free_before_the_ttl() {
-    let place = Place::new();
-    let (mut holder, token) = place.holder(LONG_TTL).await;
-    let node = place.connect().await;
-    let mutex = node.mutex("a");
-    let mut dead_waiter = start_worker(&place.url(LONG_TTL), &[]);
+async fn killing_the_holder_frees_the_lock_before_the_ttl() {
+    let dir = TestDir::new();
+    let (mut holder, token) = dir.holder(LONG_TTL).await;
+    let coordinator = dir.connect().await;
+    let mutex = coordinator.mutex("a");
+    let mut dead_waiter = start_worker(&dir.url(LONG_TTL), &[]);
     dead_waiter.send("lock").await;
-    until_queued(&node, "a", 2).await;
+    until_queued(&coordinator, "a", 2).await;
     let waiting = spawn_lock(mutex.clone());
-    until_queued(&node, "a", 3).await;
+    until_queued(&coordinator, "a", 3).await;
     dead_waiter.kill().await;
     holder.kill().await;
     assert!(soon(waiting).await.unwrap().unwrap().fencing_token() > token);
 }
 
 #[tokio::test]
-async fn a_try_and_a_listing_see_the_death_at_once() {
-    let place = Place::new();
-    let node = place.connect().await;
-    let mutex = node.mutex("a");
-    place.holder(LONG_TTL).await.0.kill().await;
-    assert!(node.admin().contenders(Recipe::Mutex, "a").await.unwrap().is_empty());
-    place.holder(LONG_TTL).await.0.kill().await;
+async fn try_lock_and_listings_detect_a_dead_holder_immediately() {
+    let dir = TestDir::new();
+    let coordinator = dir.connect().await;
+    let mutex = coordinator.mutex("a");
+    dir.holder(LONG_TTL).await.0.kill().await;
+    assert!(coordinator.admin().contenders(Recipe::Mutex, "a").await.unwrap().is_empty());
+    dir.holder(LONG_TTL).await.0.kill().await;
     assert!(!is_busy(mutex.try_lock().await));
 }
 
 #[tokio::test]
 async fn a_paused_process_loses_its_lock_only_after_the_ttl() {
-    let place = Place::new();
-    let mutex = place.connect().await.mutex("a");
-    let (mut holder, token) = place.holder("6s").await;
-    place.pause(&holder);
-    assert!(is_busy(mutex.try_lock_for(A_WHILE).await), "a pause is no death");
+    let dir = TestDir::new();
+    let mutex = dir.connect().await.mutex("a");
+    let (mut holder, token) = dir.holder("6s").await;
+    dir.pause(&holder);
+    assert!(is_busy(mutex.try_lock_for(SEVERAL_POLLS).await), "a paused holder must not count as dead");
     assert!(soon(mutex.lock()).await.unwrap().fencing_token() > token);
     holder.resume();
     holder.request("lost", "lost").await;
@@ -59,48 +59,48 @@ async fn a_paused_process_loses_its_lock_only_after_the_ttl() {
 
 /// A cleaner of temporary files may remove the directory, and a restore may put a copy there.
 #[tokio::test]
-async fn a_missing_or_copied_lock_file_proves_no_death() {
-    let place = Place::new();
-    let (mut holder, _) = place.holder(LONG_TTL).await;
-    let mutex = place.connect().await.mutex("a");
+async fn a_missing_or_copied_lock_file_is_not_mistaken_for_a_crash() {
+    let dir = TestDir::new();
+    let (mut holder, _) = dir.holder(LONG_TTL).await;
+    let mutex = dir.connect().await.mutex("a");
     let files: Vec<_> =
-        fs::read_dir(place.path("locks.db-sessions")).unwrap().map(|f| f.unwrap().path()).collect();
-    fs::remove_dir_all(place.path("locks.db-sessions")).unwrap();
-    assert!(is_busy(mutex.try_lock_for(A_WHILE).await));
-    fs::create_dir(place.path("locks.db-sessions")).unwrap();
+        fs::read_dir(dir.path("locks.db-sessions")).unwrap().map(|f| f.unwrap().path()).collect();
+    fs::remove_dir_all(dir.path("locks.db-sessions")).unwrap();
+    assert!(is_busy(mutex.try_lock_for(SEVERAL_POLLS).await));
+    fs::create_dir(dir.path("locks.db-sessions")).unwrap();
     files.iter().for_each(|file| fs::write(file, "").unwrap());
     let mut waiting = spawn_lock(mutex.clone());
-    assert!(timeout(A_WHILE, &mut waiting).await.is_err());
+    assert!(timeout(SEVERAL_POLLS, &mut waiting).await.is_err());
     holder.request("release", "released").await;
     drop(soon(waiting).await.unwrap().expect("the waiter needs no pipe"));
 }
 
 /// After a reboot the clock restarts at zero, and the lock files may be lost.
 #[tokio::test]
-async fn a_reboot_ends_all_sessions_and_keeps_tokens_and_registers() {
-    let place = Place::new();
-    let (mut holder, token) = place.holder(LONG_TTL).await;
+async fn a_reboot_expires_sessions_but_preserves_token_order_and_registers() {
+    let dir = TestDir::new();
+    let (mut holder, token) = dir.holder(LONG_TTL).await;
     holder.request("write", "written").await;
     holder.kill().await;
-    let admin = place.admin();
+    let admin = dir.admin();
     admin.execute("UPDATE sessions SET expires_at = expires_at + ?", [DAY.as_millis() as i64]).unwrap();
     drop(admin);
-    fs::remove_dir_all(place.path("locks.db-sessions")).unwrap();
-    let coordinator = place.connect().await;
+    fs::remove_dir_all(dir.path("locks.db-sessions")).unwrap();
+    let coordinator = dir.connect().await;
     assert!(coordinator.mutex("a").try_lock().await.expect("free").fencing_token() > token);
     assert_eq!(coordinator.register("r").read().await.unwrap().unwrap().value, "value");
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn clocks_of_other_processes_have_no_effect() {
-    let place = Place::new();
+async fn clock_skew_between_processes_does_not_affect_locking() {
+    let dir = TestDir::new();
     let clock = WallClock::start();
     let variables = clock.env().map(|(name, value)| format!("{}={}", name.display(), value.display()));
     let with_wall_clock = ["env", &variables[0], &variables[1]];
     let in_time_namespace = ["unshare", "--time", "--boottime=86400", "--fork", "--kill-child"];
-    let node = place.connect().await;
-    let mutex = node.mutex("a");
+    let coordinator = dir.connect().await;
+    let mutex = coordinator.mutex("a");
 
     for (wrapper, offset) in [
         (&with_wall_clock[..], ClockOffset::Forward(DAY)),
@@ -109,27 +109,27 @@ async fn clocks_of_other_processes_have_no_effect() {
     ] {
         let guard = mutex.lock().await.unwrap();
         clock.set(offset);
-        let mut waiter = start_worker(&place.url(LONG_TTL), wrapper);
+        let mut waiter = start_worker(&dir.url(LONG_TTL), wrapper);
         waiter.send("lock").await;
-        until_queued(&node, "a", 2).await;
-        assert!(timeout(A_WHILE, waiter.expect("held")).await.is_err(), "{wrapper:?}");
+        until_queued(&coordinator, "a", 2).await;
+        assert!(timeout(SEVERAL_POLLS, waiter.expect("held")).await.is_err(), "{wrapper:?}");
 
         let before = guard.fencing_token();
         guard.release().await.unwrap();
         assert!(waiter.expect("held").await.parse::<FencingToken>().unwrap() > before);
 
         clock.set(ClockOffset::Forward(DAY * 2));
-        assert!(is_busy(mutex.try_lock_for(A_WHILE).await), "{wrapper:?}");
+        assert!(is_busy(mutex.try_lock_for(SEVERAL_POLLS).await), "{wrapper:?}");
         waiter.request("release", "released").await;
     }
 }
 
 #[tokio::test]
-async fn an_open_transaction_blocks_the_sessions_until_it_ends() {
-    let place = Place::new();
-    let url = place.url(LONG_TTL) + "&request_timeout=2s";
+async fn an_external_write_transaction_blocks_sessions_while_open() {
+    let dir = TestDir::new();
+    let url = dir.url(LONG_TTL) + "&request_timeout=2s";
     let mutex = leasehold::connect(&url).await.unwrap().mutex("a");
-    let admin = place.admin();
+    let admin = dir.admin();
     admin.execute_batch("BEGIN IMMEDIATE").unwrap();
     let waiting = spawn_lock(mutex);
     let error = leasehold::connect(&url).await.unwrap_err();
@@ -140,32 +140,32 @@ async fn an_open_transaction_blocks_the_sessions_until_it_ends() {
 }
 
 #[tokio::test]
-async fn many_processes_create_the_file_at_once_and_leave_no_files() {
-    let place = Place::new();
-    let url = place.url(LONG_TTL) + "&connect_timeout=1min";
+async fn concurrent_database_creation_leaves_no_stray_files() {
+    let dir = TestDir::new();
+    let url = dir.url(LONG_TTL) + "&connect_timeout=1min";
     let mut workers: Vec<_> = (0..24).map(|_| start_worker(&url, &[])).collect();
     join_all(workers.iter_mut().map(async |worker| {
         worker.request("lock", "held").await;
         worker.kill().await;
     }))
     .await;
-    place.connect().await.shutdown(TEST_TIMEOUT).await.unwrap();
-    assert_eq!(place.contents().len(), 2, "the database and the directory");
-    assert_eq!(fs::read_dir(place.path("locks.db-sessions")).unwrap().count(), 1, "the record of the log");
+    dir.connect().await.shutdown(TEST_TIMEOUT).await.unwrap();
+    assert_eq!(dir.contents().len(), 2, "the database and the directory");
+    assert_eq!(fs::read_dir(dir.path("locks.db-sessions")).unwrap().count(), 1, "the record of the log");
 }
 
 #[tokio::test]
-async fn a_release_marks_only_its_own_session_and_the_next_waiter() {
-    let place = Place::new();
-    let node = place.connect().await;
-    let mutex = node.mutex("a");
+async fn a_release_notifies_only_its_own_session_and_the_next_waiter() {
+    let dir = TestDir::new();
+    let coordinator = dir.connect().await;
+    let mutex = coordinator.mutex("a");
     let guard = mutex.lock().await.unwrap();
     let mut waiters = Vec::new();
     for queued in 2..=6 {
-        waiters.push(spawn_lock(place.connect().await.mutex("a")));
-        until_queued(&node, "a", queued).await;
+        waiters.push(spawn_lock(dir.connect().await.mutex("a")));
+        until_queued(&coordinator, "a", queued).await;
     }
-    let admin = place.admin();
+    let admin = dir.admin();
     let number = |sql: &str| admin.query_row(sql, [], |row| row.get::<_, i64>(0)).unwrap();
     until(async || number("SELECT count(DISTINCT session) FROM watches") >= 5).await;
     let before = number("SELECT revision FROM sequence");
@@ -176,8 +176,8 @@ async fn a_release_marks_only_its_own_session_and_the_next_waiter() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_process_with_an_unknown_clock_is_refused() {
-    let place = Place::new();
+async fn connecting_fails_if_proc_is_not_mounted() {
+    let dir = TestDir::new();
     let hide_proc = ["unshare", "--mount", "sh", "-c", "mount -t tmpfs none /proc && exec \"$@\"", "sh"];
-    assert!(start_worker(&place.url(LONG_TTL), &hide_proc).expect("failed").await.contains("mount /proc"));
+    assert!(start_worker(&dir.url(LONG_TTL), &hide_proc).expect("failed").await.contains("mount /proc"));
 }

@@ -7,10 +7,10 @@ use leasehold::admin::Recipe;
 use leasehold_fixtures::until;
 use leasehold_testkit::{TEST_TIMEOUT, is_busy, soon};
 
-use crate::support::{LONG_TTL, Place, run, start_worker};
+use crate::fixture::{LONG_TTL, TestDir, run, start_worker};
 
-fn shell(place: &Place, script: &str) {
-    run("sh", &["-ec", &format!("cd {}; {script}", place.0.path().display())]);
+fn shell(dir: &TestDir, script: &str) {
+    run("sh", &["-ec", &format!("cd {}; {script}", dir.0.path().display())]);
 }
 
 const REPLACEMENTS: [&str; 9] = [
@@ -25,23 +25,23 @@ const REPLACEMENTS: [&str; 9] = [
     ": > locks.db",
 ];
 
-async fn place_with_backup() -> Place {
-    let place = Place::new();
-    place.create().await;
-    shell(&place, "cp locks.db backup.db");
-    place
+async fn dir_with_backup() -> TestDir {
+    let dir = TestDir::new();
+    dir.create().await;
+    shell(&dir, "cp locks.db backup.db");
+    dir
 }
 
 #[tokio::test]
-async fn a_replacement_ends_the_hold_and_the_next_session_works() {
+async fn replacing_the_file_revokes_locks_and_the_next_session_works() {
     for script in REPLACEMENTS {
-        let place = place_with_backup().await;
-        let mutex = place.connect().await.mutex("a");
-        let bystander = place.connect().await;
+        let dir = dir_with_backup().await;
+        let mutex = dir.connect().await.mutex("a");
+        let bystander = dir.connect().await;
         let guard = mutex.lock().await.unwrap();
         // An idle session would notice the change only at its next renewal.
         let watched = bystander.mutex("b").lock().await.unwrap();
-        shell(&place, script);
+        shell(&dir, script);
         assert_eq!(soon(guard.lost()).await, LossReason::SessionEnded, "{script}");
         soon(watched.lost()).await;
         let next = soon(mutex.lock()).await.unwrap_or_else(|error| panic!("{script}: {error}"));
@@ -52,18 +52,18 @@ async fn a_replacement_ends_the_hold_and_the_next_session_works() {
 
 /// The paused process keeps the old log open, and closes it after the new file is in use.
 #[tokio::test]
-async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
+async fn a_paused_process_does_not_corrupt_the_replacement_file() {
     // Without its index, and after it is emptied, the file stays locked by the paused process.
     for script in
         REPLACEMENTS.into_iter().filter(|script| !["rm locks.db-shm", ": > locks.db"].contains(script))
     {
-        let place = place_with_backup().await;
-        let (mut old, token) = place.holder(LONG_TTL).await;
+        let dir = dir_with_backup().await;
+        let (mut old, token) = dir.holder(LONG_TTL).await;
         old.request("write", "written").await;
-        place.pause(&old);
-        shell(&place, script);
+        dir.pause(&old);
+        shell(&dir, script);
 
-        let coordinator = place.connect().await;
+        let coordinator = dir.connect().await;
         let guard = soon(coordinator.mutex("a").lock()).await.unwrap();
         assert!(guard.fencing_token() > token, "{script}");
         assert_eq!(
@@ -82,50 +82,50 @@ async fn a_paused_user_of_the_old_file_does_not_damage_the_new_file() {
 }
 
 #[tokio::test]
-async fn foreign_data_over_the_file_ends_the_hold_and_stays() {
+async fn overwriting_the_file_revokes_the_lock_and_preserves_the_new_data() {
     for script in ["echo foreign > locks.db", "echo foreign > new; mv new locks.db"] {
-        let place = Place::new();
-        let (mut holder, _) = place.holder(LONG_TTL).await;
-        shell(&place, script);
+        let dir = TestDir::new();
+        let (mut holder, _) = dir.holder(LONG_TTL).await;
+        shell(&dir, script);
         holder.request("lost", "lost").await;
         assert!(holder.request("lock", "failed").await.contains("not a leasehold database"));
         holder.wait().await;
-        assert_eq!(std::fs::read_to_string(place.file()).unwrap(), "foreign\n");
+        assert_eq!(std::fs::read_to_string(dir.file()).unwrap(), "foreign\n");
     }
 }
 
 #[tokio::test]
-async fn a_copied_directory_keeps_the_commits_in_its_log() {
-    let place = Place::new();
-    let copy = Place::new();
-    let (mut holder, _) = place.holder("2s").await;
+async fn a_copied_directory_keeps_the_commits_in_its_wal() {
+    let dir = TestDir::new();
+    let copy = TestDir::new();
+    let (mut holder, _) = dir.holder("2s").await;
     holder.request("write", "written").await;
     holder.kill().await;
-    shell(&place, &format!("cp -a . {}", copy.0.path().display()));
+    shell(&dir, &format!("cp -a . {}", copy.0.path().display()));
     let coordinator = copy.connect().await;
     assert_eq!(coordinator.register("r").read().await.unwrap().unwrap().value, "value");
     drop(soon(coordinator.mutex("a").lock()).await.unwrap());
 }
 
 #[tokio::test]
-async fn tokens_rise_after_a_restore_that_the_session_survives() {
-    let place = Place::new();
-    let (mut worker, _) = place.holder(LONG_TTL).await;
+async fn tokens_keep_increasing_after_an_online_restore() {
+    let dir = TestDir::new();
+    let (mut worker, _) = dir.holder(LONG_TTL).await;
     worker.request("release", "released").await;
-    shell(&place, "sqlite3 -cmd '.timeout 60000' locks.db '.backup backup.db'");
+    shell(&dir, "sqlite3 -cmd '.timeout 60000' locks.db '.backup backup.db'");
     let forgotten = worker.request("lock", "held").await;
     worker.request("release", "released").await;
-    shell(&place, "sqlite3 -cmd '.timeout 60000' locks.db '.restore backup.db'");
+    shell(&dir, "sqlite3 -cmd '.timeout 60000' locks.db '.restore backup.db'");
     assert!(worker.request("lock", "held").await > forgotten);
 }
 
 #[tokio::test]
-#[ignore = "needs strace, and the right to trace"]
-async fn a_deleted_index_does_not_give_the_log_two_writers() {
-    let place = Place::new();
-    place.create().await;
-    let mut old = start_worker(&place.url(LONG_TTL), &[]);
-    let trace = place.path("trace");
+#[ignore = "needs strace, and permission to trace"]
+async fn deleting_the_shm_file_does_not_lose_acknowledged_writes() {
+    let dir = TestDir::new();
+    dir.create().await;
+    let mut old = start_worker(&dir.url(LONG_TTL), &[]);
+    let trace = dir.path("trace");
     old.expect("connected").await;
 
     // Delays the worker's next write to the log.
@@ -139,18 +139,18 @@ async fn a_deleted_index_does_not_give_the_log_two_writers() {
 
     old.send("write").await;
     until(async || fs::read_to_string(&trace).unwrap().contains("pwrite64")).await;
-    fs::remove_file(place.path("locks.db-shm")).unwrap();
+    fs::remove_file(dir.path("locks.db-shm")).unwrap();
     // The worker notices the deletion at its next request.
     old.send("write").await;
 
-    let coordinator = leasehold::connect(&(place.url(LONG_TTL) + "&connect_timeout=2m")).await.unwrap();
+    let coordinator = leasehold::connect(&(dir.url(LONG_TTL) + "&connect_timeout=2m")).await.unwrap();
     coordinator.register("new").write("value").await.unwrap();
     let reply = old.line().await.unwrap();
     old.kill().await;
     strace.wait().unwrap();
     let _ = coordinator.shutdown(TEST_TIMEOUT).await;
 
-    let next = place.connect().await;
+    let next = dir.connect().await;
     assert!(next.register("new").read().await.unwrap().is_some(), "the new session's write is lost");
     let is_kept = next.register("r").read().await.unwrap().is_some();
     assert!(is_kept || reply != "written", "the acknowledged write is lost");

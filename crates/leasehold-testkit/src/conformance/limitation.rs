@@ -4,19 +4,19 @@
 const OPTIONAL_SUITES: [&str; 2] = ["operators::", "costs::"];
 
 const NEED_READ_ONLY_CONNECTIONS: &[&str] = &[
-    "operators::slow_lookups_only_delay_a_reader",
-    "operators::looking_changes_nothing",
-    "operators::a_reader_sees_no_entry_of_an_ended_session",
-    "operators::a_reader_follows_changes_across_an_outage",
-    "operators::a_reader_refuses_another_format",
-    "operators::a_reader_works_on_a_full_service",
-    "operators::the_least_rights_suffice_for_locking_and_looking",
+    "operators::a_read_only_client_connects_despite_slow_dns",
+    "operators::a_read_only_client_never_writes",
+    "operators::a_read_only_client_does_not_see_expired_entries",
+    "operators::read_only_watches_survive_an_outage",
+    "operators::a_read_only_client_rejects_an_unknown_format_version",
+    "operators::a_read_only_client_works_despite_full_storage",
+    "operators::minimal_permissions_allow_locking_and_inspection",
 ];
 
 const NEED_NOTIFICATIONS: &[&str] = &[
-    "costs::a_contender_costs_the_waiters_of_a_mutex_nothing",
-    "costs::a_reader_costs_other_readers_nothing",
-    "costs::a_permit_costs_other_holders_nothing",
+    "costs::mutex_traffic_is_independent_of_waiter_count",
+    "costs::read_lock_traffic_is_independent_of_reader_count",
+    "costs::semaphore_traffic_is_independent_of_holder_count",
 ];
 
 /// An optional feature that a backend doesn't support.

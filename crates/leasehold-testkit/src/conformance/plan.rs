@@ -140,33 +140,33 @@ pub(super) fn skip_limited_cases(planned: &mut [PlannedCase], limitations: &[Lim
 const NEED_FAST_SERVER: [&str; 10] = [
     // A late or repeated request changes the counts of wake-ups and reads.
     "a_release_wakes_one_waiter",
-    "a_release_wakes_only_the_granted_waiters",
-    "a_release_wakes_two_at_most",
+    "a_release_wakes_only_waiters_that_can_acquire",
+    "a_release_wakes_at_most_two_waiters",
     "new_waiters_wake_only_the_first_waiter",
     // Needs a reply within the cohort's `max_time`.
     "an_uncontended_cohort_lingers_beyond_max_time",
     // Thousands of requests.
-    "a_dropped_count_is_counted_at_most_once",
+    "a_cancelled_count_down_is_applied_at_most_once",
     "a_dropped_update_is_applied_at_most_once",
-    "users_are_listed_and_leave_no_key",
-    "a_listing_of_several_pages_is_whole",
+    "stored_objects_can_be_listed_and_fully_deleted",
+    "a_multi_page_listing_is_complete",
     // A minute or more, with a request timeout of seconds.
-    "a_burst_passes_a_slow_link",
+    "a_burst_of_acquisitions_succeeds_over_a_slow_link",
 ];
 
 /// The cases that do not apply to another client's layout, with the reasons.
 const SKIPPED_IN_LAYOUTS: [(&str, &str); 3] = [
     ("faults::foreign_data_is_ignored", "this layout refuses data that the other client considers invalid"),
-    ("names::bad_names_are_refused", "names follow the other client's rules"),
-    ("names::hostile_names_are_kept_apart", "names follow the other client's rules"),
+    ("names::invalid_names_are_rejected", "names follow the other client's rules"),
+    ("names::unusual_names_do_not_collide", "names follow the other client's rules"),
 ];
 
 /// The cases that create an entry while replies are dropped. In the layouts of other ZooKeeper
 /// clients, the create request is sent only after a read has returned.
 const LOST_ENQUEUE_REPLY_CASES: [&str; 3] = [
-    "faults::an_enqueue_with_a_lost_reply",
-    "faults::a_cancelled_enqueue_with_a_lost_reply",
-    "faults::orphaned_entry_of_a_lost_session_is_not_adopted",
+    "faults::a_lost_enqueue_reply_does_not_duplicate_the_entry",
+    "faults::cancelling_after_a_lost_enqueue_reply_leaves_no_entry",
+    "faults::a_new_session_does_not_adopt_an_orphaned_entry",
 ];
 
 /// Plans each mutex case with each adapter. The pairs outside `sample` are skipped.
@@ -263,7 +263,7 @@ fn plan_mutex_case(
 
 /// The index of the mutex itself in [`ADAPTERS`]. The other adapters follow it.
 const MUTEX_INDEX: usize = 0;
-const FURTHER_ADAPTERS: usize = ADAPTERS.len() - 1;
+const OTHER_ADAPTERS: usize = ADAPTERS.len() - 1;
 
 /// The adapters with which a service runs each mutex case.
 #[derive(Clone, Copy)]
@@ -287,7 +287,7 @@ impl AdapterSample {
             // That lets the SQL services leave the adapters to the nightly run.
             "postgres" | "sqlite" => Self::MutexOnly,
             // Any offset will do. The name's length gives one that is the same in every run.
-            other => Self::Rotating { offset: other.len() % FURTHER_ADAPTERS },
+            other => Self::Rotating { offset: other.len() % OTHER_ADAPTERS },
         }
     }
 
@@ -298,8 +298,8 @@ impl AdapterSample {
             Self::All => true,
             Self::MutexOnly => is_mutex,
             Self::Rotating { offset } => {
-                let further_index = MUTEX_INDEX + 1 + (case_index + offset) % FURTHER_ADAPTERS;
-                is_mutex || adapter_index == further_index
+                let other_index = MUTEX_INDEX + 1 + (case_index + offset) % OTHER_ADAPTERS;
+                is_mutex || adapter_index == other_index
             }
         }
     }
@@ -321,18 +321,18 @@ mod tests {
     }
 
     #[test]
-    fn the_names_of_all_cases_differ() {
-        let mut speaks = Capabilities::full(Duration::ZERO, 1);
-        speaks.client_layouts =
+    fn case_names_are_unique() {
+        let mut capabilities = Capabilities::full(Duration::ZERO, 1);
+        capabilities.client_layouts =
             &[(ClientLayout::Curator, KeyKind::Mutex), (ClientLayout::Kazoo, KeyKind::Mutex)];
-        let all = plan("x", speaks, true);
+        let all = plan("x", capabilities, true);
 
         let names: HashSet<_> = all.iter().map(|planned| &planned.run.case).collect();
         assert_eq!(names.len(), all.len());
     }
 
     #[test]
-    fn the_selection_runs_each_case_over_the_mutex_and_one_more() {
+    fn the_default_plan_runs_the_mutex_and_samples_the_other_adapters() {
         let mut all = unskipped_cases("redis", true);
         let is_sampled =
             |case: &PlannedCase| !NETWORK_SUITES.iter().any(|(suite, _)| case.run.case.starts_with(suite));
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn cases_that_need_a_fast_server_run_nightly_and_over_memory() {
+    fn cases_that_need_a_fast_server_run_only_nightly_or_in_memory() {
         for name in NEED_FAST_SERVER {
             let runs = |service, nightly| {
                 unskipped_cases(service, nightly).iter().any(|case| case.run.case.ends_with(name))
@@ -381,8 +381,8 @@ mod tests {
 
     #[test]
     fn each_case_runs_in_all_supported_layouts() {
-        let mut speaks = Capabilities::full(Duration::ZERO, 1);
-        speaks.client_layouts = &[
+        let mut capabilities = Capabilities::full(Duration::ZERO, 1);
+        capabilities.client_layouts = &[
             (ClientLayout::Curator, KeyKind::Mutex),
             (ClientLayout::Kazoo, KeyKind::Mutex),
             (ClientLayout::Kazoo, KeyKind::Election),
@@ -390,7 +390,7 @@ mod tests {
         ];
 
         let run = |everything| {
-            let planned = plan("x", speaks, everything);
+            let planned = plan("x", capabilities, everything);
             let in_layouts = planned.iter().filter(|planned| planned.run.backend.contains(LAYOUT_SEPARATOR));
             in_layouts.filter(|planned| planned.skip_reason().is_none()).count()
         };
@@ -430,7 +430,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "can't be skipped")]
     fn a_safety_case_cannot_be_skipped() {
-        let case = "contract::withdrawal::withdrawn_is_final";
+        let case = "contract::withdrawal::a_withdrawn_attempt_cannot_be_enqueued_again";
         let limitation = Limitation::Other { case, reason: "the backend has no tombstones" };
 
         skip_limited_cases(&mut unskipped_cases("new", true), &[limitation]);
@@ -439,7 +439,7 @@ mod tests {
     #[test]
     fn a_case_that_does_not_apply_to_an_adapter_is_skipped() {
         let planned = plan("memory", Capabilities::full(Duration::ZERO, 1), true);
-        let name = "as_election::lifecycle::the_status_follows_the_session";
+        let name = "as_election::lifecycle::status_reflects_the_session_state";
 
         let case = planned.iter().find(|planned| planned.run.case == name).expect(name);
         assert!(case.skip_reason().is_some());

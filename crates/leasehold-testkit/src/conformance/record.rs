@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_read_back_and_nothing_else_is_accepted() {
+    fn records_round_trip_and_malformed_lines_are_rejected() {
         let run = |outcome| CaseRun {
             case: "waiting::a".into(),
             clauses: "Queue 1, Queue 4".into(),

@@ -24,7 +24,7 @@ pub(super) async fn try_delete(
     register: &KeyPath,
     version: u64,
 ) -> DeleteOutcome {
-    soon("a deletion ends", session.delete(register, version)).await.expect("the request succeeds")
+    soon("a deletion finishes", session.delete(register, version)).await.expect("the request succeeds")
 }
 
 pub(super) async fn delete(session: &Arc<dyn Session>, register: &KeyPath, version: u64) {
@@ -37,7 +37,7 @@ async fn write_twice(session: &Arc<dyn Session>, register: &KeyPath) -> [u64; 2]
     [first, apply(session, register, write("second", Some(first))).await]
 }
 
-pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
+pub(super) async fn delete_requires_the_current_version(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let absurd = [0, u64::from(u32::MAX), 1 << 32, 1 << 53, (1 << 63) - 1, 1 << 63, u64::MAX];
@@ -70,7 +70,7 @@ pub(super) async fn a_deletion_needs_the_current_version(fixture: Fixture) {
     }
 }
 
-pub(super) async fn versions_rise_across_deletions(fixture: Fixture) {
+pub(super) async fn versions_increase_across_deletions(fixture: Fixture) {
     let sessions = [fixture.session().await, fixture.session().await];
     let register = fixture.register("r");
 
@@ -134,11 +134,11 @@ async fn assert_earlier_versions_fail(fixture: &Fixture, template: RegisterWrite
     }
 }
 
-pub(super) async fn versions_of_an_earlier_incarnation_are_refused(fixture: Fixture) {
+pub(super) async fn a_recreated_register_rejects_old_versions(fixture: Fixture) {
     assert_earlier_versions_fail(&fixture, write("stale", None)).await;
 }
 
-pub(super) async fn guarded_writes_to_an_earlier_incarnation_are_refused(fixture: Fixture) {
+pub(super) async fn a_recreated_register_rejects_stale_guarded_writes(fixture: Fixture) {
     let holder = fixture.client().await;
     let held = place(&fixture, &holder, new_attempt(), Mode::Exclusive).await;
     assert_earlier_versions_fail(&fixture, guarded(&held, None)).await;
@@ -153,7 +153,7 @@ pub(super) async fn guarded_writes_to_an_earlier_incarnation_are_refused(fixture
     assert_eq!(read(&holder.session, &register).await, None);
 }
 
-pub(super) async fn a_session_can_change_an_incarnation_that_it_never_read(fixture: Fixture) {
+pub(super) async fn a_recreated_register_can_be_modified_without_reading_it(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let register = fixture.register("r");
@@ -169,7 +169,7 @@ pub(super) async fn a_session_can_change_an_incarnation_that_it_never_read(fixtu
     delete(&session, &register, recreate(version).await).await;
 }
 
-pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
+pub(super) async fn waiters_are_notified_of_a_deletion(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let register = fixture.register("r");
@@ -194,8 +194,8 @@ pub(super) async fn waiters_learn_of_a_deletion(fixture: Fixture) {
     }
 }
 
-pub(super) async fn a_deletion_during_a_cut_is_not_missed(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn a_deletion_while_disconnected_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let session = fixture.session().await;
     let other = fixture.direct_session().await;
     let deleted = fixture.register("deleted");
@@ -204,7 +204,8 @@ pub(super) async fn a_deletion_during_a_cut_is_not_missed(fixture: Fixture) {
     let second = apply(&other, &recreated, write("value", Some(0))).await;
 
     let wait = async |register, seen| {
-        let waited = soon("the wait survives the cut", session.register_changed(register, seen)).await;
+        let waited =
+            soon("the waiter survives the disconnect", session.register_changed(register, seen)).await;
         waited.expect("the wait succeeds");
     };
 
@@ -218,7 +219,7 @@ pub(super) async fn a_deletion_during_a_cut_is_not_missed(fixture: Fixture) {
     });
 }
 
-pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixture) {
+pub(super) async fn concurrent_writes_and_deletes_do_not_lose_updates(fixture: Fixture) {
     const EACH: usize = 9;
     let sessions = join_all((0..4).map(|_| fixture.session())).await;
     let register = fixture.register("r");
@@ -253,7 +254,7 @@ pub(super) async fn concurrent_writers_and_deleters_lose_no_update(fixture: Fixt
     assert_eq!(deleted_bytes.get() + left, EACH * sessions.len());
 }
 
-pub(super) async fn unconditional_writes_succeed_between_deletions(fixture: Fixture) {
+pub(super) async fn unconditional_writes_succeed_despite_concurrent_deletes(fixture: Fixture) {
     let sessions = join_all((0..3).map(|_| fixture.session())).await;
     let register = fixture.path_of(KeyKind::Once, "r");
     join_all(sessions.iter().map(async |session| {

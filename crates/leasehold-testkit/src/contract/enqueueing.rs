@@ -10,7 +10,7 @@ use leasehold_core::backend::{
 
 use super::queue_client::*;
 
-pub(super) async fn an_entry_goes_to_the_end(fixture: Fixture) {
+pub(super) async fn enqueue_appends_to_the_queue(fixture: Fixture) {
     let clients = [fixture.client().await, fixture.client().await];
     let attempts: Vec<_> = (0..6).map(|_| new_attempt()).collect();
 
@@ -36,7 +36,7 @@ pub(super) async fn an_entry_goes_to_the_end(fixture: Fixture) {
     }
 }
 
-pub(super) async fn a_repeated_enqueue_returns_the_same_order(fixture: Fixture) {
+pub(super) async fn enqueue_is_idempotent(fixture: Fixture) {
     let client = fixture.client().await;
     let first = new_attempt();
     let second = new_attempt();
@@ -59,7 +59,7 @@ pub(super) async fn a_repeated_enqueue_returns_the_same_order(fixture: Fixture) 
     assert_eq!(client.attempts().await, [first, second, racing]);
 }
 
-pub(super) async fn orders_grow_across_removals_and_session_ends(fixture: Fixture) {
+pub(super) async fn order_numbers_increase_across_removals_and_sessions(fixture: Fixture) {
     let mut client = fixture.client().await;
     let mut last = 0;
     for round in 0..8 {
@@ -138,7 +138,7 @@ pub(super) async fn enqueue_if_free_admits_only_compatible_modes(fixture: Fixtur
     }
 }
 
-pub(super) async fn concurrent_enqueues_if_free_place_at_most_one_entry(fixture: Fixture) {
+pub(super) async fn at_most_one_concurrent_enqueue_if_free_succeeds(fixture: Fixture) {
     let clients = join_all((0..4).map(|_| fixture.client())).await;
     let mut last = 0;
     for _ in 0..10 {
@@ -200,7 +200,7 @@ pub(super) async fn a_session_reads_its_own_writes(fixture: Fixture) {
     }
 }
 
-pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
+pub(super) async fn entry_modes_and_values_round_trip(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let every_byte: Vec<u8> = (0..=255).collect();
@@ -232,7 +232,7 @@ pub(super) async fn entries_carry_modes_and_values(fixture: Fixture) {
     assert!(modes.into_iter().eq(expected.iter().map(|(_, _, mode, _)| *mode)));
 }
 
-pub(super) async fn a_value_that_is_too_large_is_refused(fixture: Fixture) {
+pub(super) async fn oversized_values_are_rejected(fixture: Fixture) {
     let client = fixture.client().await;
     let refused = new_attempt();
     let there = new_attempt();

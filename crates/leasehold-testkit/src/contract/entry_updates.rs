@@ -45,7 +45,7 @@ pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
     assert_eq!(client.attempts().await, [a, c], "a withdrawal finds the updated entry");
 }
 
-pub(super) async fn update_entry_compares_versions(fixture: Fixture) {
+pub(super) async fn update_entry_rejects_a_stale_version(fixture: Fixture) {
     let client = fixture.client().await;
     let attempt = client.enqueue_new().await;
     let first = client.entry(attempt).await.version;

@@ -14,8 +14,8 @@ use super::queue_client::*;
 use super::registers::{apply, read_confirmed, wait_for_new_version};
 use crate::fixture::SHORT_TIMEOUT;
 
-pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn a_change_while_disconnected_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let other = fixture.direct_client().await;
     let first = other.enqueue_new().await;
@@ -23,8 +23,9 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     client.wait_for_attempts("both entries are visible", &[first, second]).await;
 
     let revision = client.contenders().await.revision();
-    let wait =
-        async |target| soon("the wait survives the cut", client.queue.wait(QueueScope::Whole, target)).await;
+    let wait = async |target| {
+        soon("the waiter survives the disconnect", client.queue.wait(QueueScope::Whole, target)).await
+    };
     let second_s = WatchTarget::Entry { attempt: second, mode: Mode::Exclusive, version: None };
 
     let (by_entry, by_mode, by_queue, ()) = futures::join!(
@@ -49,8 +50,8 @@ pub(super) async fn a_change_during_a_cut_is_not_missed(fixture: Fixture) {
     assert_eq!(client.contenders().await.get(second).map(|entry| entry.mode), Some(Mode::Shared));
 }
 
-pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn a_change_after_reconnecting_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let other = fixture.direct_client().await;
     let theirs = other.enqueue_new().await;
@@ -76,7 +77,7 @@ pub(super) async fn a_change_after_a_cut_is_not_missed(fixture: Fixture) {
     });
 }
 
-pub(super) async fn an_entry_deleted_by_hand_is_noticed(fixture: Fixture) {
+pub(super) async fn a_manually_deleted_entry_is_detected(fixture: Fixture) {
     let client = fixture.client().await;
     let first = new_attempt();
     let second = new_attempt();
@@ -96,8 +97,8 @@ pub(super) async fn an_entry_deleted_by_hand_is_noticed(fixture: Fixture) {
     futures::join!(client.wait_until_deleted(third), client.remove_queue(&fixture, &path));
 }
 
-pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn data_survives_a_server_restart(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let other = fixture.client().await;
     let first = new_attempt();
@@ -138,8 +139,8 @@ pub(super) async fn a_restart_loses_nothing(fixture: Fixture) {
     assert!(later.enqueue_exclusive(new_attempt()).await > highest_order, "orders grow over a restart");
 }
 
-pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn retrying_after_a_lost_reply_does_not_duplicate_the_entry(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let observer = fixture.direct_client().await;
     let mine = new_attempt();
@@ -164,14 +165,15 @@ pub(super) async fn a_lost_reply_leaves_one_entry(fixture: Fixture) {
     assert!(client.session.liveness().is_alive());
 }
 
-pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn a_withdrawal_can_be_retried_after_a_lost_reply(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let observer = fixture.direct_client().await;
     let mine = client.enqueue_new().await;
     let theirs = observer.enqueue_new().await;
     fixture.service.cut_replies().await;
-    let withdrawn = soon("a withdrawal ends", client.queue.withdraw(mine, EnqueueStatus::Confirmed)).await;
+    let withdrawn =
+        soon("a withdrawal finishes", client.queue.withdraw(mine, EnqueueStatus::Confirmed)).await;
     assert_fails(withdrawn, BackendErrorKind::Indeterminate);
     fixture.service.heal().await;
     client.withdraw_with_retries(mine).await;
@@ -179,8 +181,8 @@ pub(super) async fn a_lost_reply_of_a_withdrawal_can_be_repeated(fixture: Fixtur
     assert!(client.session.liveness().is_alive());
 }
 
-pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn a_write_is_not_retried_after_a_lost_reply(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let observer = fixture.direct_session().await;
     let register = fixture.register("r");
@@ -189,7 +191,7 @@ pub(super) async fn a_write_is_never_repeated(fixture: Fixture) {
     // write.
     observer.write(&register, write("before", None)).await.expect("written");
     fixture.service.cut_replies().await;
-    let written = soon("a write ends", client.session.write(&register, write("once", None))).await;
+    let written = soon("a write finishes", client.session.write(&register, write("once", None))).await;
     assert_fails(written, BackendErrorKind::Indeterminate);
 
     soon("the request arrived", async {
@@ -258,7 +260,8 @@ async fn assert_written_at_most_once(
     };
 
     fixture.service.cut_replies().await;
-    let (reply, applied) = futures::join!(soon("a write ends", session.write(register, once)), interfering);
+    let (reply, applied) =
+        futures::join!(soon("a write finishes", session.write(register, once)), interfering);
     let Ok(version) = applied else { return };
 
     let stored = read_confirmed(observer, register).await.expect("the register exists");
@@ -273,7 +276,7 @@ async fn assert_written_at_most_once(
 }
 
 /// Breaks the connection once `change` was applied, and asserts that no error claims otherwise.
-async fn assert_not_denied<T>(
+async fn assert_indeterminate_if_applied<T>(
     fixture: &Fixture,
     change: impl Future<Output = Result<T, BackendError>>,
     is_applied: impl AsyncFn() -> bool,
@@ -286,13 +289,13 @@ async fn assert_not_denied<T>(
     };
 
     fixture.service.cut_replies().await;
-    let (reply, was_applied) = futures::join!(soon("a change ends", change), interfering);
+    let (reply, was_applied) = futures::join!(soon("a change finishes", change), interfering);
     if was_applied && let Err(error) = reply {
         assert_eq!(error.kind(), BackendErrorKind::Indeterminate, "the change was applied: {error:?}");
     }
 }
 
-pub(super) async fn other_changes_on_a_broken_connection_are_indeterminate(fixture: Fixture) {
+pub(super) async fn updates_and_deletes_on_a_broken_connection_are_indeterminate(fixture: Fixture) {
     let fixture = fixture.without_faults();
     let observer = fixture.direct_client().await;
 
@@ -300,13 +303,13 @@ pub(super) async fn other_changes_on_a_broken_connection_are_indeterminate(fixtu
     let attempt = client.enqueue_new().await;
     let change = UpdateEntry { attempt, mode: Mode::Exclusive, value: "updated".into(), if_version: None };
     let is_updated = async || observer.entry(attempt).await.value == "updated";
-    assert_not_denied(&fixture, client.queue.update_entry(change), is_updated).await;
+    assert_indeterminate_if_applied(&fixture, client.queue.update_entry(change), is_updated).await;
 
     let session = fixture.session().await;
     let register = fixture.register("r");
     let version = apply(&session, &register, write("value", None)).await;
     let is_deleted = async || read_confirmed(&observer.session, &register).await.is_none();
-    assert_not_denied(&fixture, session.delete(&register, version), is_deleted).await;
+    assert_indeterminate_if_applied(&fixture, session.delete(&register, version), is_deleted).await;
 }
 
 /// Unlike an entry, a register outlives the session, so `SessionLost` would invite a second write.
@@ -326,7 +329,7 @@ pub(super) async fn a_write_in_flight_when_its_session_closes_is_indeterminate(f
     };
 
     fixture.service.cut_replies().await;
-    let writing = soon("a write ends", session.write(&register, write("once", None)));
+    let writing = soon("a write finishes", session.write(&register, write("once", None)));
     let (reply, ()) = futures::join!(writing, interfering);
 
     let is_truthful = match &reply {
@@ -337,7 +340,7 @@ pub(super) async fn a_write_in_flight_when_its_session_closes_is_indeterminate(f
 }
 
 pub(super) async fn an_outage_is_not_mistaken_for_missing_data(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+    let fixture = fixture.with_disconnects();
     let client = fixture.client().await;
     let other = fixture.direct_client().await;
     let register = fixture.register("r");
@@ -381,7 +384,7 @@ pub(super) async fn an_enqueue_on_a_broken_connection_is_indeterminate(fixture: 
     assert_eq!(observer.entries().await.len(), 1, "the entry exists once");
 }
 
-pub(super) async fn reads_and_reloads_need_no_notifications(fixture: Fixture) {
+pub(super) async fn reads_and_reloads_work_without_notifications(fixture: Fixture) {
     let fixture = fixture.without_faults();
     let client = fixture.client().await;
     let other = fixture.direct_client().await;
@@ -390,7 +393,7 @@ pub(super) async fn reads_and_reloads_need_no_notifications(fixture: Fixture) {
     let first = client.enqueue_new().await;
     let second = client.enqueue_new().await;
     let third = client.enqueue_new().await;
-    let read_first = async || soon("a read ends", client.queue.entry(first)).await.expect("read");
+    let read_first = async || soon("a read finishes", client.queue.entry(first)).await.expect("read");
     assert!(read_first().await.is_some());
     assert_eq!(client.entries().await.len(), 3);
     assert_eq!(client.attempts().await, [first, second, third]);

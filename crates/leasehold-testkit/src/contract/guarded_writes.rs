@@ -83,7 +83,7 @@ pub(super) async fn conditional_write_succeeds_only_if_the_entry_exists(fixture:
     assert_not_held(&fixture, &[&other], &held).await;
 }
 
-pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture) {
+pub(super) async fn conditional_write_requires_a_matching_mode(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
 
@@ -112,7 +112,7 @@ pub(super) async fn conditional_write_requires_the_same_access(fixture: Fixture)
 }
 
 /// The second enqueue simulates a request that arrives after its retry.
-pub(super) async fn a_recreated_entry_meets_no_condition_on_the_removed_entry(fixture: Fixture) {
+pub(super) async fn a_recreated_entry_does_not_satisfy_stale_conditions(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let attempt = new_attempt();

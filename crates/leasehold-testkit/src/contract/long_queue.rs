@@ -15,7 +15,7 @@ const CONCURRENT_ENQUEUES: usize = 32;
 const PERMIT: Mode =
     Mode::Permits { count: 1, limit: (SESSIONS * ENTRIES_PER_SESSION) as u32, marked: false };
 
-pub(super) async fn no_entry_of_a_long_queue_is_overlooked(fixture: Fixture) {
+pub(super) async fn reads_of_a_long_queue_return_every_entry(fixture: Fixture) {
     let mut owners = Vec::new();
     let mut expected = Vec::new();
     for _ in 0..SESSIONS {

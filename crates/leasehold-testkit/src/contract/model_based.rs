@@ -147,7 +147,7 @@ pub(super) async fn random_operations_match_the_queue_model(fixture: Fixture) {
                 }
             }
             (10, _) => {
-                soon("close ends", client.session.close()).await;
+                soon("close finishes", client.session.close()).await;
                 clients[acting] = fixture.client().await;
                 while let Some(at) = model.entries.iter().position(|entry| entry.client == acting) {
                     model.remove_entry(at);

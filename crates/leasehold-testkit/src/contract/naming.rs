@@ -10,7 +10,7 @@ use super::guarded_writes::guarded;
 use super::queue_client::*;
 use super::registers::apply;
 
-const HOSTILE: [&str; 24] = [
+const UNUSUAL_NAMES: [&str; 24] = [
     "a",
     "A",
     "a/b",
@@ -37,16 +37,16 @@ const HOSTILE: [&str; 24] = [
     "locks",
 ];
 
-pub(super) fn hostile_names() -> impl Iterator<Item = String> {
+pub(super) fn unusual_names() -> impl Iterator<Item = String> {
     let longest = "x".repeat(MAX_NAME_BYTES);
     let widest = "锁".repeat(MAX_NAME_BYTES / 3);
-    HOSTILE.into_iter().map(str::to_owned).chain([longest, widest])
+    UNUSUAL_NAMES.into_iter().map(str::to_owned).chain([longest, widest])
 }
 
-pub(super) async fn hostile_names_are_kept_apart(fixture: Fixture) {
+pub(super) async fn unusual_names_do_not_collide(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
-    let mut paths: Vec<_> = hostile_names().map(|name| fixture.path(&name)).collect();
+    let mut paths: Vec<_> = unusual_names().map(|name| fixture.path(&name)).collect();
 
     for path in &paths {
         let client = QueueClient::new(Arc::clone(&session), path);
@@ -76,7 +76,7 @@ fn widest_name(suffix: &str) -> String {
     "%".repeat(MAX_NAME_BYTES - suffix.len()) + suffix
 }
 
-pub(super) async fn the_longest_paths_are_kept_apart(mut fixture: Fixture) {
+pub(super) async fn maximum_length_paths_do_not_collide(mut fixture: Fixture) {
     // Spell a unique id with two characters that both need escaping.
     let id = format!("{:b}", getrandom::u64().expect("randomness")).replace('0', "(").replace('1', ")");
     fixture.namespace = Namespace::parse(&widest_name(&id)).expect("a valid namespace");
@@ -135,7 +135,7 @@ pub(super) async fn the_test_service_lists_keys_as_documented(fixture: Fixture) 
     fixture.wait_until_no_keys_of(withdrawn).await;
 }
 
-pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
+pub(super) async fn only_non_empty_queues_are_listed(fixture: Fixture) {
     let session = fixture.session().await;
     let listed = async |kind| session.queues(kind, "").await.expect("listed");
     assert_eq!(listed(KeyKind::Mutex).await, []);
@@ -155,7 +155,7 @@ pub(super) async fn queues_lists_only_paths_with_contenders(fixture: Fixture) {
     assert_eq!(listed(KeyKind::Group).await, []);
 }
 
-pub(super) async fn a_listing_of_several_pages_is_whole(fixture: Fixture) {
+pub(super) async fn a_multi_page_listing_is_complete(fixture: Fixture) {
     let mut paths: Vec<_> = (0..700).map(|index| fixture.path(&index.to_string())).collect();
     paths.sort();
     // With three entries per queue, a page can end inside a queue.

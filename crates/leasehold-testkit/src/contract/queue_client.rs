@@ -69,7 +69,7 @@ impl Fixture {
         let ttl = Duration::from_secs(whole_seconds) + Duration::from_millis(900);
 
         let short_ttl = |options| SessionOptions { ttl, ..options };
-        QueueClient::new(self.session_over(self.service.backend(), short_ttl).await, &self.path("q"))
+        QueueClient::new(self.session_with(self.service.backend(), short_ttl).await, &self.path("q"))
     }
 
     /// Returns this fixture's keys that contain the id of `attempt`.
@@ -110,7 +110,7 @@ impl QueueClient {
     }
 
     pub(super) async fn try_enqueue(&self, new: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        soon("an enqueue ends", self.queue.enqueue(new)).await
+        soon("an enqueue finishes", self.queue.enqueue(new)).await
     }
 
     /// Enqueues an entry and returns its order.
@@ -156,15 +156,15 @@ impl QueueClient {
     }
 
     pub(super) async fn try_contenders(&self) -> Result<Contenders, BackendError> {
-        let mut looks = Vec::new();
+        let mut views = Vec::new();
         // The boxed `soon` is not `Send`, and spawned waiters call this method too.
         within_test_timeout(
             "a view finishes",
-            self.queue.view(QueueScope::Whole, &mut |queue| looks.push(queue.clone())),
+            self.queue.view(QueueScope::Whole, &mut |queue| views.push(queue.clone())),
         )
         .await?;
-        assert_eq!(looks.len(), 1, "a successful read calls the visitor exactly once");
-        Ok(looks.remove(0))
+        assert_eq!(views.len(), 1, "a successful read calls the visitor exactly once");
+        Ok(views.remove(0))
     }
 
     pub(super) async fn contenders(&self) -> Contenders {
@@ -240,7 +240,7 @@ impl QueueClient {
         attempt: AttemptId,
         enqueue_status: EnqueueStatus,
     ) -> WithdrawOutcome {
-        soon("a withdrawal ends", self.queue.withdraw(attempt, enqueue_status))
+        soon("a withdrawal finishes", self.queue.withdraw(attempt, enqueue_status))
             .await
             .expect("a withdrawal succeeds")
     }
@@ -249,7 +249,7 @@ impl QueueClient {
         &self,
         change: UpdateEntry,
     ) -> Result<UpdateEntryOutcome, BackendError> {
-        soon("an update ends", self.queue.update_entry(change)).await
+        soon("an update finishes", self.queue.update_entry(change)).await
     }
 
     /// Updates an entry unconditionally and returns the new version.
@@ -262,7 +262,7 @@ impl QueueClient {
     }
 
     pub(super) async fn entries(&self) -> Vec<Entry> {
-        soon("entries ends", self.queue.entries()).await.expect("the entries are read")
+        soon("entries finishes", self.queue.entries()).await.expect("the entries are read")
     }
 
     pub(super) async fn entry(&self, attempt: AttemptId) -> Entry {

@@ -7,12 +7,12 @@ use leasehold_core::backend::{KeyKind, KeyPath, Session, SessionOptions};
 use leasehold_core::config::Namespace;
 
 use super::deletion::delete;
-use super::naming::hostile_names;
+use super::naming::unusual_names;
 use super::queue_client::*;
 use super::registers::{apply, read};
 
 async fn page(session: &Arc<dyn Session>, kind: KeyKind, after: &str, count: usize) -> Vec<KeyPath> {
-    soon("a listing ends", session.registers(kind, "", after, count)).await.expect("the listing succeeds")
+    soon("a listing finishes", session.registers(kind, "", after, count)).await.expect("the listing succeeds")
 }
 
 /// Lists all registers of a kind, in pages of `count`.
@@ -48,7 +48,7 @@ async fn read_and_delete(session: &Arc<dyn Session>, path: &KeyPath) {
     delete(session, path, stored.version).await;
 }
 
-pub(super) async fn each_kind_is_listed_alone(fixture: Fixture) {
+pub(super) async fn each_register_kind_is_listed_separately(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let mut created = Vec::new();
@@ -65,7 +65,7 @@ pub(super) async fn each_kind_is_listed_alone(fixture: Fixture) {
     }
 }
 
-pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
+pub(super) async fn pagination_accepts_any_string_as_a_cursor(fixture: Fixture) {
     let session = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         let names = (0..40).map(|number| number.to_string());
@@ -93,7 +93,7 @@ pub(super) async fn a_page_starts_after_any_text(fixture: Fixture) {
     }
 }
 
-pub(super) async fn a_prefix_selects_the_registers(fixture: Fixture) {
+pub(super) async fn registers_can_be_filtered_by_prefix(fixture: Fixture) {
     let session = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         let numbered = (0..20).flat_map(|number| ["a", "b", "c"].map(|start| format!("{start}{number}")));
@@ -106,7 +106,7 @@ pub(super) async fn a_prefix_selects_the_registers(fixture: Fixture) {
             for after in ["", "a~~", "b", "b15", "c"] {
                 let rest: Vec<_> =
                     matching.clone().filter(|path| path.last_segment() > after).cloned().collect();
-                let listed = soon("a listing ends", session.registers(kind, prefix, after, 18)).await;
+                let listed = soon("a listing finishes", session.registers(kind, prefix, after, 18)).await;
                 let found = listed.expect("the listing succeeds");
 
                 assert!(rest.starts_with(&found), "{prefix:?} after {after:?}: {found:?}");
@@ -116,13 +116,13 @@ pub(super) async fn a_prefix_selects_the_registers(fixture: Fixture) {
     }
 }
 
-pub(super) async fn hostile_names_are_listed_and_deleted_apart(fixture: Fixture) {
+pub(super) async fn unusual_names_are_listed_and_deleted_independently(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         // A locale-aware collation would sort these names differently.
-        let further = ["a-b", "a.b", "a_b", "a~", "ab", "B", "0", "-", "_", "!format", "{a}", "a:b"];
-        let names = hostile_names().chain(further.map(str::to_owned));
+        let extra = ["a-b", "a.b", "a_b", "a~", "ab", "B", "0", "-", "_", "!format", "{a}", "a:b"];
+        let names = unusual_names().chain(extra.map(str::to_owned));
         let paths = create(&fixture, &session, kind, names).await;
         assert_eq!(list(&other, kind, 3).await, paths);
         let (deleted, kept): (Vec<_>, Vec<_>) =
@@ -146,7 +146,7 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
             let inner =
                 ["a", "b", "c"].map(|name| KeyPath::new(&namespace, kind, name).expect("a valid name"));
             let adjust = |options| SessionOptions { namespace, ..options };
-            let inner_session = fixture.session_over(fixture.service.backend(), adjust).await;
+            let inner_session = fixture.session_with(fixture.service.backend(), adjust).await;
             join_all(inner.iter().map(|path| apply(&inner_session, path, write("nested", Some(0))))).await;
             nested.push((inner_session, inner));
         }
@@ -155,7 +155,7 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
         for count in [1, 2, 1000] {
             assert_eq!(list(&session, kind, count).await, paths, "in pages of {count}");
         }
-        assert_eq!(read(&session, &fixture.path_of(kind, "ab")).await, None, "a namespace is no register");
+        assert_eq!(read(&session, &fixture.path_of(kind, "ab")).await, None, "a namespace is not a register");
 
         join_all(paths.iter().map(|path| read_and_delete(&session, path))).await;
         assert_eq!(list(&session, kind, 1).await, []);
@@ -166,19 +166,19 @@ pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixt
     }
 }
 
-pub(super) async fn a_listing_has_every_lasting_register_during_changes(fixture: Fixture) {
+pub(super) async fn concurrent_deletes_do_not_hide_other_registers(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         let names = |suffix| (0..8).map(move |number| format!("{number} {suffix}"));
-        let lasting = create(&fixture, &session, kind, names("lasting")).await;
+        let permanent = create(&fixture, &session, kind, names("lasting")).await;
         for _ in 0..3 {
-            let passing = create(&fixture, &other, kind, names("passing")).await;
-            let deletions = join_all(passing.iter().map(|path| read_and_delete(&other, path)));
+            let temporary = create(&fixture, &other, kind, names("passing")).await;
+            let deletions = join_all(temporary.iter().map(|path| read_and_delete(&other, path)));
             let (mut listed, _) = futures::join!(list(&session, kind, 2), deletions);
-            listed.retain(|path| !passing.contains(path));
-            assert_eq!(listed, lasting);
+            listed.retain(|path| !temporary.contains(path));
+            assert_eq!(listed, permanent);
         }
-        assert_eq!(list(&session, kind, 2).await, lasting);
+        assert_eq!(list(&session, kind, 2).await, permanent);
     }
 }

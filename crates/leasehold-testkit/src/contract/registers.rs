@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::queue_client::*;
 
 pub(super) async fn read(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
-    soon("a read ends", session.read(register)).await.expect("the read succeeds")
+    soon("a read finishes", session.read(register)).await.expect("the read succeeds")
 }
 
 pub(super) async fn read_confirmed(session: &Arc<dyn Session>, register: &KeyPath) -> Option<VersionedValue> {
@@ -23,7 +23,7 @@ pub(super) async fn put(
     register: &KeyPath,
     new: RegisterWrite,
 ) -> RegisterWriteOutcome {
-    soon("a write ends", session.write(register, new)).await.expect("the write succeeds")
+    soon("a write finishes", session.write(register, new)).await.expect("the write succeeds")
 }
 
 /// Asserts that the write is applied, and returns the new version.
@@ -34,7 +34,7 @@ pub(super) async fn apply(session: &Arc<dyn Session>, register: &KeyPath, new: R
     }
 }
 
-pub(super) async fn versions_begin_absent_and_grow(fixture: Fixture) {
+pub(super) async fn a_register_starts_absent_and_writes_increase_its_version(fixture: Fixture) {
     let session = fixture.session().await;
     let other = fixture.session().await;
     let register = fixture.register("r");
@@ -65,7 +65,7 @@ pub(super) async fn versions_begin_absent_and_grow(fixture: Fixture) {
     assert!(apply(&other, &register, write("whatever is there", None)).await > last);
 }
 
-pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
+pub(super) async fn concurrent_conditional_writes_do_not_lose_updates(fixture: Fixture) {
     const EACH: usize = 6;
     let sessions = join_all((0..4).map(|_| fixture.session())).await;
     let register = fixture.register("r");
@@ -133,8 +133,8 @@ pub(super) async fn register_changed_reports_each_version(fixture: Fixture) {
     assert!(unmoved.is_err(), "nothing has changed");
 }
 
-pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn register_changed_survives_a_disconnect(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let session = fixture.session().await;
     let other = fixture.direct_session().await;
 
@@ -142,7 +142,7 @@ pub(super) async fn register_changed_survives_a_cut(fixture: Fixture) {
         let register = fixture.register(&format!("r {seen_before}"));
         let seen = if seen_before { apply(&other, &register, write("before", None)).await } else { 0 };
 
-        let wait = soon("the wait survives the cut", session.register_changed(&register, seen));
+        let wait = soon("the waiter survives the disconnect", session.register_changed(&register, seen));
         let (waited, ()) = futures::join!(wait, async {
             sleep(QUIET_PERIOD / 5).await;
             fixture.service.cut().await;

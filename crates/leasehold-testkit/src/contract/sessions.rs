@@ -70,7 +70,7 @@ pub(super) async fn waits_fail_when_the_session_ends(fixture: Fixture) {
     other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
 }
 
-pub(super) async fn a_session_outlives_its_ttl(fixture: Fixture) {
+pub(super) async fn renewals_keep_a_session_alive_past_its_ttl(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let attempt = new_attempt();
@@ -106,7 +106,7 @@ pub(super) async fn one_session_serves_many_queues(fixture: Fixture) {
     .await;
 }
 
-pub(super) async fn close_removes_everything(fixture: Fixture) {
+pub(super) async fn close_removes_entries_and_tombstones(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let [mine, withdrawn, elsewhere, theirs] = [(); 4].map(|()| new_attempt());
@@ -118,7 +118,7 @@ pub(super) async fn close_removes_everything(fixture: Fixture) {
     client.withdraw_as(withdrawn, EnqueueStatus::Unknown).await;
     other.enqueue_exclusive(theirs).await;
 
-    soon("close ends", client.session.close()).await;
+    soon("close finishes", client.session.close()).await;
     for attempt in [mine, withdrawn, elsewhere] {
         assert_eq!(
             fixture.keys_of(attempt).await,
@@ -129,10 +129,10 @@ pub(super) async fn close_removes_everything(fixture: Fixture) {
     assert!(!client.session.liveness().is_alive(), "a closed session is not alive");
     other.wait_for_attempts("only the other session's entry remains", &[theirs]).await;
 
-    soon("a second close ends", client.session.close()).await;
+    soon("a second close finishes", client.session.close()).await;
 }
 
-pub(super) async fn a_dropped_session_ends_within_its_ttl(fixture: Fixture) {
+pub(super) async fn a_dropped_session_expires_after_its_ttl(fixture: Fixture) {
     let client = fixture.expiring_client().await;
     let other = fixture.direct_client().await;
     let attempt = client.enqueue_new().await;
@@ -186,18 +186,18 @@ async fn assert_expires_on_time(
     futures::join!(soon("the entry expires", polling), waiting);
 
     // Services check for expiry periodically: etcd every 500 ms, ZooKeeper every tick.
-    let limit = ttl + ttl / 2 + SLACK;
+    let time_limit = ttl + ttl / 2 + SLACK;
     let elapsed = stopped.elapsed();
-    assert!(elapsed <= limit, "a session with a TTL of {ttl:?} took {elapsed:?} to expire");
+    assert!(elapsed <= time_limit, "a session with a TTL of {ttl:?} took {elapsed:?} to expire");
 }
 
-pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fixture) {
+pub(super) async fn a_disconnected_session_is_marked_lost_before_it_expires(fixture: Fixture) {
     let observer = fixture.direct_client().await;
     let client = fixture.expiring_client().await;
     let attempt = client.enqueue_new().await;
     observer.wait_for_attempts("the entry exists", &[attempt]).await;
 
-    // Cut out of step with the renewals.
+    // Disconnect between two renewals.
     sleep(fixture.service.ttl() * 4 / 7).await;
     fixture.service.cut().await;
     let ((), reason) = futures::join!(
@@ -217,7 +217,7 @@ pub(super) async fn a_cut_session_is_lost_locally_before_it_expires(fixture: Fix
     assert!(!client.session.liveness().is_alive(), "a lost session stays lost");
 }
 
-pub(super) async fn a_short_cut_is_survived(fixture: Fixture) {
+pub(super) async fn a_session_survives_a_brief_disconnect(fixture: Fixture) {
     let client = fixture.client().await;
     let observer = fixture.direct_client().await;
     let attempt = new_attempt();
@@ -226,7 +226,7 @@ pub(super) async fn a_short_cut_is_survived(fixture: Fixture) {
     let mut states = client.session.liveness().subscribe();
     fixture.service.cut().await;
     let suspect = states.wait_for(|state| !matches!(state, Liveness::Live { .. }));
-    let state = *soon("the cut is noticed", suspect).await.expect("the session exists");
+    let state = *soon("the disconnect is detected", suspect).await.expect("the session exists");
     assert!(matches!(state, Liveness::Suspect { .. }), "not lost yet: {state:?}");
     fixture.service.heal().await;
     let settled = states.wait_for(|state| !matches!(state, Liveness::Suspect { .. }));
@@ -238,13 +238,13 @@ pub(super) async fn a_short_cut_is_survived(fixture: Fixture) {
 }
 
 pub(super) async fn open_session_fails_within_the_connect_timeout(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+    let fixture = fixture.with_disconnects();
     let open = async || {
         let backend = fixture.service.backend();
         let connect_timeout = fixture.service.ttl();
         let options = SessionOptions { connect_timeout, ..fixture.options(&backend) };
         let start = Instant::now();
-        let opened = soon("open_session ends", backend.open_session(options)).await;
+        let opened = soon("open_session finishes", backend.open_session(options)).await;
         (opened, start.elapsed())
     };
     fixture.service.cut().await;
@@ -252,31 +252,31 @@ pub(super) async fn open_session_fails_within_the_connect_timeout(fixture: Fixtu
     assert_fails(failed, BackendErrorKind::Unavailable);
     assert!(after <= fixture.service.ttl() + SLACK, "{after:?}");
     fixture.service.heal().await;
-    open().await.0.expect("the service is reached").close().await;
+    open().await.0.expect("the service is reachable").close().await;
 }
 
-/// Asserts that an operation returns within `limit`. If it doesn't need to send a request, it may
-/// succeed even while the network is down.
-async fn assert_ends_in_time<T>(
-    limit: Duration,
+/// Asserts that an operation returns within `time_limit`. If it doesn't need to send a request, it
+/// may succeed even while the network is down.
+async fn assert_returns_within<T>(
+    time_limit: Duration,
     what: &str,
     operation: impl Future<Output = Result<T, BackendError>>,
 ) {
     let start = Instant::now();
     let answer = soon(what, operation).await;
-    assert!(start.elapsed() <= limit, "{what} took {:?}", start.elapsed());
+    assert!(start.elapsed() <= time_limit, "{what} took {:?}", start.elapsed());
     if let Err(error) = answer {
         assert!(error.is_transient(), "{what}: {error:?}");
     }
 }
 
-pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+pub(super) async fn operations_respect_the_request_timeout_during_an_outage(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     // Losing the session would also end the operations, so the TTL is much longer than the limit.
     let request_timeout = fixture.service.ttl() / 2;
-    let limit = request_timeout + SLACK;
-    let impatient = |options| SessionOptions { ttl: SLACK * 2, request_timeout, ..options };
-    let session = fixture.session_over(fixture.service.backend(), impatient).await;
+    let time_limit = request_timeout + SLACK;
+    let short_timeout = |options| SessionOptions { ttl: SLACK * 2, request_timeout, ..options };
+    let session = fixture.session_with(fixture.service.backend(), short_timeout).await;
     let client = QueueClient::new(session, &fixture.path("q"));
     let attempt = client.enqueue_new().await;
 
@@ -285,29 +285,29 @@ pub(super) async fn every_operation_ends_in_time(fixture: Fixture) {
     let session: &dyn Session = &*client.session;
     let change = UpdateEntry { attempt, mode: Mode::Shared, value: "v".into(), if_version: None };
     let new = entry(new_attempt(), Mode::Exclusive);
-    let mut look = |_: &Contenders| {};
+    let mut visit = |_: &Contenders| {};
     let withdraw = client.queue.withdraw(attempt, EnqueueStatus::Confirmed);
 
     futures::join!(
-        assert_ends_in_time(limit, "enqueue", client.queue.enqueue(new)),
-        assert_ends_in_time(limit, "contenders", client.queue.view(QueueScope::Whole, &mut look)),
-        assert_ends_in_time(limit, "entries", client.queue.entries()),
-        assert_ends_in_time(limit, "publish", client.queue.update_entry(change)),
-        assert_ends_in_time(limit, "withdraw", withdraw),
-        assert_ends_in_time(limit, "queues", session.queues(KeyKind::Mutex, "")),
-        assert_ends_in_time(limit, "read", session.read(&register)),
-        assert_ends_in_time(limit, "write", session.write(&register, write("v", None))),
+        assert_returns_within(time_limit, "enqueue", client.queue.enqueue(new)),
+        assert_returns_within(time_limit, "contenders", client.queue.view(QueueScope::Whole, &mut visit)),
+        assert_returns_within(time_limit, "entries", client.queue.entries()),
+        assert_returns_within(time_limit, "publish", client.queue.update_entry(change)),
+        assert_returns_within(time_limit, "withdraw", withdraw),
+        assert_returns_within(time_limit, "queues", session.queues(KeyKind::Mutex, "")),
+        assert_returns_within(time_limit, "read", session.read(&register)),
+        assert_returns_within(time_limit, "write", session.write(&register, write("v", None))),
     );
 
     let start = Instant::now();
     soon("close", session.close()).await;
-    assert!(start.elapsed() <= limit, "close took {:?}", start.elapsed());
+    assert!(start.elapsed() <= time_limit, "close took {:?}", start.elapsed());
 
     fixture.service.heal().await;
     fixture.wait_until_no_keys_of(attempt).await;
 }
 
-pub(super) async fn own_entries_lists_the_entries_of_the_session(fixture: Fixture) {
+pub(super) async fn own_entries_lists_only_entries_owned_by_the_session(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
 

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::queue_client::*;
 
-pub(super) async fn changed_reports_deleted_entries(fixture: Fixture) {
+pub(super) async fn wait_reports_deleted_entries(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let mine = client.enqueue_new().await;
@@ -28,7 +28,7 @@ pub(super) async fn changed_reports_deleted_entries(fixture: Fixture) {
     }
 }
 
-pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
+pub(super) async fn wait_reports_mode_and_version_changes(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let theirs = other.enqueue_new().await;
@@ -56,7 +56,7 @@ pub(super) async fn changed_reports_modes_and_versions(fixture: Fixture) {
     }
 }
 
-pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
+pub(super) async fn wait_returns_if_the_target_has_already_changed(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let gone = new_attempt();
@@ -79,7 +79,7 @@ pub(super) async fn changed_reports_earlier_changes_at_once(fixture: Fixture) {
     client.changed(WatchTarget::Queue { revision }).await;
 }
 
-pub(super) async fn changed_misses_nothing(fixture: Fixture) {
+pub(super) async fn wait_does_not_miss_changes_during_watch_setup(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
 
@@ -208,7 +208,7 @@ pub(super) async fn a_dropped_wait_does_not_affect_other_waits(fixture: Fixture)
 }
 
 /// Uses a long queue in which some entries are withdrawn before they reach the head.
-pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fixture) {
+pub(super) async fn waiters_reach_the_head_of_the_queue_in_order(fixture: Fixture) {
     const CLIENTS: usize = 14;
     let mut waiters = Vec::new();
     for _ in 0..CLIENTS {
@@ -221,11 +221,11 @@ pub(super) async fn predecessor_lets_waiters_reach_the_head_in_order(fixture: Fi
     let firsts = Mutex::new(Vec::new());
     let wait = async |client: &QueueClient, attempt: AttemptId| loop {
         let mut seen = None;
-        let look = &mut |queue: &Contenders| {
+        let visit = &mut |queue: &Contenders| {
             let ahead = queue.ahead_of(attempt).next();
             seen = queue.get(attempt).map(|_| ahead);
         };
-        client.queue.view(QueueScope::Own(attempt), look).await.expect("the read succeeds");
+        client.queue.view(QueueScope::Own(attempt), visit).await.expect("the read succeeds");
 
         match seen {
             None => return,

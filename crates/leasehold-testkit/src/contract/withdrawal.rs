@@ -23,7 +23,7 @@ pub(super) async fn a_withdrawal_removes_exactly_one_entry(fixture: Fixture) {
     fixture.wait_until_no_keys_of(b).await;
 }
 
-pub(super) async fn entry_of_another_session_can_be_withdrawn(fixture: Fixture) {
+pub(super) async fn an_entry_can_be_withdrawn_by_another_session(fixture: Fixture) {
     let owner = fixture.client().await;
     let breaker = fixture.client().await;
     let broken = owner.enqueue_new().await;
@@ -36,7 +36,7 @@ pub(super) async fn entry_of_another_session_can_be_withdrawn(fixture: Fixture) 
     assert!(owner.session.liveness().is_alive(), "the owner's session is not affected");
 }
 
-pub(super) async fn withdrawn_is_final(fixture: Fixture) {
+pub(super) async fn a_withdrawn_attempt_cannot_be_enqueued_again(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let never_there = new_attempt();

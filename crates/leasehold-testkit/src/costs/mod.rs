@@ -32,23 +32,23 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, soon};
 use crate::proxy::Proxy;
 
 crate::recipes::table! {
-    locks::a_contender_costs_the_waiters_of_a_mutex_nothing [91]
-    locks::a_reader_costs_other_readers_nothing [91]
-    locks::a_permit_costs_other_holders_nothing [91]
-    locks::a_contender_costs_each_waiter_of_a_semaphore_the_same [92]
-    locks::a_contender_costs_each_waiting_reader_the_same [92]
-    shared_state::a_join_costs_each_member_the_same [92]
-    shared_state::a_candidate_costs_each_observer_the_same [92]
-    shared_state::a_write_costs_each_watcher_the_same [92]
-    shared_state::a_newcomer_costs_each_member_of_a_partition_the_same [92]
-    shared_state::tasks_share_the_views_of_their_coordinator [93]
-    shared_state::an_addition_costs_each_task_the_same [94]
-    locks::a_job_costs_the_same_beside_many_records [95]
-    locks::a_job_costs_each_replica_the_same [96]
-    locks::a_load_costs_each_caller_the_same [96]
-    locks::a_round_of_a_double_barrier_is_at_most_quadratic [96]
-    locks::a_listing_skips_other_names [97]
-    burst::a_burst_passes_a_slow_link [98]
+    locks::mutex_traffic_is_independent_of_waiter_count [91]
+    locks::read_lock_traffic_is_independent_of_reader_count [91]
+    locks::semaphore_traffic_is_independent_of_holder_count [91]
+    locks::semaphore_traffic_is_at_most_linear_in_waiter_count [92]
+    locks::rw_lock_traffic_is_at_most_linear_in_waiter_count [92]
+    shared_state::group_join_traffic_is_at_most_linear_in_member_count [92]
+    shared_state::election_traffic_is_at_most_linear_in_observer_count [92]
+    shared_state::write_traffic_is_at_most_linear_in_watcher_count [92]
+    shared_state::partition_join_traffic_is_at_most_linear_in_member_count [92]
+    shared_state::watch_traffic_is_independent_of_local_watcher_count [93]
+    shared_state::counter_traffic_is_at_most_linear_in_task_count [94]
+    locks::job_traffic_is_independent_of_history_size [95]
+    locks::job_traffic_is_at_most_linear_in_replica_count [96]
+    locks::single_flight_traffic_is_at_most_linear_in_caller_count [96]
+    locks::double_barrier_traffic_is_at_most_quadratic_in_party_count [96]
+    locks::prefix_listing_traffic_is_independent_of_unrelated_names [97]
+    burst::a_burst_of_acquisitions_succeeds_over_a_slow_link [98]
 }
 
 const SMALL: usize = 3;
@@ -79,34 +79,34 @@ impl Growth {
 }
 
 /// The participants of one size, in their own namespace and behind their own proxy.
-struct Crowd {
+struct Participants {
     size: usize,
     fixture: Fixture,
     proxy: Proxy,
 }
 
-impl Crowd {
+impl Participants {
     async fn new(fixture: &Fixture, size: usize) -> Self {
         let proxy = Proxy::start(&fixture.service.address()).await;
         Self { size, fixture: Fixture::new(&fixture.service), proxy }
     }
 
     fn builder(&self) -> leasehold_core::CoordinatorBuilder {
-        self.fixture.builder_over(self.fixture.service.backend_with(Access::new([self.proxy.endpoint()])))
+        self.fixture.builder_with(self.fixture.service.backend_with(Access::new([self.proxy.endpoint()])))
     }
 
     /// Connects a coordinator whose traffic is measured.
-    async fn node(&self) -> Coordinator {
+    async fn coordinator(&self) -> Coordinator {
         self.fixture.connect(self.builder()).await
     }
 
-    async fn nodes(&self) -> Vec<Coordinator> {
-        join_all((0..self.size).map(|_| self.node())).await
+    async fn coordinators(&self) -> Vec<Coordinator> {
+        join_all((0..self.size).map(|_| self.coordinator())).await
     }
 
     /// Connects a coordinator that bypasses the proxy.
-    async fn outsider(&self) -> Coordinator {
-        self.fixture.direct_node().await
+    async fn unmetered(&self) -> Coordinator {
+        self.fixture.direct_coordinator().await
     }
 
     fn bytes(&self) -> usize {
@@ -134,10 +134,10 @@ impl Crowd {
 async fn assert_growth<S>(
     fixture: &Fixture,
     growth: Growth,
-    prepare: impl AsyncFn(&Crowd) -> S,
+    prepare: impl AsyncFn(&Participants) -> S,
     operate: impl AsyncFn(&mut S, usize),
 ) {
-    let (small, large) = join(Crowd::new(fixture, SMALL), Crowd::new(fixture, LARGE)).await;
+    let (small, large) = join(Participants::new(fixture, SMALL), Participants::new(fixture, LARGE)).await;
     let (mut few, mut many) =
         soon("the participants are ready", join(prepare(&small), prepare(&large))).await;
     sleep(SETTLE_TIME).await;

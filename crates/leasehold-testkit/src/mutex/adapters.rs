@@ -11,8 +11,8 @@ use leasehold_core::{Coordinator, Error, Guard, Held};
 use self::MutexAdapter::{Cohort, Election, Mutex, Semaphore, WriteLock};
 use crate::fixture::{Fixture, Release};
 
-/// A fixture with nodes that lock through the adapter.
-pub(super) type MutexFixture = Fixture<MutexNode>;
+/// A fixture with coordinators that lock through the adapter.
+pub(super) type MutexFixture = Fixture<AdaptedCoordinator>;
 
 /// A recipe that grants a name to one holder at a time, in FIFO order. The mutex suite runs with
 /// each adapter.
@@ -60,18 +60,18 @@ impl MutexAdapter {
 
 /// A coordinator that creates its mutexes through the adapter.
 #[derive(Clone)]
-pub(super) struct MutexNode {
+pub(super) struct AdaptedCoordinator {
     pub(super) coordinator: Coordinator,
     pub(super) adapter: MutexAdapter,
 }
 
-impl MutexNode {
+impl AdaptedCoordinator {
     pub(super) fn mutex(&self, name: &str) -> Lock {
-        Lock { adapter: self.adapter, node: self.coordinator.clone(), name: name.to_owned() }
+        Lock { adapter: self.adapter, coordinator: self.coordinator.clone(), name: name.to_owned() }
     }
 }
 
-impl Deref for MutexNode {
+impl Deref for AdaptedCoordinator {
     type Target = Coordinator;
 
     fn deref(&self) -> &Coordinator {
@@ -83,7 +83,7 @@ impl Deref for MutexNode {
 #[derive(Clone)]
 pub(super) struct Lock {
     adapter: MutexAdapter,
-    node: Coordinator,
+    coordinator: Coordinator,
     name: String,
 }
 
@@ -92,44 +92,47 @@ type Acquisition<T> = BoxFuture<'static, Result<T, Error>>;
 
 impl Lock {
     pub(super) fn lock(&self) -> Acquisition<AdapterGuard> {
-        let Self { adapter, node, name } = self.clone();
+        let Self { adapter, coordinator, name } = self.clone();
         Box::pin(async move {
             match adapter {
-                Mutex => node.mutex(&name).lock().await.map(erase),
-                Semaphore => node.semaphore(&name, 1).acquire().await.map(erase),
-                WriteLock => node.rw_lock(&name).write().await.map(erase),
-                Election => node.election(&name).value("candidate").campaign().await.map(erase),
-                Cohort => node.mutex(&name).cohort(CohortConfig::new()).lock().await.map(erase),
+                Mutex => coordinator.mutex(&name).lock().await.map(erase),
+                Semaphore => coordinator.semaphore(&name, 1).acquire().await.map(erase),
+                WriteLock => coordinator.rw_lock(&name).write().await.map(erase),
+                Election => coordinator.election(&name).value("candidate").campaign().await.map(erase),
+                Cohort => coordinator.mutex(&name).cohort(CohortConfig::new()).lock().await.map(erase),
             }
         })
     }
 
     pub(super) fn try_lock(&self) -> Acquisition<AdapterGuard> {
-        let Self { adapter, node, name } = self.clone();
+        let Self { adapter, coordinator, name } = self.clone();
         Box::pin(async move {
             match adapter {
-                Mutex => node.mutex(&name).try_lock().await.map(erase),
-                Semaphore => node.semaphore(&name, 1).try_acquire().await.map(erase),
-                WriteLock => node.rw_lock(&name).try_write().await.map(erase),
-                Election => node.election(&name).value("candidate").try_campaign().await.map(erase),
-                Cohort => node.mutex(&name).cohort(CohortConfig::new()).try_lock().await.map(erase),
+                Mutex => coordinator.mutex(&name).try_lock().await.map(erase),
+                Semaphore => coordinator.semaphore(&name, 1).try_acquire().await.map(erase),
+                WriteLock => coordinator.rw_lock(&name).try_write().await.map(erase),
+                Election => coordinator.election(&name).value("candidate").try_campaign().await.map(erase),
+                Cohort => coordinator.mutex(&name).cohort(CohortConfig::new()).try_lock().await.map(erase),
             }
         })
     }
 
     pub(super) fn try_lock_for(&self, timeout: Duration) -> Acquisition<AdapterGuard> {
-        let Self { adapter, node, name } = self.clone();
+        let Self { adapter, coordinator, name } = self.clone();
         Box::pin(async move {
             match adapter {
-                Mutex => node.mutex(&name).try_lock_for(timeout).await.map(erase),
-                Semaphore => node.semaphore(&name, 1).try_acquire_for(timeout).await.map(erase),
-                WriteLock => node.rw_lock(&name).try_write_for(timeout).await.map(erase),
+                Mutex => coordinator.mutex(&name).try_lock_for(timeout).await.map(erase),
+                Semaphore => coordinator.semaphore(&name, 1).try_acquire_for(timeout).await.map(erase),
+                WriteLock => coordinator.rw_lock(&name).try_write_for(timeout).await.map(erase),
                 Election => {
-                    node.election(&name).value("candidate").try_campaign_for(timeout).await.map(erase)
+                    coordinator.election(&name).value("candidate").try_campaign_for(timeout).await.map(erase)
                 }
-                Cohort => {
-                    node.mutex(&name).cohort(CohortConfig::new()).try_lock_for(timeout).await.map(erase)
-                }
+                Cohort => coordinator
+                    .mutex(&name)
+                    .cohort(CohortConfig::new())
+                    .try_lock_for(timeout)
+                    .await
+                    .map(erase),
             }
         })
     }
@@ -139,21 +142,21 @@ impl Lock {
     where
         W: Future<Output: Send> + Send + 'static,
     {
-        let Self { adapter, node, name } = self.clone();
+        let Self { adapter, coordinator, name } = self.clone();
         Box::pin(async move {
             match adapter {
-                Mutex => node.mutex(&name).with(work).await,
-                Semaphore => node.semaphore(&name, 1).with(work).await,
-                WriteLock => node.rw_lock(&name).with_write(work).await,
+                Mutex => coordinator.mutex(&name).with(work).await,
+                Semaphore => coordinator.semaphore(&name, 1).with(work).await,
+                WriteLock => coordinator.rw_lock(&name).with_write(work).await,
                 Election => {
-                    let leadership = node.election(&name).value("candidate").campaign().await?;
+                    let leadership = coordinator.election(&name).value("candidate").campaign().await?;
                     let output = leadership.run_ignoring_stop(work(leadership.held())).await?;
                     // Ignore errors like `Mutex::with`: the work is done, and the entry is
                     // withdrawn in the background.
                     let _ = leadership.release().await;
                     Ok(output)
                 }
-                Cohort => node.mutex(&name).cohort(CohortConfig::new()).with(work).await,
+                Cohort => coordinator.mutex(&name).cohort(CohortConfig::new()).with(work).await,
             }
         })
     }

@@ -14,16 +14,16 @@ use crate::fixture::{
 };
 use crate::is_busy;
 
-pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: MutexFixture) {
+pub(super) async fn session_expiry_notifies_the_holder_and_frees_the_lock(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let stop = guard.cancellation_token();
     let waiting = spawn(other.mutex("one").lock());
     fixture.observer().await.wait_for_len("one", 2).await;
-    fixture.expire(&node).await;
-    let next = granted("the next is granted", waiting).await;
+    fixture.expire(&coordinator).await;
+    let next = granted("the next waiter acquires", waiting).await;
     let reason = soon("the loss is reported", guard.lost()).await.reason();
     assert_lost_with_session(reason);
     assert!(!guard.is_held() && stop.is_cancelled());
@@ -33,12 +33,12 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: MutexFixt
 
 pub(super) async fn a_lost_guard_stays_lost(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
-    fixture.expire(&node).await;
+    let coordinator = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
+    fixture.expire(&coordinator).await;
     soon("the loss is reported", guard.lost()).await;
     // The guard stays lost after the coordinator has opened a new session.
-    drop(soon("a new session opens", node.mutex("two").lock()).await.expect("locked"));
+    drop(soon("a new session opens", coordinator.mutex("two").lock()).await.expect("locked"));
     assert!(!guard.is_held());
     let worked = guard.run_ignoring_stop(async { panic!("no work is begun under a lost lock") }).await;
     assert_fails(worked, ErrorKind::Lost);
@@ -50,24 +50,24 @@ pub(super) async fn a_lost_guard_stays_lost(fixture: MutexFixture) {
 
 pub(super) async fn a_stale_release_does_not_affect_the_next_holder(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let stale = node.mutex("one").lock().await.expect("locked");
-    fixture.expire(&node).await;
-    let fresh = soon("the next is granted", other.mutex("one").lock()).await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let stale = coordinator.mutex("one").lock().await.expect("locked");
+    fixture.expire(&coordinator).await;
+    let fresh = soon("the next waiter acquires", other.mutex("one").lock()).await.expect("locked");
     let before = fixture.list_keys().await.len();
     assert_fails(stale.release().await, ErrorKind::Lost);
-    let third = soon("a new session opens", node.mutex("one").try_lock()).await;
+    let third = soon("a new session opens", coordinator.mutex("one").try_lock()).await;
     assert!(is_busy(third), "the second still holds");
     assert_eq!(fixture.list_keys().await.len(), before);
     assert!(fresh.is_held());
     fresh.release().await.expect("the lock is still held");
 }
 
-pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexFixture) {
+pub(super) async fn manually_deleting_the_entry_notifies_the_holder(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let work = spawn(async move { (guard.run_ignoring_stop(std::future::pending::<()>()).await, guard) });
     fixture.observer().await.wait_for_len("one", 1).await;
 
@@ -85,16 +85,16 @@ pub(super) async fn an_entry_removed_by_hand_is_reported_as_lost(fixture: MutexF
     );
 
     assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
-    acquire_and_release("the session lives", node.mutex("one").lock()).await;
+    acquire_and_release("the session is still alive", coordinator.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
+pub(super) async fn a_waiter_requeues_after_its_session_expires(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
-    let holder = fixture.node().await;
-    let loser = fixture.node().await;
-    let later = fixture.node().await;
+    let holder = fixture.coordinator().await;
+    let loser = fixture.coordinator().await;
+    let later = fixture.coordinator().await;
 
     let held = holder.mutex("one").lock().await.expect("locked");
     let losing = spawn(loser.mutex("one").lock());
@@ -112,17 +112,17 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(fixture: MutexFixture) {
     assert!(!losing.is_finished(), "the waiter lost its position");
 
     second.release().await.expect("released");
-    let last = granted("the wait went on", losing).await;
+    let last = granted("the waiter eventually acquires", losing).await;
     assert!(last.is_held());
     last.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
 /// Another client removes a new waiter's entry, and the holder releases right afterwards.
-pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
+pub(super) async fn a_removed_waiter_must_requeue_to_acquire_the_lock(fixture: MutexFixture) {
     let observer = fixture.observer().await;
-    let holder = fixture.node().await;
-    let waiter = fixture.node().await;
+    let holder = fixture.coordinator().await;
+    let waiter = fixture.coordinator().await;
 
     for round in 0..10 {
         let name = format!("round-{round}");
@@ -153,10 +153,10 @@ pub(super) async fn a_removed_waiter_is_not_granted(fixture: MutexFixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: MutexFixture) {
+pub(super) async fn a_disconnected_holder_is_notified_before_its_entry_expires(fixture: MutexFixture) {
     let fixture = fixture.with_expiry();
-    let node = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let held = guard.held();
 
     fixture.service.cut().await;
@@ -164,7 +164,7 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: M
 
     // The entry must exist as long as the holder considers the lock held. Only the local deadline
     // notifies the holder, and it must not be later than the service's deadline.
-    let looks = async {
+    let polling = async {
         loop {
             let listing = fixture.list_keys().await;
             if !held.is_held() {
@@ -177,19 +177,19 @@ pub(super) async fn a_cut_holder_is_notified_before_its_entry_expires(fixture: M
 
     // Measure separately, because the listings take time.
     let notified = async { (held.lost().await, cut.elapsed()) };
-    let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(notified, looks) }).await;
+    let ((reason, after), ()) = soon("the local deadline", async { tokio::join!(notified, polling) }).await;
     assert_eq!(reason, LossReason::DeadlinePassed);
     assert!(after < fixture.service.ttl() * 3, "the loss is reported within the TTL plus slack: {after:?}");
     assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
 
     fixture.service.heal().await;
-    acquire_and_release("the next session", node.mutex("one").lock()).await;
+    acquire_and_release("the next session", coordinator.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_frees_its_lock(fixture: MutexFixture) {
+pub(super) async fn the_lock_is_freed_after_its_holder_crashes(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let mut killable = fixture.killable_node().await;
+    let mut killable = fixture.killable_coordinator().await;
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
     killable.kill();
     assert_eq!(soon("the loss is reported", guard.lost()).await, LossReason::DriverGone);
@@ -199,8 +199,8 @@ pub(super) async fn a_dead_holder_frees_its_lock(fixture: MutexFixture) {
     let closed = status.wait_for(|status| status.state == SessionState::Closed);
     soon("the coordinator reports that it is closed", closed).await.expect("the coordinator exists");
 
-    let node = fixture.node().await;
-    let next = soon("the service frees the lock", node.mutex("one").lock()).await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let next = soon("the service frees the lock", coordinator.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token());
     // Neither drop may panic or block.
     drop(guard);
@@ -209,15 +209,15 @@ pub(super) async fn a_dead_holder_frees_its_lock(fixture: MutexFixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_waiter_does_not_stall_the_queue(fixture: MutexFixture) {
+pub(super) async fn a_crashed_waiter_does_not_stall_the_queue(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let mut killable = fixture.killable_node().await;
-    let held = node.mutex("one").lock().await.expect("locked");
+    let mut killable = fixture.killable_coordinator().await;
+    let held = coordinator.mutex("one").lock().await.expect("locked");
     let dead = spawn(killable.coordinator.mutex("one").lock());
     observer.wait_for_len("one", 2).await;
-    let behind = spawn(node.mutex("one").lock());
+    let behind = spawn(coordinator.mutex("one").lock());
     observer.wait_for_len("one", 3).await;
     killable.kill();
     assert_fails(dead.await.expect("no panic"), ErrorKind::DriverGone);
@@ -226,10 +226,10 @@ pub(super) async fn a_dead_waiter_does_not_stall_the_queue(fixture: MutexFixture
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_holder_outlives_its_ttl(fixture: MutexFixture) {
+pub(super) async fn renewals_keep_the_lock_held_past_the_ttl(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
     assert!(lost.is_err(), "lost despite renewals: {lost:?}");
     guard.release().await.expect("released");
@@ -240,15 +240,15 @@ pub(super) async fn a_blocked_application_keeps_its_locks(fixture: MutexFixture)
     let fixture = fixture.with_session_kills();
     let builder = fixture.builder();
     let blocked = fixture.longer_than_the_ttl();
-    let make_node = fixture.make_node.clone();
-    let other = fixture.node().await;
+    let wrap_coordinator = fixture.wrap_coordinator.clone();
+    let other = fixture.coordinator().await;
 
     // An application that blocks the only thread of its runtime.
     let application = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
-            let node = make_node(builder.connect().await.expect("the service is reached"));
-            let guard = node.mutex("one").lock().await.expect("locked");
+            let coordinator = wrap_coordinator(builder.connect().await.expect("the service is reachable"));
+            let guard = coordinator.mutex("one").lock().await.expect("locked");
             std::thread::sleep(blocked);
             let held = guard.is_held();
             guard.release().await.expect("the lock is still held at the release");

@@ -5,11 +5,11 @@ use leasehold_core::ErrorKind;
 use super::adapters::MutexFixture;
 use crate::is_busy;
 
-pub(super) async fn bad_names_are_refused(fixture: MutexFixture) {
-    let node = fixture.node().await;
+pub(super) async fn invalid_names_are_rejected(fixture: MutexFixture) {
+    let coordinator = fixture.coordinator().await;
     let too_long = "n".repeat(256);
     for bad in ["", &too_long, "a\0b", "a\nb", "\u{7f}", "\u{85}"] {
-        let mutex = node.mutex(bad);
+        let mutex = coordinator.mutex(bad);
         for error in [
             mutex.lock().await.expect_err(bad),
             mutex.try_lock().await.expect_err(bad),
@@ -23,8 +23,8 @@ pub(super) async fn bad_names_are_refused(fixture: MutexFixture) {
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
 }
 
-pub(super) async fn hostile_names_are_kept_apart(fixture: MutexFixture) {
-    let node = fixture.node().await;
+pub(super) async fn unusual_names_do_not_collide(fixture: MutexFixture) {
+    let coordinator = fixture.coordinator().await;
     let longest = "é".repeat(127);
     let names = [
         "a",
@@ -59,11 +59,11 @@ pub(super) async fn hostile_names_are_kept_apart(fixture: MutexFixture) {
 
     let mut guards = Vec::new();
     for name in names {
-        let guard = node.mutex(name).try_lock().await;
+        let guard = coordinator.mutex(name).try_lock().await;
         guards.push(guard.unwrap_or_else(|error| panic!("{name:?} must be free: {error}")));
     }
 
-    let other = fixture.node().await;
+    let other = fixture.coordinator().await;
     for name in names {
         assert!(is_busy(other.mutex(name).try_lock().await), "{name:?} is held");
     }

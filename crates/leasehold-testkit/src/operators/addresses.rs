@@ -19,13 +19,13 @@ use crate::proxy::Proxy;
 const NEW_COORDINATORS: usize = 6;
 
 /// An address that ignores connection requests, like a machine that is switched off.
-struct SilentAddress {
+struct UnreachableAddress {
     listener: TcpListener,
     /// The connection that fills the listener's backlog. The kernel then drops all requests.
     _queued: TcpStream,
 }
 
-impl SilentAddress {
+impl UnreachableAddress {
     async fn new() -> Self {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).expect("a free port");
@@ -40,59 +40,60 @@ impl SilentAddress {
 }
 
 /// A function that turns two addresses into the settings of a backend.
-type Naming = fn([String; 2]) -> Access;
+type ToAccess = fn([String; 2]) -> Access;
 
-fn as_list(addresses: [String; 2]) -> Access {
+fn as_host_list(addresses: [String; 2]) -> Access {
     Access::new(addresses)
 }
 
-fn as_one_name(addresses: [String; 2]) -> Access {
+fn as_dns_name(addresses: [String; 2]) -> Access {
     let addresses = addresses.map(|address| address.parse::<SocketAddr>().expect("ip:port"));
     let resolver = Resolver::new(move |_| async move { Ok(addresses.to_vec()) });
     Access { resolver, ..Access::new(["service.invalid:1"]) }
 }
 
-pub(super) async fn a_silent_first_host_is_passed_over(fixture: Fixture) {
-    silent_from_the_start(fixture, as_list).await;
+pub(super) async fn connect_skips_an_unreachable_host(fixture: Fixture) {
+    assert_skips_unreachable(fixture, as_host_list).await;
 }
 
-pub(super) async fn a_frozen_first_host_is_passed_over(fixture: Fixture) {
-    frozen_from_the_start(fixture, as_list).await;
+pub(super) async fn connect_skips_a_frozen_host(fixture: Fixture) {
+    assert_skips_frozen(fixture, as_host_list).await;
 }
 
-pub(super) async fn locks_outlive_a_frozen_host(fixture: Fixture) {
-    frozen_during_a_hold(fixture, as_list).await;
+pub(super) async fn locks_survive_failover_from_a_frozen_host(fixture: Fixture) {
+    assert_locks_survive_failover(fixture, as_host_list).await;
 }
 
-pub(super) async fn a_silent_first_address_of_a_name_is_passed_over(fixture: Fixture) {
-    silent_from_the_start(fixture, as_one_name).await;
+pub(super) async fn connect_skips_an_unreachable_resolved_address(fixture: Fixture) {
+    assert_skips_unreachable(fixture, as_dns_name).await;
 }
 
-pub(super) async fn a_frozen_first_address_of_a_name_is_passed_over(fixture: Fixture) {
-    frozen_from_the_start(fixture, as_one_name).await;
+pub(super) async fn connect_skips_a_frozen_resolved_address(fixture: Fixture) {
+    assert_skips_frozen(fixture, as_dns_name).await;
 }
 
-pub(super) async fn locks_outlive_a_frozen_address_of_a_name(fixture: Fixture) {
-    frozen_during_a_hold(fixture, as_one_name).await;
+pub(super) async fn locks_survive_failover_between_resolved_addresses(fixture: Fixture) {
+    assert_locks_survive_failover(fixture, as_dns_name).await;
 }
 
-async fn silent_from_the_start(fixture: Fixture, naming: Naming) {
-    let silent = SilentAddress::new().await;
-    assert_new_coordinators_lock(&fixture, naming([silent.endpoint(), fixture.service.address()])).await;
+async fn assert_skips_unreachable(fixture: Fixture, to_access: ToAccess) {
+    let unreachable = UnreachableAddress::new().await;
+    assert_new_coordinators_lock(&fixture, to_access([unreachable.endpoint(), fixture.service.address()]))
+        .await;
 }
 
-async fn frozen_from_the_start(fixture: Fixture, naming: Naming) {
+async fn assert_skips_frozen(fixture: Fixture, to_access: ToAccess) {
     let frozen = Proxy::start(&fixture.service.address()).await;
     frozen.black_hole();
-    assert_new_coordinators_lock(&fixture, naming([frozen.endpoint(), fixture.service.address()])).await;
+    assert_new_coordinators_lock(&fixture, to_access([frozen.endpoint(), fixture.service.address()])).await;
 }
 
-async fn frozen_during_a_hold(fixture: Fixture, naming: Naming) {
+async fn assert_locks_survive_failover(fixture: Fixture, to_access: ToAccess) {
     let fixture = fixture.with_session_kills();
     let server = fixture.service.address();
     let first = Proxy::start(&server).await;
     let second = Proxy::start(&server).await;
-    let access = naming([first.endpoint(), second.endpoint()]);
+    let access = to_access([first.endpoint(), second.endpoint()]);
     // Both sessions must start on the first address.
     second.cut();
     // A backend may use a frozen connection until a request times out.
@@ -111,7 +112,7 @@ async fn assert_new_coordinators_lock(fixture: &Fixture, access: Access) {
     join_all((0..NEW_COORDINATORS).map(new)).await;
 }
 
-pub(super) async fn many_unreachable_hosts_give_a_short_error(fixture: Fixture) {
+pub(super) async fn the_error_stays_short_when_many_hosts_are_unreachable(fixture: Fixture) {
     let closed: Vec<_> = (0..30).map(|_| Port::reserve().expect("a free port")).collect();
     let connect = builder(&fixture, Access::new(closed.iter().map(Port::endpoint)))
         .connect_timeout(fixture.service.ttl())

@@ -31,7 +31,7 @@ pub(super) fn access(fixture: &Fixture) -> Access {
 }
 
 pub(super) fn builder(fixture: &Fixture, access: Access) -> CoordinatorBuilder {
-    fixture.builder_over(fixture.service.backend_with(access))
+    fixture.builder_with(fixture.service.backend_with(access))
 }
 
 /// A held lock with a queued waiter.
@@ -80,6 +80,6 @@ impl BusyLock {
 
 /// Asserts that a new coordinator connects and gets a free lock.
 pub(super) async fn assert_new_coordinator_locks(fixture: &Fixture, builder: CoordinatorBuilder) {
-    let node = fixture.connect(builder).await;
-    acquire_and_release("a new coordinator locks", node.mutex("free").lock()).await;
+    let coordinator = fixture.connect(builder).await;
+    acquire_and_release("a new coordinator locks", coordinator.mutex("free").lock()).await;
 }

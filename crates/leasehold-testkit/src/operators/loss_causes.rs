@@ -22,9 +22,9 @@ async fn lose(fixture: &Fixture, builder: CoordinatorBuilder, fault: impl AsyncF
         }
     });
 
-    let node = fixture.connect(builder.alerts(alerts)).await;
+    let coordinator = fixture.connect(builder.alerts(alerts)).await;
     let name = crate::fixture::new_attempt().to_string();
-    let guard = soon("the holder locks", node.mutex(name).lock()).await.expect("locked");
+    let guard = soon("the holder locks", coordinator.mutex(name).lock()).await.expect("locked");
 
     fault(guard.held()).await;
     let loss = soon("the loss is reported", guard.lost()).await;
@@ -32,7 +32,7 @@ async fn lose(fixture: &Fixture, builder: CoordinatorBuilder, fault: impl AsyncF
     assert_eq!((error.loss(), error.detail()), (Some(&loss), &*loss.to_string()));
     assert!(error.remedy().is_some_and(|remedy| error.detail().ends_with(remedy)), "{error}");
 
-    let mut status = node.status();
+    let mut status = coordinator.status();
     let status =
         soon("the status", status.wait_for(|status| status.last_loss.is_some())).await.expect("open");
     let alerted = soon("the alert", alerted.wait_for(Option::is_some)).await.expect("open").clone();
@@ -63,18 +63,18 @@ async fn lose_by_blocking(fixture: &Fixture, builder: CoordinatorBuilder) -> Los
     lose(fixture, builder.runtime(driver.handle()), block).await
 }
 
-pub(super) async fn a_loss_names_a_pause(fixture: Fixture) {
+pub(super) async fn lock_loss_is_attributed_to_a_process_pause(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     // With this clock, the timer's tasks stop with the driver, as in a paused process.
     let backend = HookedBackend::new(fixture.service.backend(), Clock::tokio());
 
-    let loss = lose_by_blocking(&fixture, fixture.builder_over(backend)).await;
+    let loss = lose_by_blocking(&fixture, fixture.builder_with(backend)).await;
 
     assert_eq!(loss.cause(), Some(LossCause::Paused), "{loss}");
     assert!(loss.to_string().starts_with("this process did not run for"), "{loss}");
 }
 
-pub(super) async fn a_loss_names_a_blocked_driver(fixture: Fixture) {
+pub(super) async fn lock_loss_is_attributed_to_a_blocked_driver(fixture: Fixture) {
     let fixture = fixture.with_expiry();
 
     let lose = async || lose_by_blocking(&fixture, fixture.builder()).await;
@@ -83,7 +83,7 @@ pub(super) async fn a_loss_names_a_blocked_driver(fixture: Fixture) {
     assert!(loss.to_string().starts_with("leasehold's driver did not run for"), "{loss}");
 }
 
-pub(super) async fn a_loss_names_a_silent_service(fixture: Fixture) {
+pub(super) async fn lock_loss_is_attributed_to_an_unresponsive_service(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let silence = async |_| fixture.service.cut_replies().await;
     let lose = async || lose(&fixture, fixture.builder(), silence).await;
@@ -92,14 +92,14 @@ pub(super) async fn a_loss_names_a_silent_service(fixture: Fixture) {
     assert!(loss.to_string().starts_with(&format!("no answer from {endpoint} for")), "{loss}");
 }
 
-pub(super) async fn a_loss_names_a_refused_connection(fixture: Fixture) {
+pub(super) async fn lock_loss_is_attributed_to_a_refused_connection(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let lose = async || lose(&fixture, fixture.builder(), async |_| fixture.service.cut().await).await;
     let loss = assert_cause(&fixture, LossCause::ConnectionRefused, lose).await;
     assert!(loss.to_string().contains(&fixture.service.address()), "{loss}");
 }
 
-pub(super) async fn a_loss_names_a_refused_login(fixture: Fixture) {
+pub(super) async fn lock_loss_is_attributed_to_an_authentication_failure(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let directory = tempfile::tempdir().expect("a directory");
     let service = &fixture.service;
@@ -124,12 +124,12 @@ pub(super) async fn a_loss_names_a_refused_login(fixture: Fixture) {
     assert_cause(&fixture, LossCause::LoginRefused, lose).await;
 }
 
-pub(super) async fn a_loss_names_an_ended_session(fixture: Fixture) {
+pub(super) async fn lock_loss_is_attributed_to_session_expiry(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
-    fixture.expire_and_wait_for_new_session(&node).await;
-    let of_session = node.status().borrow().last_loss.clone().expect("a loss");
+    let coordinator = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
+    fixture.expire_and_wait_for_new_session(&coordinator).await;
+    let of_session = coordinator.status().borrow().last_loss.clone().expect("a loss");
     assert_eq!(of_session, LossReason::SessionEnded);
     // The removal of the entry can arrive before the end of the session.
     let of_hold = soon("the loss is reported", guard.lost()).await;

@@ -14,21 +14,27 @@ use crate::fixture::{Fixture, Release, next_matching, soon, wait_until, write_ra
 const NAME: &str = "a";
 
 /// Creates a busy lock, a leader, a record, a schedule and a register.
-async fn create_state(node: &Coordinator) -> (BusyLock, impl Release + use<>) {
-    node.register(NAME).write("value").await.expect("written");
-    node.once(NAME).occurrence("1").run(async |_| Ok::<_, Infallible>(())).await.expect("run").expect("done");
-    deploy_schedule(node).await;
+async fn create_state(coordinator: &Coordinator) -> (BusyLock, impl Release + use<>) {
+    coordinator.register(NAME).write("value").await.expect("written");
+    coordinator
+        .once(NAME)
+        .occurrence("1")
+        .run(async |_| Ok::<_, Infallible>(()))
+        .await
+        .expect("run")
+        .expect("done");
+    deploy_schedule(coordinator).await;
     (
-        BusyLock::new(NAME, node, node).await,
-        node.election(NAME).value("first").campaign().await.expect("elected"),
+        BusyLock::new(NAME, coordinator, coordinator).await,
+        coordinator.election(NAME).value("first").campaign().await.expect("elected"),
     )
 }
 
 /// Runs a schedule until its state exists.
-async fn deploy_schedule(node: &Coordinator) {
-    let exists = async || node.admin().schedule(NAME).await.expect("read").is_some();
+async fn deploy_schedule(coordinator: &Coordinator) {
+    let exists = async || coordinator.admin().schedule(NAME).await.expect("read").is_some();
     let timetable = Timetable::every(Duration::from_secs(3600)).expect("a valid period");
-    let schedule = node.schedule(NAME, timetable);
+    let schedule = coordinator.schedule(NAME, timetable);
     schedule.run(wait_until("the state exists", exists), async |_| Ok(())).await.expect("shut down");
 }
 
@@ -63,13 +69,13 @@ async fn assert_nothing_new(fixture: &Fixture, before: &[String]) {
     assert!(new.is_empty(), "a reader has written {new:?}");
 }
 
-pub(super) async fn looking_changes_nothing(fixture: Fixture) {
+pub(super) async fn a_read_only_client_never_writes(fixture: Fixture) {
     let before = fixture.service.dump().await;
     let first = reader(&fixture).await;
     assert_state(&first, false).await;
     assert_nothing_new(&fixture, &before).await;
 
-    let _state = create_state(&fixture.node().await).await;
+    let _state = create_state(&fixture.coordinator().await).await;
     let with_state = fixture.service.dump().await;
     assert!(with_state.iter().any(|line| !before.contains(line)), "the dump shows a writer");
 
@@ -94,8 +100,8 @@ pub(super) async fn looking_changes_nothing(fixture: Fixture) {
     assert_nothing_new(&fixture, &with_state).await;
 }
 
-pub(super) async fn a_reader_sees_no_entry_of_an_ended_session(fixture: Fixture) {
-    let mut holder = fixture.killable_node().await;
+pub(super) async fn a_read_only_client_does_not_see_expired_entries(fixture: Fixture) {
+    let mut holder = fixture.killable_coordinator().await;
     let reader = reader(&fixture).await;
     let _guard = holder.coordinator.mutex(NAME).lock().await.expect("locked");
     assert_eq!(reader.admin().contenders(Recipe::Mutex, NAME).await.expect("read").len(), 1);
@@ -109,21 +115,21 @@ pub(super) async fn a_reader_sees_no_entry_of_an_ended_session(fixture: Fixture)
     assert_state(&reader, false).await;
 }
 
-pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.direct_node().await;
+pub(super) async fn read_only_watches_survive_an_outage(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.direct_coordinator().await;
     let reader = reader(&fixture).await;
     let mut members = reader.group(NAME).watch().expect("a valid name");
     let mut values = reader.register(NAME).watch().expect("a valid name");
     next_matching(&mut members, "the group is empty", |members| members.is_empty()).await;
 
-    let member = node.group(NAME).join("").await.expect("joined");
+    let member = coordinator.group(NAME).join("").await.expect("joined");
     for value in ["first", "second", "after a cut"] {
         if value == "after a cut" {
             fixture.service.cut().await;
         }
         member.set_value(value).await.expect("published");
-        node.register(NAME).write(value).await.expect("written");
+        coordinator.register(NAME).write(value).await.expect("written");
         fixture.service.heal().await;
 
         next_matching(&mut members, value, |members| members.iter().any(|member| member.value() == value))
@@ -137,20 +143,20 @@ pub(super) async fn a_reader_follows_changes_across_an_outage(fixture: Fixture) 
     next_matching(&mut members, "the member has left", |members| members.is_empty()).await;
 }
 
-pub(super) async fn a_reader_refuses_another_format(fixture: Fixture) {
+pub(super) async fn a_read_only_client_rejects_an_unknown_format_version(fixture: Fixture) {
     write_raw(&fixture.session().await, &KeyPath::format_version(&fixture.namespace), b"99 a later build")
         .await;
     assert_short_error(fixture.builder().read_only(true).connect().await, &[ErrorKind::Unsupported]);
 }
 
-pub(super) async fn a_reader_works_on_a_full_service(fixture: Fixture) {
-    let _state = create_state(&fixture.node().await).await;
+pub(super) async fn a_read_only_client_works_despite_full_storage(fixture: Fixture) {
+    let _state = create_state(&fixture.coordinator().await).await;
     fixture.service.set_storage_full(true).await;
     assert_state(&reader(&fixture).await, true).await;
     fixture.service.set_storage_full(false).await;
 }
 
-pub(super) async fn the_least_rights_suffice_for_locking_and_looking(fixture: Fixture) {
+pub(super) async fn minimal_permissions_allow_locking_and_inspection(fixture: Fixture) {
     fixture.service.require_password(&fixture.namespace, PASSWORD).await;
     let builder = |user| builder(&fixture, access(&fixture).with_login(user, PASSWORD));
     let reader = fixture.connect(builder(Access::READER).read_only(true)).await;

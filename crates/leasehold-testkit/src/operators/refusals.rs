@@ -6,7 +6,7 @@ use super::helpers::{PASSWORD, access, assert_short_error, builder};
 use crate::contract::Access;
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, assert_pending, granted, soon, spawn};
 
-pub(super) async fn refused_users_fail_at_once(fixture: Fixture) {
+pub(super) async fn connect_fails_fast_on_auth_errors(fixture: Fixture) {
     fixture.service.require_password(&fixture.namespace, PASSWORD).await;
     let login = |user, password: &str| access(&fixture).with_login(user, password);
     let owner = fixture.connect(builder(&fixture, login(Access::USER, PASSWORD))).await;
@@ -23,14 +23,14 @@ pub(super) async fn refused_users_fail_at_once(fixture: Fixture) {
         let error = assert_short_error(soon("the connection is refused", connect).await, kinds);
         assert!(!error.is_retryable(), "{error}");
     }
-    acquire_and_release("the user with all rights locks", owner.mutex("free").lock()).await;
+    acquire_and_release("the authorised user locks", owner.mutex("free").lock()).await;
 }
 
-pub(super) async fn connect_waits_out_an_outage(fixture: Fixture) {
+pub(super) async fn connect_keeps_retrying_during_an_outage(fixture: Fixture) {
     fixture.service.cut().await;
     let mut connecting = spawn(fixture.builder().connect());
     assert_pending("the service is unreachable", &mut connecting).await;
     fixture.service.heal().await;
-    let node = granted("the service is reached", connecting).await;
-    acquire_and_release("the coordinator locks", node.mutex("free").lock()).await;
+    let coordinator = granted("the service is reachable", connecting).await;
+    acquire_and_release("the coordinator locks", coordinator.mutex("free").lock()).await;
 }

@@ -42,8 +42,8 @@ impl Deployment {
         let [backend, of_waiter] = [(); 2].map(|()| {
             fixture.service.backend_with(access(&fixture).with_login(Access::USER, secret(file.clone())))
         });
-        let holder = fixture.connect(fixture.builder_over(backend.clone())).await;
-        let waiter = fixture.connect(fixture.builder_over(of_waiter)).await;
+        let holder = fixture.connect(fixture.builder_with(backend.clone())).await;
+        let waiter = fixture.connect(fixture.builder_with(of_waiter)).await;
         Self { fixture, file, backend, holder, waiter, _directory: directory }
     }
 
@@ -61,7 +61,7 @@ impl Deployment {
     }
 
     async fn assert_new_session_locks(&self) {
-        assert_new_coordinator_locks(&self.fixture, self.fixture.builder_over(self.backend.clone())).await;
+        assert_new_coordinator_locks(&self.fixture, self.fixture.builder_with(self.backend.clone())).await;
     }
 
     /// Asserts that the holder and the waiter survive a reconnection, and that new sessions work.
@@ -73,7 +73,7 @@ impl Deployment {
     }
 }
 
-pub(super) async fn the_password_changes_on_the_server_first(fixture: Fixture) {
+pub(super) async fn password_rotation_works_if_the_server_is_updated_first(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
     let busy = deployment.busy_lock().await;
     deployment.fixture.service.change_password(NEW_PASSWORD).await;
@@ -84,7 +84,7 @@ pub(super) async fn the_password_changes_on_the_server_first(fixture: Fixture) {
     deployment.assert_reconnects(busy).await;
 }
 
-pub(super) async fn the_password_changes_in_the_file_first(fixture: Fixture) {
+pub(super) async fn password_rotation_works_if_the_file_is_updated_first(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
     deployment.write_file(NEW_PASSWORD);
     deployment.assert_new_session_locks().await;
@@ -113,25 +113,25 @@ pub(super) async fn an_outdated_password_is_reported_until_the_file_changes(fixt
     drop(retry_on(&kinds, "the new password is used", lock).await);
 }
 
-pub(super) async fn the_work_resumes_after_a_late_password(fixture: Fixture) {
+pub(super) async fn work_resumes_once_the_password_file_is_updated(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
-    let nodes = [deployment.holder.clone(), deployment.waiter.clone()];
+    let coordinators = [deployment.holder.clone(), deployment.waiter.clone()];
 
-    assert_resumes(&nodes, async |_| {
+    assert_resumes(&coordinators, async |_| {
         deployment.fixture.service.change_password(NEW_PASSWORD).await;
         deployment.fixture.service.cut().await;
         wait_until("the sessions are lost", async || {
-            nodes.iter().all(|node| node.status().borrow().session.is_none())
+            coordinators.iter().all(|coordinator| coordinator.status().borrow().session.is_none())
         })
         .await;
 
         deployment.fixture.service.heal().await;
-        let is_refused = async |node: &Coordinator| {
-            node.register("any").read().await.is_err_and(|error| !error.is_retryable())
+        let is_refused = async |coordinator: &Coordinator| {
+            coordinator.register("any").read().await.is_err_and(|error| !error.is_retryable())
         };
-        for node in &nodes {
+        for coordinator in &coordinators {
             wait_until("the loops stall", async || {
-                is_refused(node).await && node.status().borrow().stalled_loops > 0
+                is_refused(coordinator).await && coordinator.status().borrow().stalled_loops > 0
             })
             .await;
         }
@@ -141,14 +141,14 @@ pub(super) async fn the_work_resumes_after_a_late_password(fixture: Fixture) {
     .await;
 }
 
-pub(super) async fn a_missing_password_file_costs_no_lock(fixture: Fixture) {
+pub(super) async fn locks_survive_a_missing_password_file(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
     let busy = deployment.busy_lock().await;
     fs::remove_file(&deployment.file).expect("the file is removed");
     deployment.assert_reconnects(busy).await;
 }
 
-pub(super) async fn a_half_written_password_file_costs_no_lock(fixture: Fixture) {
+pub(super) async fn locks_survive_a_half_written_password_file(fixture: Fixture) {
     let deployment = Deployment::start(fixture).await;
     let busy = deployment.busy_lock().await;
     deployment.write_file(&NEW_PASSWORD[..NEW_PASSWORD.len() / 2]);
@@ -166,7 +166,7 @@ fn callback(file: PathBuf, refresh_after: Duration) -> Secret {
     Secret::from_callback(read).expect("a thread")
 }
 
-pub(super) async fn a_refused_password_is_replaced_by_its_callback(fixture: Fixture) {
+pub(super) async fn a_rejected_password_is_refreshed_from_the_callback(fixture: Fixture) {
     let deployment = Deployment::start_with(fixture, |file| callback(file, Duration::MAX)).await;
     let busy = deployment.busy_lock().await;
     deployment.write_file(NEW_PASSWORD);
@@ -174,7 +174,7 @@ pub(super) async fn a_refused_password_is_replaced_by_its_callback(fixture: Fixt
     deployment.assert_reconnects(busy).await;
 }
 
-pub(super) async fn a_callback_that_fails_or_hangs_costs_no_lock(fixture: Fixture) {
+pub(super) async fn locks_survive_a_failing_or_hung_password_callback(fixture: Fixture) {
     let deployment = Deployment::start_with(fixture, |file| callback(file, Duration::ZERO)).await;
     let busy = deployment.busy_lock().await;
     fs::remove_file(&deployment.file).expect("the file is removed");
@@ -187,7 +187,7 @@ pub(super) async fn a_callback_that_fails_or_hangs_costs_no_lock(fixture: Fixtur
 
     let Deployment { fixture, file, .. } = &deployment;
     let login = access(fixture).with_login(Access::USER, callback(file.join("missing"), Duration::MAX));
-    let builder = fixture.builder_over(fixture.service.backend_with(login)).connect_timeout(SHORT_TIMEOUT);
+    let builder = fixture.builder_with(fixture.service.backend_with(login)).connect_timeout(SHORT_TIMEOUT);
     wait_until("the error names the callback", async || {
         let error = builder.clone().connect().await.expect_err("there is no password");
         error.to_string().contains("the credential source failed")

@@ -18,7 +18,7 @@ const NAME: &str = "service.invalid:1";
 
 /// Returns settings with a host name that resolves to `address`. `delay` determines how long each
 /// lookup takes.
-fn named(address: &str, delay: impl Fn() -> Duration + Send + Sync + 'static) -> Access {
+fn access_with_dns_delay(address: &str, delay: impl Fn() -> Duration + Send + Sync + 'static) -> Access {
     let address: SocketAddr = address.parse().expect("ip:port");
     let resolver = Resolver::new(move |_| {
         let delay = delay();
@@ -32,7 +32,9 @@ fn named(address: &str, delay: impl Fn() -> Duration + Send + Sync + 'static) ->
 
 async fn connect_slowly(fixture: &Fixture, is_read_only: bool) -> Coordinator {
     loop {
-        let access = named(&fixture.service.address(), || DEFAULT_TIMEOUT + Duration::from_millis(100));
+        let access = access_with_dns_delay(&fixture.service.address(), || {
+            DEFAULT_TIMEOUT + Duration::from_millis(100)
+        });
         let builder = Coordinator::builder(fixture.service.backend_with(access))
             .namespace(fixture.namespace.clone())
             .ttl(fixture.ttl())
@@ -46,29 +48,29 @@ async fn connect_slowly(fixture: &Fixture, is_read_only: bool) -> Coordinator {
     }
 }
 
-pub(super) async fn slow_lookups_only_delay_a_connection(fixture: Fixture) {
+pub(super) async fn connect_succeeds_despite_slow_dns(fixture: Fixture) {
     let coordinator = soon("a session is opened", connect_slowly(&fixture, false)).await;
     acquire_and_release("the coordinator locks", coordinator.mutex("free").lock()).await;
 }
 
-pub(super) async fn slow_lookups_only_delay_a_reader(fixture: Fixture) {
+pub(super) async fn a_read_only_client_connects_despite_slow_dns(fixture: Fixture) {
     let reader = soon("a reader connects", connect_slowly(&fixture, true)).await;
     assert_eq!(reader.register("absent").read().await.expect("read"), None);
 }
 
-pub(super) async fn an_explicit_timeout_includes_the_lookup_and_names_dns(fixture: Fixture) {
-    let access = named(&fixture.service.address(), || Duration::from_secs(3600));
+pub(super) async fn an_explicit_connect_timeout_reports_a_hung_dns_lookup(fixture: Fixture) {
+    let access = access_with_dns_delay(&fixture.service.address(), || Duration::from_secs(3600));
     let connect = builder(&fixture, access).connect_timeout(Duration::from_secs(2)).connect();
 
     let error = assert_short_error(soon("the connection fails", connect).await, &[ErrorKind::Unavailable]);
     assert!(error.detail().starts_with(&format!("DNS has not resolved {NAME}")), "{error}");
 }
 
-pub(super) async fn locks_outlive_a_reconnection_without_dns(fixture: Fixture) {
+pub(super) async fn locks_survive_a_reconnect_while_dns_is_down(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let proxy = Proxy::start(&fixture.service.address()).await;
     let is_down = Arc::new(AtomicBool::new(false));
-    let access = named(&proxy.endpoint(), {
+    let access = access_with_dns_delay(&proxy.endpoint(), {
         let is_down = is_down.clone();
         move || Duration::from_secs(if is_down.load(Ordering::Relaxed) { 3600 } else { 0 })
     });

@@ -236,16 +236,16 @@ async fn write(
         Direction::Requests => state.request_limit,
         Direction::Replies => state.reply_limit,
     };
-    let mut vanished = false;
+    let mut peer_closed = false;
 
     loop {
         let chunk = tokio::select! {
             chunk = chunks.recv() => chunk,
             _ = policy.wait_for(|policy| policy.client_closed),
-                if direction == Direction::Replies && !vanished =>
+                if direction == Direction::Replies && !peer_closed =>
             {
                 let _ = to.shutdown().await;
-                vanished = true;
+                peer_closed = true;
                 continue;
             }
         };
@@ -258,16 +258,16 @@ async fn write(
         if !passes {
             state.broken.set(true);
             counters.totals.borrow_mut().swallowed_bytes += chunk.bytes.len();
-        } else if !vanished {
+        } else if !peer_closed {
             if direction == Direction::Requests && state.policy.borrow().replies == Flow::Swallow {
                 // The reply must be lost, even if it arrives after the fault has ended.
                 state.broken.set(true);
             }
-            vanished = match direction {
+            peer_closed = match direction {
                 Direction::Requests => state.link.send(&mut to, &chunk.bytes[..within]).await.is_err(),
                 Direction::Replies => to.write_all(&chunk.bytes[..within]).await.is_err(),
             };
-            if !vanished {
+            if !peer_closed {
                 match direction {
                     Direction::Requests => counters.totals.borrow_mut().request_bytes += within,
                     Direction::Replies => counters.totals.borrow_mut().reply_bytes += within,

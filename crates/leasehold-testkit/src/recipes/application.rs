@@ -24,7 +24,7 @@ use super::table;
 use crate::fixture::{Fixture, TEST_TIMEOUT, wait_until};
 
 table! {
-    the_work_resumes_after_outages [90]
+    work_resumes_after_outages [90]
 }
 
 const LEADER: &str = "scheduler";
@@ -41,7 +41,7 @@ pub struct Application {
 /// A way in which the application's tasks can misbehave. It affects both the leader's task and the
 /// tasks that process partition items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Flaw {
+pub enum TaskFault {
     /// The task returns an error.
     Fails,
     /// The task panics.
@@ -67,7 +67,7 @@ struct Worker {
 struct State {
     /// All runs so far.
     workers: Vec<Worker>,
-    flaw: Option<Flaw>,
+    task_fault: Option<TaskFault>,
     warnings: usize,
     /// The number of the due occurrence, and of the valid cached value.
     period: u64,
@@ -100,8 +100,8 @@ impl Application {
     }
 
     /// Sets how the tasks misbehave. Each task picks up the change at its next step.
-    pub fn set_flaw(&self, flaw: Option<Flaw>) {
-        self.state.lock().flaw = flaw;
+    pub fn set_task_fault(&self, task_fault: Option<TaskFault>) {
+        self.state.lock().task_fault = task_fault;
     }
 
     /// Returns the queue paths for the election and for each partition item, in the default
@@ -117,10 +117,13 @@ impl Application {
     ///
     /// # Errors
     /// Returns an error if a request fails.
-    pub async fn ask_to_release(node: &Coordinator) -> Result<(), Error> {
-        node.admin().ask_to_release(Recipe::Election, LEADER, "operator").await?;
+    pub async fn ask_to_release(coordinator: &Coordinator) -> Result<(), Error> {
+        coordinator.admin().ask_to_release(Recipe::Election, LEADER, "operator").await?;
         for item in ITEMS {
-            node.admin().ask_to_release(Recipe::Partition, format!("{GROUP}/{item}"), "operator").await?;
+            coordinator
+                .admin()
+                .ask_to_release(Recipe::Partition, format!("{GROUP}/{item}"), "operator")
+                .await?;
         }
         Ok(())
     }
@@ -149,27 +152,29 @@ impl Application {
 
     /// Runs the given replica. If one of its loops exits, this method returns a description of what
     /// happened.
-    pub async fn run(self, replica: usize, node: Coordinator) -> String {
+    pub async fn run(self, replica: usize, coordinator: Coordinator) -> String {
         self.update(replica, |progress| *progress = Progress::default());
         let grace = self.request_timeout * 2;
-        let settings = node.register("settings").watch().expect("a valid name");
+        let settings = coordinator.register("settings").watch().expect("a valid name");
 
-        let election = node.election(LEADER).grace(grace);
-        let led = election.lead(pending::<()>(), async |held| self.work(&node, LEADER, &held).await);
+        let election = coordinator.election(LEADER).grace(grace);
+        let led = election.lead(pending::<()>(), async |held| self.work(&coordinator, LEADER, &held).await);
 
-        let partition = node.group(GROUP).partition(ITEMS).expect("valid names").grace(grace);
+        let partition = coordinator.group(GROUP).partition(ITEMS).expect("valid names").grace(grace);
         let application = self.clone();
-        let of_items = node.clone();
+        let of_items = coordinator.clone();
         let indexed = partition
             .run(pending::<()>(), async move |item| application.work(&of_items, item.item(), &item).await);
 
         let loops = [
             led.map(|end| format!("the leader loop has ended: {end:?}")).boxed(),
             indexed.map(|end| format!("the partition has ended: {end:?}")).boxed(),
-            self.be_member(replica, &node).map(|end| format!("the member has ended: {end:?}")).boxed(),
+            self.run_member(replica, &coordinator)
+                .map(|end| format!("the member has ended: {end:?}"))
+                .boxed(),
             settings.collect().map(|seen: Vec<_>| format!("the watch has ended: {seen:?}")).boxed(),
-            self.run_schedule(replica, &node).boxed(),
-            self.serve(replica, &node).boxed(),
+            self.run_schedule(replica, &coordinator).boxed(),
+            self.serve(replica, &coordinator).boxed(),
         ];
         select_all(loops).await.0
     }
@@ -178,7 +183,7 @@ impl Application {
         change(self.state.lock().replicas.entry(replica).or_default());
     }
 
-    async fn work(&self, node: &Coordinator, role: &str, held: &Held) -> Result<(), BoxError> {
+    async fn work(&self, coordinator: &Coordinator, role: &str, held: &Held) -> Result<(), BoxError> {
         let worker = Worker { role: role.to_owned(), held: held.clone(), wrote_in: None };
         self.state.lock().workers.push(worker);
 
@@ -188,21 +193,26 @@ impl Application {
                 self.state.lock().warnings += 1;
                 Err("the lock is about to expire".into())
             }
-            ended = self.write_positions(node, role, held) => ended,
+            ended = self.write_positions(coordinator, role, held) => ended,
         }
     }
 
     /// Saves a position in each step. Any error ends the run.
-    async fn write_positions(&self, node: &Coordinator, role: &str, held: &Held) -> Result<(), BoxError> {
-        let position = node.register(role);
+    async fn write_positions(
+        &self,
+        coordinator: &Coordinator,
+        role: &str,
+        held: &Held,
+    ) -> Result<(), BoxError> {
+        let position = coordinator.register(role);
         loop {
-            let flaw = self.state.lock().flaw;
-            match flaw {
-                Some(Flaw::Fails) => return Err("the database did not answer".into()),
-                Some(Flaw::Panics) => resume_unwind(Box::new("a bug")),
-                Some(Flaw::Returns) => return Ok(()),
-                Some(Flaw::Hangs) => pending().await,
-                Some(Flaw::IgnoresStop) => {}
+            let task_fault = self.state.lock().task_fault;
+            match task_fault {
+                Some(TaskFault::Fails) => return Err("the database did not answer".into()),
+                Some(TaskFault::Panics) => resume_unwind(Box::new("a bug")),
+                Some(TaskFault::Returns) => return Ok(()),
+                Some(TaskFault::Hangs) => pending().await,
+                Some(TaskFault::IgnoresStop) => {}
                 None => held.check_stop()?,
             }
 
@@ -217,8 +227,8 @@ impl Application {
         }
     }
 
-    async fn be_member(&self, replica: usize, node: &Coordinator) -> Result<(), Error> {
-        let group = node.group("servers");
+    async fn run_member(&self, replica: usize, coordinator: &Coordinator) -> Result<(), Error> {
+        let group = coordinator.group("servers");
         let watching = group.watch()?.for_each(|members| {
             self.update(replica, |progress| progress.members = members.len());
             std::future::ready(())
@@ -230,10 +240,10 @@ impl Application {
         }
     }
 
-    async fn run_schedule(&self, replica: usize, node: &Coordinator) -> String {
+    async fn run_schedule(&self, replica: usize, coordinator: &Coordinator) -> String {
         loop {
             let period = self.state.lock().period;
-            let job = node.once("report").occurrence(period.to_string());
+            let job = coordinator.once("report").occurrence(period.to_string());
             if job.run(|_| sleep(self.request_timeout / 2).map(Ok::<_, ()>)).await.is_ok() {
                 self.update(replica, |progress| progress.recorded = Some(period));
             }
@@ -241,16 +251,16 @@ impl Application {
         }
     }
 
-    async fn serve(&self, replica: usize, node: &Coordinator) -> String {
+    async fn serve(&self, replica: usize, coordinator: &Coordinator) -> String {
         let mut requests = JoinSet::new();
         loop {
-            requests.spawn(timeout(self.request_timeout, self.clone().request(replica, node.clone())));
+            requests.spawn(timeout(self.request_timeout, self.clone().request(replica, coordinator.clone())));
             while requests.try_join_next().is_some() {}
             sleep(self.request_timeout / 4).await;
         }
     }
 
-    async fn request(self, replica: usize, node: Coordinator) {
+    async fn request(self, replica: usize, coordinator: Coordinator) {
         let cache = self.state.clone();
         let Self { request_timeout, state } = self.clone();
         let lookup = async move || {
@@ -265,18 +275,20 @@ impl Application {
             let State { period, cached, .. } = &mut *state.lock();
             Ok(*cached.insert(*period))
         };
-        if let Ok(Ok(value)) = node.single_flight("page").get_or_load(lookup, load).await {
+        if let Ok(Ok(value)) = coordinator.single_flight("page").get_or_load(lookup, load).await {
             self.update(replica, |progress| progress.served = progress.served.max(Some(value)));
         }
     }
 }
 
-/// Runs a replica on each node and asserts that the application makes progress before and after
-/// `faults`.
-pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOnce(&Application)) {
+/// Runs a replica on each coordinator and asserts that the application makes progress before and
+/// after `faults`.
+pub(crate) async fn assert_resumes(coordinators: &[Coordinator], faults: impl AsyncFnOnce(&Application)) {
     let application = Application::new(Duration::from_secs(1));
-    let replicas =
-        nodes.iter().enumerate().map(|(at, node)| application.clone().run(at, node.clone()).boxed());
+    let replicas = coordinators
+        .iter()
+        .enumerate()
+        .map(|(at, coordinator)| application.clone().run(at, coordinator.clone()).boxed());
 
     let wait_for_progress = async || {
         let deadline = Instant::now() + TEST_TIMEOUT;
@@ -291,8 +303,10 @@ pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOn
         faults(&application).await;
         application.begin_period(true);
         wait_for_progress().await;
-        wait_until("all are healthy", async || nodes.iter().all(|node| node.status().borrow().is_healthy()))
-            .await;
+        wait_until("all are healthy", async || {
+            coordinators.iter().all(|coordinator| coordinator.status().borrow().is_healthy())
+        })
+        .await;
     };
 
     tokio::select! {
@@ -301,18 +315,19 @@ pub(crate) async fn assert_resumes(nodes: &[Coordinator], faults: impl AsyncFnOn
     }
 }
 
-async fn the_work_resumes_after_outages(fixture: Fixture) {
+async fn work_resumes_after_outages(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let nodes = [fixture.node().await, fixture.node().await];
-    let have_no_session = || nodes.iter().all(|node| node.status().borrow().session.is_none());
+    let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+    let have_no_session =
+        || coordinators.iter().all(|coordinator| coordinator.status().borrow().session.is_none());
     // The first outage ends at the early warning, and the second after the TTL.
-    assert_resumes(&nodes, async |application| {
+    assert_resumes(&coordinators, async |application| {
         fixture.service.cut().await;
         wait_until("the work is warned", async || application.warnings() > 0 || have_no_session()).await;
         fixture.service.heal().await;
     })
     .await;
-    assert_resumes(&nodes, async |_| {
+    assert_resumes(&coordinators, async |_| {
         fixture.service.cut().await;
         wait_until("the sessions are lost", async || have_no_session()).await;
         fixture.service.heal().await;

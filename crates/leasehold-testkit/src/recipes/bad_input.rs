@@ -21,15 +21,15 @@ use crate::fixture::{
     spawn,
 };
 use crate::is_busy;
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
 table! {
-    the_longest_session_options_work_or_are_refused
-    the_shortest_session_options_work_or_are_refused
-    recipes_accept_the_longest_durations
-    recipes_accept_the_shortest_durations
-    edited_registers_do_not_end_the_session
-    edited_entries_do_not_end_the_session
+    huge_ttls_and_timeouts_work_or_are_rejected
+    tiny_ttls_and_timeouts_do_not_crash_the_driver
+    recipes_accept_huge_durations
+    recipes_accept_zero_and_tiny_durations
+    the_session_survives_manually_edited_registers
+    the_session_survives_manually_edited_entries
 }
 
 const NANOSECOND: Duration = Duration::from_nanos(1);
@@ -47,7 +47,7 @@ const NUMBERS: [&str; 8] = [
 ];
 
 /// Durations that overflow a deadline, and a duration that overflows only if it is doubled.
-const LONGEST: [Duration; 3] =
+const HUGE_DURATIONS: [Duration; 3] =
     [Duration::MAX, Duration::from_secs(u64::MAX / 2), Duration::from_secs(u64::MAX / 3)];
 
 #[track_caller]
@@ -57,12 +57,12 @@ fn assert_no_task_failed<T>(outcome: &Result<T, Error>) {
     }
 }
 
-/// Hands a lock from `node` to `other` and back, and writes a register under the lock.
-async fn hand_over(fixture: &Fixture, node: &Coordinator, other: &Coordinator) {
+/// Hands a lock from `coordinator` to `other` and back, and writes a register under the lock.
+async fn hand_over(fixture: &Fixture, coordinator: &Coordinator, other: &Coordinator) {
     let observer = fixture.observer().await;
-    let mut guard = soon("free", node.mutex("turns").lock()).await.expect("locked");
-    soon("the write", node.register("turns").write_held(&guard, "x")).await.expect("written");
-    for next in [other, node] {
+    let mut guard = soon("free", coordinator.mutex("turns").lock()).await.expect("locked");
+    soon("the write", coordinator.register("turns").write_held(&guard, "x")).await.expect("written");
+    for next in [other, coordinator] {
         assert_timed_out(next.mutex("turns").try_lock_for(Duration::from_millis(50)).await);
         observer.wait_for_len("turns", 1).await;
         let waiting = spawn_lock(next.mutex("turns"));
@@ -73,13 +73,14 @@ async fn hand_over(fixture: &Fixture, node: &Coordinator, other: &Coordinator) {
     soon("the release", guard.release()).await.expect("released");
 }
 
-async fn the_longest_session_options_work_or_are_refused(fixture: Fixture) {
-    let other = fixture.node().await;
-    for time in LONGEST {
-        let node = fixture.connect(fixture.builder().connect_timeout(time).request_timeout(time)).await;
-        hand_over(&fixture, &node, &other).await;
-        soon("the reports", node.server_reports()).await.expect("answered");
-        soon("the shutdown", node.shutdown(time)).await.expect("nothing is held");
+async fn huge_ttls_and_timeouts_work_or_are_rejected(fixture: Fixture) {
+    let other = fixture.coordinator().await;
+    for time in HUGE_DURATIONS {
+        let coordinator =
+            fixture.connect(fixture.builder().connect_timeout(time).request_timeout(time)).await;
+        hand_over(&fixture, &coordinator, &other).await;
+        soon("the reports", coordinator.server_reports()).await.expect("answered");
+        soon("the shutdown", coordinator.shutdown(time)).await.expect("nothing is held");
 
         assert_fails(
             soon("the refusal", fixture.builder().ttl(time).connect()).await,
@@ -89,15 +90,15 @@ async fn the_longest_session_options_work_or_are_refused(fixture: Fixture) {
 
     // A service may have a lower limit.
     match soon("an answer", fixture.builder().ttl(Duration::from_secs(366 * 24 * 3600)).connect()).await {
-        Ok(node) => {
-            hand_over(&fixture, &node, &other).await;
-            node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+        Ok(coordinator) => {
+            hand_over(&fixture, &coordinator, &other).await;
+            coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
         }
         Err(error) => assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error}"),
     }
 }
 
-async fn the_shortest_session_options_work_or_are_refused(fixture: Fixture) {
+async fn tiny_ttls_and_timeouts_do_not_crash_the_driver(fixture: Fixture) {
     let options: [fn(CoordinatorBuilder, Duration) -> CoordinatorBuilder; 3] =
         [CoordinatorBuilder::ttl, CoordinatorBuilder::connect_timeout, CoordinatorBuilder::request_timeout];
     for option in options {
@@ -105,31 +106,31 @@ async fn the_shortest_session_options_work_or_are_refused(fixture: Fixture) {
         let builder = fixture.builder().connect_timeout(Duration::from_secs(2));
         let connected = soon("an answer", option(builder, NANOSECOND).connect()).await;
         assert_no_task_failed(&connected);
-        let Ok(node) = connected else { continue };
-        assert_no_task_failed(&soon("an answer", node.mutex("one").try_lock()).await);
-        assert_no_task_failed(&soon("an answer", node.register("one").write("x")).await);
+        let Ok(coordinator) = connected else { continue };
+        assert_no_task_failed(&soon("an answer", coordinator.mutex("one").try_lock()).await);
+        assert_no_task_failed(&soon("an answer", coordinator.register("one").write("x")).await);
         // A withdrawal may never be confirmed in time.
-        let _ = soon("the shutdown", node.shutdown(NANOSECOND)).await;
+        let _ = soon("the shutdown", coordinator.shutdown(NANOSECOND)).await;
     }
 }
 
-async fn recipes_accept_the_longest_durations(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+async fn recipes_accept_huge_durations(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    for (round, time) in LONGEST.into_iter().enumerate() {
+    for (round, time) in HUGE_DURATIONS.into_iter().enumerate() {
         let name = format!("round{round}");
-        let guard = soon("free", node.mutex(&name).max_hold(time).lock()).await.expect("locked");
+        let guard = soon("free", coordinator.mutex(&name).max_hold(time).lock()).await.expect("locked");
         let cohort = other.mutex(&name).cohort(CohortConfig::new().max_time(time).linger(time));
         let waiting = spawn(async move { cohort.try_lock_for(time).await });
         observer.wait_for_len(&name, 2).await;
         soon("the release", guard.release()).await.expect("released");
         drop(granted("the cohort is granted", waiting).await);
-        let all = MultiLock::new().member("only", node.mutex(&name));
+        let all = MultiLock::new().member("only", coordinator.mutex(&name));
         let guard = soon("the cohort yields", all.try_lock_for(time)).await.expect("in time");
         soon("the release", guard.release()).await.expect("released");
 
-        let guard = soon("free", node.mutex(&name).lock()).await.expect("locked");
+        let guard = soon("free", coordinator.mutex(&name).lock()).await.expect("locked");
         let admin = other.admin().grace(time);
         let yielding = async {
             guard.asked_to_release().await;
@@ -138,45 +139,47 @@ async fn recipes_accept_the_longest_durations(fixture: Fixture) {
         let forced = async { tokio::join!(admin.force_release(Recipe::Mutex, &name, "test"), yielding) };
         soon("the holder yields", forced).await.0.expect("released");
 
-        let permit = soon("free", node.semaphore(&name, 1).try_acquire_for(time)).await;
+        let permit = soon("free", coordinator.semaphore(&name, 1).try_acquire_for(time)).await;
         permit.expect("in time").release().await.expect("released");
-        let once = node.once(&name).retention(time).occurrence("today");
+        let once = coordinator.once(&name).retention(time).occurrence("today");
         let ran = soon("the run", once.run(async |_| Ok::<_, Infallible>(""))).await;
         assert!(ran.expect("recorded").is_ok());
         soon("completed", once.wait_for(time)).await.expect("answered");
-        soon("lifted", node.barrier(&name).wait_for(time)).await.expect("answered");
-        let register = node.register(&name);
+        soon("lifted", coordinator.barrier(&name).wait_for(time)).await.expect("answered");
+        let register = coordinator.register(&name);
         let updated = soon("the update", register.update_for(time, |_| Some("x".into()))).await;
         assert!(updated.expect("answered").written().is_some());
 
-        drop(soon("free", node.mutex(&name).min_hold(time).lock()).await.expect("locked"));
+        drop(soon("free", coordinator.mutex(&name).min_hold(time).lock()).await.expect("locked"));
         assert!(is_busy(other.mutex(&name).try_lock().await), "the minimum hold lasts");
     }
 }
 
-async fn recipes_accept_the_shortest_durations(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+async fn recipes_accept_zero_and_tiny_durations(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     for time in [Duration::ZERO, NANOSECOND] {
-        let cohort = node.mutex("one").cohort(CohortConfig::new().max_time(time).linger(time));
+        let cohort = coordinator.mutex("one").cohort(CohortConfig::new().max_time(time).linger(time));
         assert_no_task_failed(&soon("an answer", cohort.try_lock_for(time)).await);
         assert_no_task_failed(
-            &soon("an answer", node.mutex("one").min_hold(time).max_hold(time).lock()).await,
+            &soon("an answer", coordinator.mutex("one").min_hold(time).max_hold(time).lock()).await,
         );
-        assert_no_task_failed(&soon("an answer", node.semaphore("one", 1).try_acquire_for(time)).await);
-        assert_no_task_failed(&soon("an answer", node.latch("one", 1).wait_for(time)).await);
-        let once = node.once("one").retention(time).occurrence(format!("{time:?}"));
+        assert_no_task_failed(
+            &soon("an answer", coordinator.semaphore("one", 1).try_acquire_for(time)).await,
+        );
+        assert_no_task_failed(&soon("an answer", coordinator.latch("one", 1).wait_for(time)).await);
+        let once = coordinator.once("one").retention(time).occurrence(format!("{time:?}"));
         let ran = soon("the run", once.run(async |_| Ok::<_, Infallible>(""))).await;
         assert!(ran.expect("recorded").is_ok());
     }
     acquire_and_release("no entry is left", other.mutex("one").lock()).await;
-    hand_over(&fixture, &node, &other).await;
+    hand_over(&fixture, &coordinator, &other).await;
 }
 
-async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
-    let node = fixture.node().await;
+async fn the_session_survives_manually_edited_registers(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let editor = fixture.direct_session().await;
-    let witness = node.mutex("witness").lock().await.expect("locked");
+    let witness = coordinator.mutex("witness").lock().await.expect("locked");
 
     let edit = async |kind, value: String| {
         let write = RegisterWrite { value: value.into(), if_version: None, if_held: None };
@@ -193,17 +196,17 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
 
     for number in NUMBERS {
         edit(KeyKind::Register, format!("leasehold/1 {number}:0000000000000001\n1")).await;
-        check("a write id", soon("an answer", node.counter("one").add(1)).await.map(drop));
+        check("a write id", soon("an answer", coordinator.counter("one").add(1)).await.map(drop));
 
         for amount in [1, -1] {
             edit(KeyKind::Register, format!("leasehold/1\n{number}")).await;
-            check("a counter", soon("an answer", node.counter("one").add(amount)).await.map(drop));
+            check("a counter", soon("an answer", coordinator.counter("one").add(amount)).await.map(drop));
         }
 
         edit(KeyKind::Barrier, format!("leasehold/1\n{number}")).await;
-        check("a barrier", soon("an answer", node.barrier("one").wait()).await);
+        check("a barrier", soon("an answer", coordinator.barrier("one").wait()).await);
 
-        let latch = node.latch("one", 1);
+        let latch = coordinator.latch("one", 1);
         for round in
             [format!("round={number}&count=1&left=0"), format!("round=1&count={number}&left={number}")]
         {
@@ -213,27 +216,27 @@ async fn edited_registers_do_not_end_the_session(fixture: Fixture) {
         }
 
         edit(KeyKind::DoubleBarrierRound, format!("round={number}&phase=done&parties=")).await;
-        let barrier = node.double_barrier("one", 1);
+        let barrier = coordinator.double_barrier("one", 1);
         check("a double barrier", soon("an answer", async { barrier.enter().await?.leave().await }).await);
 
         let record = format!("at={number}&took={number}&expires={number}&by={}&host=\n", new_attempt());
         edit(KeyKind::Once, record).await;
         for occurrence in ["old".to_owned(), format!("new {number}")] {
-            let once = node.once("one").occurrence(occurrence);
+            let once = coordinator.once("one").occurrence(occurrence);
             let ran = soon("an answer", once.run(async |_| Ok::<_, Infallible>(""))).await;
             check("a completion", ran.map(drop));
         }
-        check("a history", soon("an answer", node.once("one").history()).await.map(drop));
+        check("a history", soon("an answer", coordinator.once("one").history()).await.map(drop));
     }
 
     witness.release().await.expect("the session is alive");
 }
 
-async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
-    let node = fixture.node().await;
+async fn the_session_survives_manually_edited_entries(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let editor = fixture.direct_session().await;
-    let witness = node.mutex("witness").lock().await.expect("locked");
-    let mutex = node.mutex("one");
+    let witness = coordinator.mutex("witness").lock().await.expect("locked");
+    let mutex = coordinator.mutex("one");
     let queue = editor.queue(&fixture.path("one"));
 
     for number in NUMBERS {
@@ -242,11 +245,11 @@ async fn edited_entries_do_not_end_the_session(fixture: Fixture) {
         let entry = NewEntry { attempt, mode: Mode::Exclusive, value, only_if_free: false };
         queue.enqueue(entry).await.expect("enqueued");
 
-        let contenders = node.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
+        let contenders = coordinator.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
         assert_eq!(contenders.len(), 1);
         assert!(!contenders[0].to_string().is_empty());
         assert_no_task_failed(
-            &soon("an answer", node.admin().ask_to_release(Recipe::Mutex, "one", "test")).await,
+            &soon("an answer", coordinator.admin().ask_to_release(Recipe::Mutex, "one", "test")).await,
         );
         assert!(is_busy(mutex.try_lock().await), "the edited entry holds the lock");
 

@@ -26,36 +26,36 @@ use crate::fixture::{
     soon, spawn, wait_until, write_raw,
 };
 use crate::polls::{poll_counts, poll_times};
-use crate::recipes::common::UpdateTally;
+use crate::recipes::helpers::UpdateTally;
 
 table! {
-    a_barrier_that_was_never_set [60]
-    a_barrier_is_set_and_lifted
-    a_restart_while_waiting_at_a_barrier [61]
-    many_wait_at_a_barrier [62]
-    spurious_wake_ups_at_a_barrier [64]
+    a_barrier_that_was_never_set_is_open [60]
+    a_barrier_blocks_waiters_until_it_is_lifted
+    barrier_waiters_survive_a_server_restart [61]
+    lifting_a_barrier_wakes_all_waiters [62]
+    barrier_waiters_ignore_spurious_wake_ups [64]
     an_unused_latch_starts_at_its_full_count [60]
-    a_restart_while_waiting_for_a_latch [61]
-    many_count_a_latch_down [62]
-    spurious_wake_ups_at_a_latch [64]
-    waits_outlast_cuts_and_lost_sessions
-    disagreeing_counts_are_refused
-    a_latch_is_used_again
-    a_dropped_count_is_counted_at_most_once
-    a_latch_is_exact_over_lost_replies
-    a_shutdown_ends_the_waits
+    latch_waiters_survive_a_server_restart [61]
+    concurrent_count_downs_are_each_applied_once [62]
+    latch_waiters_ignore_spurious_wake_ups [64]
+    waiters_survive_disconnects_and_session_expiry
+    zero_or_mismatched_latch_counts_are_rejected
+    a_latch_can_be_reset_and_reused
+    a_cancelled_count_down_is_applied_at_most_once
+    the_latch_count_stays_correct_despite_lost_replies
+    waiters_fail_with_closed_on_shutdown
     foreign_data_and_bad_names_are_errors
 }
 
 type Wait = JoinHandle<Result<(), leasehold_core::Error>>;
 
-fn spawn_barrier_wait(node: &Coordinator) -> Wait {
-    let barrier = node.barrier("one");
+fn spawn_barrier_wait(coordinator: &Coordinator) -> Wait {
+    let barrier = coordinator.barrier("one");
     spawn(async move { barrier.wait().await })
 }
 
-fn spawn_latch_wait(node: &Coordinator, count: u32) -> Wait {
-    let latch = node.latch("one", count);
+fn spawn_latch_wait(coordinator: &Coordinator, count: u32) -> Wait {
+    let latch = coordinator.latch("one", count);
     spawn(async move { latch.wait().await })
 }
 
@@ -68,9 +68,9 @@ fn assert_still_waiting<'a>(waiting: impl IntoIterator<Item = &'a mut Wait>) {
     }
 }
 
-async fn expect_waits_end(waiting: impl IntoIterator<Item = Wait>) {
+async fn expect_all_unblocked(waiting: impl IntoIterator<Item = Wait>) {
     for waiting in waiting {
-        joined("the waiter goes on", waiting).await.expect("the wait succeeds");
+        joined("the waiter is unblocked", waiting).await.expect("the wait succeeds");
     }
 }
 
@@ -78,9 +78,9 @@ async fn is_written(fixture: &Fixture, kind: KeyKind) -> bool {
     !fixture.service.list_keys(fixture.path_of(kind, "one").as_str()).await.is_empty()
 }
 
-async fn a_barrier_that_was_never_set(fixture: Fixture) {
-    let node = fixture.node().await;
-    let barrier = node.barrier("one");
+async fn a_barrier_that_was_never_set_is_open(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let barrier = coordinator.barrier("one");
     assert!(!barrier.is_set().await.expect("read"));
     soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
     barrier.wait_for(Duration::ZERO).await.expect("answered");
@@ -88,10 +88,10 @@ async fn a_barrier_that_was_never_set(fixture: Fixture) {
     assert!(!is_written(&fixture, KeyKind::Barrier).await, "nothing is written");
 }
 
-async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let barrier = node.barrier("one");
+async fn a_barrier_blocks_waiters_until_it_is_lifted(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let barrier = coordinator.barrier("one");
     let theirs = other.barrier("one");
 
     for _ in 0..3 {
@@ -99,13 +99,13 @@ async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
         theirs.set().await.expect("setting twice succeeds");
         soon("the barrier is seen as set", async { while !barrier.is_set().await.expect("read") {} }).await;
 
-        let mut waiting = spawn_barrier_wait(&node);
+        let mut waiting = spawn_barrier_wait(&coordinator);
         assert_pending("the barrier is set", barrier.wait()).await;
         assert_fails(barrier.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
         assert_still_waiting([&mut waiting]);
 
         theirs.lift().await.expect("lifted");
-        expect_waits_end([waiting]).await;
+        expect_all_unblocked([waiting]).await;
         soon("the barrier is open", barrier.wait()).await.expect("the wait succeeds");
         theirs.lift().await.expect("lifting twice succeeds");
     }
@@ -117,29 +117,30 @@ async fn a_barrier_is_set_and_lifted(fixture: Fixture) {
     theirs.lift().await.expect("lifted");
 }
 
-async fn a_restart_while_waiting_at_a_barrier(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await];
-    nodes[0].barrier("one").set().await.expect("set");
-    let mut waiting = nodes.each_ref().map(spawn_barrier_wait);
-    assert_pending("the barrier is set", nodes[1].barrier("one").wait()).await;
+async fn barrier_waiters_survive_a_server_restart(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+    coordinators[0].barrier("one").set().await.expect("set");
+    let mut waiting = coordinators.each_ref().map(spawn_barrier_wait);
+    assert_pending("the barrier is set", coordinators[1].barrier("one").wait()).await;
     fixture.service.restart().await;
-    let [first, second] = nodes.each_ref().map(|node| node.barrier("one"));
+    let [first, second] = coordinators.each_ref().map(|coordinator| coordinator.barrier("one"));
     assert!(retry_on(&[ErrorKind::Unavailable], "the barrier is still set", || first.is_set()).await);
     assert_still_waiting(&mut waiting);
     retry_on(&[ErrorKind::Unavailable], "the barrier is lifted", || second.lift()).await;
-    expect_waits_end(waiting).await;
+    expect_all_unblocked(waiting).await;
 }
 
-async fn many_wait_at_a_barrier(fixture: Fixture) {
+async fn lifting_a_barrier_wakes_all_waiters(fixture: Fixture) {
     const WAITERS: usize = 100;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
-    nodes[0].barrier("one").set().await.expect("set");
-    let mut waiting: Vec<_> = nodes.iter().cycle().take(WAITERS).map(spawn_barrier_wait).collect();
-    assert_pending("the barrier is set", nodes[1].barrier("one").wait()).await;
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
+    coordinators[0].barrier("one").set().await.expect("set");
+    let mut waiting: Vec<_> = coordinators.iter().cycle().take(WAITERS).map(spawn_barrier_wait).collect();
+    assert_pending("the barrier is set", coordinators[1].barrier("one").wait()).await;
     assert_still_waiting(&mut waiting);
-    nodes[2].barrier("one").lift().await.expect("lifted");
-    expect_waits_end(waiting).await;
+    coordinators[2].barrier("one").lift().await.expect("lifted");
+    expect_all_unblocked(waiting).await;
 }
 
 /// Rewrites the current value ten times, so that only the version changes.
@@ -155,28 +156,28 @@ async fn touch_repeatedly(session: &Arc<dyn Session>, path: &KeyPath) {
     }
 }
 
-async fn spurious_wake_ups_at_a_barrier(fixture: Fixture) {
-    let node = fixture.node().await;
+async fn barrier_waiters_ignore_spurious_wake_ups(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let foreign_client = fixture.direct_session().await;
-    let barrier = node.barrier("one");
+    let barrier = coordinator.barrier("one");
     barrier.set().await.expect("set");
-    let mut waiting = spawn_barrier_wait(&node);
+    let mut waiting = spawn_barrier_wait(&coordinator);
     touch_repeatedly(&foreign_client, &fixture.path_of(KeyKind::Barrier, "one")).await;
     assert_pending("the barrier is set", barrier.wait()).await;
     assert_still_waiting([&mut waiting]);
     barrier.lift().await.expect("lifted");
-    expect_waits_end([waiting]).await;
+    expect_all_unblocked([waiting]).await;
 }
 
 async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let latch = node.latch("one", 2);
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let latch = coordinator.latch("one", 2);
     assert_eq!(latch.count().await.expect("read"), 2);
     assert!(!is_written(&fixture, KeyKind::Latch).await, "nothing is written");
     assert_fails(latch.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
 
-    let mut waiting = spawn_latch_wait(&node, 2);
+    let mut waiting = spawn_latch_wait(&coordinator, 2);
     assert_pending("the count is full", latch.wait()).await;
 
     let theirs = other.latch("one", 2);
@@ -185,7 +186,7 @@ async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
     assert_still_waiting([&mut waiting]);
 
     assert_eq!(theirs.count_down().await.expect("counted"), 0);
-    expect_waits_end([waiting]).await;
+    expect_all_unblocked([waiting]).await;
 
     assert_eq!(theirs.count_down().await.expect("counted"), 0, "the count stays at zero");
     soon("at once", latch.wait()).await.expect("the wait succeeds");
@@ -193,82 +194,90 @@ async fn an_unused_latch_starts_at_its_full_count(fixture: Fixture) {
     assert_eq!(latch.count().await.expect("read"), 0);
 }
 
-async fn a_restart_while_waiting_for_a_latch(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await];
-    assert_eq!(nodes[0].latch("one", 2).count_down().await.expect("counted"), 1);
-    let mut waiting = nodes.each_ref().map(|node| spawn_latch_wait(node, 2));
-    assert_pending("the count is 1", nodes[1].latch("one", 2).wait()).await;
+async fn latch_waiters_survive_a_server_restart(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+    assert_eq!(coordinators[0].latch("one", 2).count_down().await.expect("counted"), 1);
+    let mut waiting = coordinators.each_ref().map(|coordinator| spawn_latch_wait(coordinator, 2));
+    assert_pending("the count is 1", coordinators[1].latch("one", 2).wait()).await;
     fixture.service.restart().await;
-    let [first, second] = nodes.each_ref().map(|node| node.latch("one", 2));
+    let [first, second] = coordinators.each_ref().map(|coordinator| coordinator.latch("one", 2));
     assert_eq!(retry_on(&[ErrorKind::Unavailable], "the count is still 1", || first.count()).await, 1);
     assert_still_waiting(&mut waiting);
     assert_eq!(retry_on(&[ErrorKind::Unavailable], "counted", || second.count_down()).await, 0);
-    expect_waits_end(waiting).await;
+    expect_all_unblocked(waiting).await;
 }
 
-async fn many_count_a_latch_down(fixture: Fixture) {
+async fn concurrent_count_downs_are_each_applied_once(fixture: Fixture) {
     const COUNT: u32 = 60;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
-    let mut waiting: Vec<_> =
-        nodes.iter().cycle().take(30).map(|node| spawn_latch_wait(node, COUNT)).collect();
-    let counting = nodes.iter().cycle().take(COUNT as usize - 1).map(|node| {
-        let latch = node.latch("one", COUNT);
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
+    let mut waiting: Vec<_> = coordinators
+        .iter()
+        .cycle()
+        .take(30)
+        .map(|coordinator| spawn_latch_wait(coordinator, COUNT))
+        .collect();
+    let counting = coordinators.iter().cycle().take(COUNT as usize - 1).map(|coordinator| {
+        let latch = coordinator.latch("one", COUNT);
         async move { latch.count_down().await.expect("counted") }
     });
     let mut left = soon("all have counted", join_all(counting)).await;
     left.sort_unstable();
     assert!(left.into_iter().eq(1..COUNT), "each count was counted once");
-    assert_pending("the count is 1", nodes[0].latch("one", COUNT).wait()).await;
+    assert_pending("the count is 1", coordinators[0].latch("one", COUNT).wait()).await;
     assert_still_waiting(&mut waiting);
-    assert_eq!(nodes[1].latch("one", COUNT).count_down().await.expect("counted"), 0);
-    expect_waits_end(waiting).await;
+    assert_eq!(coordinators[1].latch("one", COUNT).count_down().await.expect("counted"), 0);
+    expect_all_unblocked(waiting).await;
 }
 
-async fn spurious_wake_ups_at_a_latch(fixture: Fixture) {
-    let node = fixture.node().await;
+async fn latch_waiters_ignore_spurious_wake_ups(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let foreign_client = fixture.direct_session().await;
-    let latch = node.latch("one", 1);
+    let latch = coordinator.latch("one", 1);
     assert_fails(latch.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
-    let mut waiting = spawn_latch_wait(&node, 1);
+    let mut waiting = spawn_latch_wait(&coordinator, 1);
     assert_pending("the count is 1", latch.wait()).await;
     touch_repeatedly(&foreign_client, &fixture.path_of(KeyKind::Latch, "one")).await;
     assert_pending("the count is 1", latch.wait()).await;
     assert_still_waiting([&mut waiting]);
     assert_eq!(latch.count_down().await.expect("counted"), 0);
-    expect_waits_end([waiting]).await;
+    expect_all_unblocked([waiting]).await;
 }
 
-async fn waits_outlast_cuts_and_lost_sessions(fixture: Fixture) {
+async fn waiters_survive_disconnects_and_session_expiry(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
 
     other.barrier("one").set().await.expect("set");
-    let mut barrier = spawn_barrier_wait(&node);
-    let mut latch = spawn_latch_wait(&node, 1);
-    assert_pending("the barrier is set", node.barrier("one").wait()).await;
+    let mut barrier = spawn_barrier_wait(&coordinator);
+    let mut latch = spawn_latch_wait(&coordinator, 1);
+    assert_pending("the barrier is set", coordinator.barrier("one").wait()).await;
 
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     sleep(Duration::from_millis(50)).await;
     fixture.service.cut().await;
-    let mut begun_meanwhile = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
+    let mut begun_meanwhile = [spawn_barrier_wait(&coordinator), spawn_latch_wait(&coordinator, 1)];
 
     // Let the second session expire too, so that the waiters continue in a third session.
     sleep(fixture.longer_than_the_ttl()).await;
     assert_still_waiting([&mut barrier, &mut latch]);
     assert_still_waiting(&mut begun_meanwhile);
-    assert_fails(node.barrier("one").wait_for(Duration::from_millis(100)).await, ErrorKind::Unavailable);
+    assert_fails(
+        coordinator.barrier("one").wait_for(Duration::from_millis(100)).await,
+        ErrorKind::Unavailable,
+    );
 
     other.barrier("one").lift().await.expect("lifted");
     other.latch("one", 1).count_down().await.expect("counted");
     fixture.service.heal().await;
-    expect_waits_end([barrier, latch].into_iter().chain(begun_meanwhile)).await;
+    expect_all_unblocked([barrier, latch].into_iter().chain(begun_meanwhile)).await;
 }
 
-async fn disagreeing_counts_are_refused(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+async fn zero_or_mismatched_latch_counts_are_rejected(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
 
     let refused = async |latch: CountDownLatch, kind: ErrorKind| {
         assert_fails_for(latch.count().await, kind, "one");
@@ -279,28 +288,32 @@ async fn disagreeing_counts_are_refused(fixture: Fixture) {
     };
     let written = || is_written(&fixture, KeyKind::Latch);
 
-    refused(node.latch("one", 0), ErrorKind::InvalidArgument).await;
+    refused(coordinator.latch("one", 0), ErrorKind::InvalidArgument).await;
     assert!(!written().await, "nothing is written");
 
-    let mut waiting = spawn_latch_wait(&node, 2);
+    let mut waiting = spawn_latch_wait(&coordinator, 2);
     wait_until("the first waiter creates the latch", written).await;
-    assert_pending("the count is full", node.latch("one", 2).wait()).await;
+    assert_pending("the count is full", coordinator.latch("one", 2).wait()).await;
 
     refused(other.latch("one", 3), ErrorKind::Mismatch).await;
-    assert_eq!(node.latch("one", 2).count().await.expect("read"), 2, "the count is unchanged");
+    assert_eq!(coordinator.latch("one", 2).count().await.expect("read"), 2, "the count is unchanged");
     assert_still_waiting([&mut waiting]);
     waiting.abort();
 }
 
-async fn a_latch_is_used_again(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+async fn a_latch_can_be_reset_and_reused(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
     let latch = other.latch("one", 1);
     assert!(!latch.reset().await.expect("answered"), "the latch is unused");
 
     for _ in 0..20 {
-        let waiting = [spawn_latch_wait(&node, 1), spawn_latch_wait(&node, 1), spawn_latch_wait(&other, 1)];
+        let waiting = [
+            spawn_latch_wait(&coordinator, 1),
+            spawn_latch_wait(&coordinator, 1),
+            spawn_latch_wait(&other, 1),
+        ];
         // A waiter may join this round or the next, but must not wait forever.
         assert_eq!(latch.count_down().await.expect("counted"), 0);
         assert!(latch.reset().await.expect("answered"), "the count was zero");
@@ -308,13 +321,13 @@ async fn a_latch_is_used_again(fixture: Fixture) {
         assert!(!latch.reset().await.expect("answered"), "the count is 1");
 
         assert_eq!(latch.count_down().await.expect("counted"), 0);
-        expect_waits_end(waiting).await;
+        expect_all_unblocked(waiting).await;
         assert!(latch.reset().await.expect("answered"));
     }
 
     // A waiter notices the end of its round, even if the next round has begun before its next read.
-    let (node, counts) = fixture.counting_node().await;
-    let waiting = spawn_latch_wait(&node, 1);
+    let (coordinator, counts) = fixture.counting_coordinator().await;
+    let waiting = spawn_latch_wait(&coordinator, 1);
     wait_until("the waiter has read the latch", async || counts.register_waits() > 0).await;
 
     fixture.service.cut().await;
@@ -322,19 +335,19 @@ async fn a_latch_is_used_again(fixture: Fixture) {
     assert!(latch.reset().await.expect("answered"));
     fixture.service.heal().await;
 
-    expect_waits_end([waiting]).await;
+    expect_all_unblocked([waiting]).await;
     assert_eq!(latch.count().await.expect("read"), 1);
 }
 
-async fn a_dropped_count_is_counted_at_most_once(fixture: Fixture) {
+async fn a_cancelled_count_down_is_applied_at_most_once(fixture: Fixture) {
     const COUNT: u32 = 1_000_000;
-    let node = fixture.node().await;
-    let latch = node.latch("one", COUNT);
-    let pace = Duration::from_micros(300);
+    let coordinator = fixture.coordinator().await;
+    let latch = coordinator.latch("one", COUNT);
+    let poll_interval = Duration::from_micros(300);
 
     let mut before = COUNT;
     for polls in poll_counts() {
-        let finished = poll_times(latch.count_down(), polls, pace).await;
+        let finished = poll_times(latch.count_down(), polls, poll_interval).await;
         let after = latch.count_down().await.expect("counted");
         assert!(
             (before - 2..=before - 1).contains(&after),
@@ -346,49 +359,49 @@ async fn a_dropped_count_is_counted_at_most_once(fixture: Fixture) {
             break;
         }
 
-        sleep(pace * 10).await;
+        sleep(poll_interval * 10).await;
         assert_eq!(latch.count().await.expect("read"), after, "no late update is applied");
         before = after;
     }
 
     // Dropping a `wait` future does not change the latch.
     for polls in 1..30 {
-        assert!(poll_times(latch.wait(), polls, pace).await.is_none());
+        assert!(poll_times(latch.wait(), polls, poll_interval).await.is_none());
     }
     assert_eq!(latch.count().await.expect("read"), before - 2);
 }
 
-async fn a_latch_is_exact_over_lost_replies(fixture: Fixture) {
+async fn the_latch_count_stays_correct_despite_lost_replies(fixture: Fixture) {
     const COUNT: u32 = 10_000;
-    let fixture = fixture.with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await];
-    let sound = fixture.direct_node().await;
-    let latches = nodes.each_ref().map(|node| node.latch("one", COUNT));
+    let fixture = fixture.with_disconnects();
+    let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+    let healthy = fixture.direct_coordinator().await;
+    let latches = coordinators.each_ref().map(|coordinator| coordinator.latch("one", COUNT));
     let mut updates = UpdateTally::default();
     for _ in 0..3 {
         let cut_after = Duration::from_millis(2);
-        updates.run_over_lost_replies(&fixture, cut_after, &latches, CountDownLatch::count_down).await;
+        updates.run_with_lost_replies(&fixture, cut_after, &latches, CountDownLatch::count_down).await;
     }
-    let left = sound.latch("one", COUNT).count_down().await.expect("counted");
-    updates.assert_explains((COUNT - left - 1).into());
+    let left = healthy.latch("one", COUNT).count_down().await.expect("counted");
+    updates.assert_consistent_with((COUNT - left - 1).into());
 }
 
-async fn a_shutdown_ends_the_waits(fixture: Fixture) {
-    let node = fixture.node().await;
-    node.barrier("one").set().await.expect("set");
-    let waiting = [spawn_barrier_wait(&node), spawn_latch_wait(&node, 1)];
-    assert_pending("the count is full", node.latch("one", 1).wait()).await;
-    soon("the shutdown ends", node.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
+async fn waiters_fail_with_closed_on_shutdown(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    coordinator.barrier("one").set().await.expect("set");
+    let waiting = [spawn_barrier_wait(&coordinator), spawn_latch_wait(&coordinator, 1)];
+    assert_pending("the count is full", coordinator.latch("one", 1).wait()).await;
+    soon("the shutdown finishes", coordinator.shutdown(TEST_TIMEOUT)).await.expect("nothing is held");
     for waiting in waiting {
         assert_fails(joined("the wait ends", waiting).await, ErrorKind::Closed);
     }
-    assert_fails(node.barrier("one").set().await, ErrorKind::Closed);
-    assert_fails(node.latch("one", 1).count_down().await, ErrorKind::Closed);
+    assert_fails(coordinator.barrier("one").set().await, ErrorKind::Closed);
+    assert_fails(coordinator.latch("one", 1).count_down().await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }
 
 async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let foreign_client = fixture.direct_session().await;
 
     let refused = async |barrier: Barrier, latch: CountDownLatch, kind: ErrorKind| {
@@ -403,7 +416,7 @@ async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
     };
 
     for name in ["", "a\0", &"x".repeat(256)] {
-        refused(node.barrier(name), node.latch(name, 1), ErrorKind::InvalidName).await;
+        refused(coordinator.barrier(name), coordinator.latch(name, 1), ErrorKind::InvalidName).await;
     }
 
     for foreign in [&b"set"[..], b"leasehold/1 0:1\nround=0", b"\xff\n"] {
@@ -411,9 +424,11 @@ async fn foreign_data_and_bad_names_are_errors(fixture: Fixture) {
             write_raw(&foreign_client, &fixture.path_of(kind, "one"), foreign).await;
         }
         soon("the foreign data is visible", async {
-            while node.barrier("one").is_set().await.is_ok() || node.latch("one", 1).count().await.is_ok() {}
+            while coordinator.barrier("one").is_set().await.is_ok()
+                || coordinator.latch("one", 1).count().await.is_ok()
+            {}
         })
         .await;
-        refused(node.barrier("one"), node.latch("one", 1), ErrorKind::Corrupt).await;
+        refused(coordinator.barrier("one"), coordinator.latch("one", 1), ErrorKind::Corrupt).await;
     }
 }

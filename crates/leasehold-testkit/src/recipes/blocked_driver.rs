@@ -33,9 +33,9 @@ use crate::fixture::{BlockableDriver, Fixture, assert_fails, joined, soon, spawn
 use crate::is_busy;
 
 table! {
-    every_guard_ends_at_its_deadline [108]
-    the_work_of_every_loop_is_dropped_at_the_deadline [108]
-    a_shutdown_keeps_its_time_limit [108]
+    every_guard_reports_lock_loss_at_the_deadline [108]
+    work_in_loops_and_jobs_is_cancelled_at_the_deadline [108]
+    shutdown_respects_its_timeout [108]
 }
 
 /// A set of lock holders waiting to be notified that their locks are lost. You can also use
@@ -82,7 +82,7 @@ impl WaitingHolders {
     ///
     /// # Panics
     /// Panics if a holder is not notified, or if it loses its lock for a different reason.
-    pub async fn wait_until_told(self) {
+    pub async fn wait_until_notified(self) {
         for WaitingHolder { guard, expiring, lost, cancelled, work } in self.holders {
             joined(&format!("{guard} is warned"), expiring).await;
             joined(&format!("the token of {guard} is cancelled"), cancelled).await;
@@ -98,36 +98,36 @@ fn assert_driver_did_not_run(loss: &Loss) {
     assert!(matches!(loss.cause(), Some(LossCause::DriverBlocked | LossCause::Paused)), "{loss}");
 }
 
-async fn node_on(fixture: &Fixture, driver: &BlockableDriver) -> Coordinator {
+async fn coordinator_on(fixture: &Fixture, driver: &BlockableDriver) -> Coordinator {
     fixture.connect(fixture.builder().runtime(driver.handle())).await
 }
 
-async fn every_guard_ends_at_its_deadline(fixture: Fixture) {
+async fn every_guard_reports_lock_loss_at_the_deadline(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let driver = BlockableDriver::start();
-    let node = node_on(&fixture, &driver).await;
-    let both = MultiLock::new().member("a", node.mutex("a")).member("b", node.mutex("b"));
-    let cohort = node.mutex("cohort").cohort(CohortConfig::default());
+    let coordinator = coordinator_on(&fixture, &driver).await;
+    let both = MultiLock::new().member("a", coordinator.mutex("a")).member("b", coordinator.mutex("b"));
+    let cohort = coordinator.mutex("cohort").cohort(CohortConfig::default());
 
     let mut holders = WaitingHolders::default();
-    holders.add(node.mutex("mutex").lock().await.expect("locked")).await;
-    holders.add(node.mutex("shared").lock().await.expect("locked").share()).await;
+    holders.add(coordinator.mutex("mutex").lock().await.expect("locked")).await;
+    holders.add(coordinator.mutex("shared").lock().await.expect("locked").share()).await;
     holders.add(cohort.lock().await.expect("locked")).await;
     holders.add(both.lock().await.expect("locked")).await;
-    holders.add(node.rw_lock("read").read().await.expect("locked")).await;
-    holders.add(node.rw_lock("write").write().await.expect("locked")).await;
-    holders.add(node.semaphore("permit", 3).acquire().await.expect("acquired")).await;
-    holders.add(node.election("leader").campaign().await.expect("elected")).await;
-    holders.add(node.group("member").join("").await.expect("joined")).await;
-    let released = node.mutex("released").lock().await.expect("locked");
+    holders.add(coordinator.rw_lock("read").read().await.expect("locked")).await;
+    holders.add(coordinator.rw_lock("write").write().await.expect("locked")).await;
+    holders.add(coordinator.semaphore("permit", 3).acquire().await.expect("acquired")).await;
+    holders.add(coordinator.election("leader").campaign().await.expect("elected")).await;
+    holders.add(coordinator.group("member").join("").await.expect("joined")).await;
+    let released = coordinator.mutex("released").lock().await.expect("locked");
 
     let _blocked = driver.block().await;
 
     // On a busy machine, the deadline can precede the call.
     let error = joined("the release returns", spawn(released.release())).await.expect_err("not confirmed");
     assert!(matches!(error.kind(), ErrorKind::Indeterminate | ErrorKind::Lost), "{error}");
-    holders.wait_until_told().await;
-    let mut status = node.status();
+    holders.wait_until_notified().await;
+    let mut status = coordinator.status();
     let lost = soon("the status", status.wait_for(|status| status.last_loss.is_some())).await.expect("open");
     assert!(!lost.is_healthy() && lost.session.is_none(), "{lost:?}");
 }
@@ -146,13 +146,17 @@ async fn endless_work(runs: mpsc::UnboundedSender<Run>, held: Held) -> Result<()
 }
 
 /// Starts a leader, a partition with an item, and a schedule. Returns how many it started.
-fn start_loops(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mut JoinSet<()>) -> usize {
-    let election = node.election("leader");
+fn start_loops(
+    coordinator: &Coordinator,
+    runs: &mpsc::UnboundedSender<Run>,
+    tasks: &mut JoinSet<()>,
+) -> usize {
+    let election = coordinator.election("leader");
     let of_leader = runs.clone();
     let lead = move |held| endless_work(of_leader, held);
     tasks.spawn(async move { election.lead(pending::<()>(), lead).await.expect("leads") });
 
-    let partition = node.group("partition").partition(["item"]).expect("a valid name");
+    let partition = coordinator.group("partition").partition(["item"]).expect("a valid name");
     let of_item = runs.clone();
     tasks.spawn(async move {
         let own = async move |item: OwnedItem| endless_work(of_item, Held::clone(&item)).await;
@@ -160,7 +164,7 @@ fn start_loops(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mu
     });
 
     let timetable = Timetable::every(Duration::from_secs(1)).expect("a valid interval");
-    let schedule = node.schedule("schedule", timetable);
+    let schedule = coordinator.schedule("schedule", timetable);
     let of_schedule = runs.clone();
     tasks.spawn(async move {
         let running = schedule.run(pending::<()>(), move |run| endless_work(of_schedule, run.held().clone()));
@@ -170,17 +174,21 @@ fn start_loops(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mu
 }
 
 /// Starts a job, a load, and the party of a double barrier. Returns how many it started.
-fn start_jobs(node: &Coordinator, runs: &mpsc::UnboundedSender<Run>, tasks: &mut JoinSet<()>) -> usize {
-    let once = node.once("job");
+fn start_jobs(
+    coordinator: &Coordinator,
+    runs: &mpsc::UnboundedSender<Run>,
+    tasks: &mut JoinSet<()>,
+) -> usize {
+    let once = coordinator.once("job");
     let of_job = runs.clone();
     tasks.spawn(async move { drop(once.run(move |held| endless_work(of_job, held)).await) });
 
-    let flight = node.single_flight("load");
+    let flight = coordinator.single_flight("load");
     let of_load = runs.clone();
     let load = move |held| endless_work(of_load, held);
     tasks.spawn(async move { drop(flight.get_or_load(async || Ok(None), load).await) });
 
-    let barrier = node.double_barrier("party", 1);
+    let barrier = coordinator.double_barrier("party", 1);
     let of_party = runs.clone();
     tasks.spawn(async move {
         let party = barrier.enter().await.expect("entered");
@@ -197,16 +205,16 @@ async fn next_runs(runs: &mut mpsc::UnboundedReceiver<Run>, count: usize) -> Vec
     begun
 }
 
-async fn the_work_of_every_loop_is_dropped_at_the_deadline(fixture: Fixture) {
+async fn work_in_loops_and_jobs_is_cancelled_at_the_deadline(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let driver = BlockableDriver::start();
-    let node = node_on(&fixture, &driver).await;
+    let coordinator = coordinator_on(&fixture, &driver).await;
 
     let mut tasks = JoinSet::new();
     let (of_loops, mut loop_runs) = mpsc::unbounded_channel();
     let (of_jobs, mut job_runs) = mpsc::unbounded_channel();
-    let loops = start_loops(&node, &of_loops, &mut tasks);
-    let jobs = start_jobs(&node, &of_jobs, &mut tasks);
+    let loops = start_loops(&coordinator, &of_loops, &mut tasks);
+    let jobs = start_jobs(&coordinator, &of_jobs, &mut tasks);
     let mut runs = next_runs(&mut loop_runs, loops).await;
     runs.extend(next_runs(&mut job_runs, jobs).await);
 
@@ -222,30 +230,30 @@ async fn the_work_of_every_loop_is_dropped_at_the_deadline(fixture: Fixture) {
     next_runs(&mut loop_runs, loops).await;
 }
 
-async fn a_shutdown_keeps_its_time_limit(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
+async fn shutdown_respects_its_timeout(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
     let driver = BlockableDriver::start();
-    let node = node_on(&fixture, &driver).await;
-    let rival = fixture.direct_node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = coordinator_on(&fixture, &driver).await;
+    let rival = fixture.direct_coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let stop = guard.cancellation_token();
 
     let blocked = driver.block().await;
     let shutdown = spawn({
-        let node = node.clone();
-        async move { node.shutdown(Duration::ZERO).await }
+        let coordinator = coordinator.clone();
+        async move { coordinator.shutdown(Duration::ZERO).await }
     });
 
     soon("the holder is asked to stop", stop.cancelled()).await;
     assert_fails(joined("the shutdown returns", shutdown).await, ErrorKind::Unavailable);
     // The deadline is much later.
     assert_eq!(guard.lost().await, LossReason::ShutDown);
-    assert_eq!(node.status().borrow().state, SessionState::Closed);
-    node.shutdown(Duration::MAX).await.expect("a later call returns at once");
+    assert_eq!(coordinator.status().borrow().state, SessionState::Closed);
+    coordinator.shutdown(Duration::MAX).await.expect("a later call returns at once");
 
     drop(blocked);
     for _ in 0..10 {
         let tried = rival.mutex("one").try_lock().await;
-        assert!(is_busy(tried), "the lock is free under running work");
+        assert!(is_busy(tried), "the lock was freed while the work was running");
     }
 }

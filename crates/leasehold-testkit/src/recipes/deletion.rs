@@ -24,15 +24,15 @@ use crate::fixture::{
 };
 
 table! {
-    users_are_listed_and_leave_no_key
-    a_deletion_ends_waits_and_outdates_versions
-    deletions_under_contention_lose_no_increment
+    stored_objects_can_be_listed_and_fully_deleted
+    delete_wakes_watchers_and_invalidates_old_versions
+    concurrent_deletes_do_not_lose_increments
     a_deletion_is_not_fenced
-    refused_first_writes_leave_no_key
+    a_rejected_first_write_does_not_create_a_key
     barriers_and_latches_in_use_are_not_deleted
-    a_double_barrier_is_deleted_only_without_parties
-    slow_waiters_fail_after_a_deletion
-    damaged_values_and_placeholders_are_deleted
+    a_double_barrier_can_only_be_deleted_when_empty
+    disconnected_waiters_fail_if_their_barrier_or_latch_is_deleted
+    corrupt_values_and_placeholders_can_be_deleted
 }
 
 /// The kinds that [`delete`] supports.
@@ -44,36 +44,36 @@ const KINDS: [(Stored, KeyKind); 4] = [
 ];
 
 /// Deletes a name from a listing without knowing its count or parties.
-async fn delete(node: &Coordinator, stored: Stored, name: &str) -> Result<bool, Error> {
+async fn delete(coordinator: &Coordinator, stored: Stored, name: &str) -> Result<bool, Error> {
     match stored {
-        Stored::Barrier => node.barrier(name).delete().await,
-        Stored::Latch => node.latch(name, 0).delete().await,
-        Stored::DoubleBarrier => node.double_barrier(name, 0).delete().await,
-        _ => node.register(name).delete().await,
+        Stored::Barrier => coordinator.barrier(name).delete().await,
+        Stored::Latch => coordinator.latch(name, 0).delete().await,
+        Stored::DoubleBarrier => coordinator.double_barrier(name, 0).delete().await,
+        _ => coordinator.register(name).delete().await,
     }
 }
 
 /// Asserts that the server has no key for any register.
-async fn assert_nothing_stored(fixture: &Fixture, node: &Coordinator) {
+async fn assert_nothing_stored(fixture: &Fixture, coordinator: &Coordinator) {
     let keys = fixture.service.list_keys(fixture.namespace.as_str()).await;
     for (stored, kind) in KINDS {
-        assert_eq!(node.admin().stored(stored, "").await.expect("listed"), [""; 0], "{stored}");
+        assert_eq!(coordinator.admin().stored(stored, "").await.expect("listed"), [""; 0], "{stored}");
         let prefix = format!("{}/{}/", fixture.namespace.as_str(), kind.segment());
         assert!(!keys.iter().any(|key| key.contains(&prefix)), "{stored}: {keys:?}");
     }
 }
 
-async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+async fn stored_objects_can_be_listed_and_fully_deleted(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
     let users: Vec<_> = (0..100).map(|user| format!("user/{user:02} ü%")).collect();
 
     let visits = stream::iter(&users).for_each_concurrent(10, async |user| {
-        node.counter(user).add(1).await.expect("added");
-        node.latch(user, 1).count_down().await.expect("counted");
-        node.barrier(user).set().await.expect("set");
-        node.barrier(user).lift().await.expect("lifted");
-        node.double_barrier(user, 1).enter().await.expect("entered").leave().await.expect("left");
+        coordinator.counter(user).add(1).await.expect("added");
+        coordinator.latch(user, 1).count_down().await.expect("counted");
+        coordinator.barrier(user).set().await.expect("set");
+        coordinator.barrier(user).lift().await.expect("lifted");
+        coordinator.double_barrier(user, 1).enter().await.expect("entered").leave().await.expect("left");
     });
     soon("all users have stored data", visits).await;
 
@@ -87,17 +87,17 @@ async fn users_are_listed_and_leave_no_key(fixture: Fixture) {
             assert!(delete(&other, stored, user).await.expect("deleted"), "{stored} {user}");
         });
         soon("all names are deleted", deletions).await;
-        assert!(!delete(&node, stored, &users[0]).await.expect("answered"), "{stored}");
-        assert_fails_for(delete(&node, stored, "").await, ErrorKind::InvalidName, "");
+        assert!(!delete(&coordinator, stored, &users[0]).await.expect("answered"), "{stored}");
+        assert_fails_for(delete(&coordinator, stored, "").await, ErrorKind::InvalidName, "");
     }
 
-    assert_nothing_stored(&fixture, &node).await;
+    assert_nothing_stored(&fixture, &coordinator).await;
 }
 
-async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
-    let (node, calls) = fixture.counting_node().await;
-    let other = fixture.direct_node().await;
-    let mine = node.register("one");
+async fn delete_wakes_watchers_and_invalidates_old_versions(fixture: Fixture) {
+    let (coordinator, calls) = fixture.counting_coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let mine = coordinator.register("one");
     let theirs = other.register("one");
     let mut watch = mine.watch().expect("a valid name");
 
@@ -124,22 +124,23 @@ async fn a_deletion_ends_waits_and_outdates_versions(fixture: Fixture) {
         }
 
         assert_eq!(granted("the deletion is reported", changed).await, None);
-        assert_eq!(soon("the next item", watch.next()).await.expect("goes on").expect("read"), None);
+        assert_eq!(soon("the next item", watch.next()).await.expect("still open").expect("read"), None);
         assert_fails(mine.compare_and_set(version, "stale").await, ErrorKind::Conflict);
         assert_fails(mine.compare_and_delete(version).await, ErrorKind::Conflict);
-        assert_nothing_stored(&fixture, &node).await;
+        assert_nothing_stored(&fixture, &coordinator).await;
     }
 }
 
-async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
+async fn concurrent_deletes_do_not_lose_increments(fixture: Fixture) {
     const INCREMENTS: i64 = 15;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
 
-    let tasks = nodes.iter().map(async |node| {
-        let register = node.register("one");
+    let tasks = coordinators.iter().map(async |coordinator| {
+        let register = coordinator.register("one");
         let mut taken = 0;
         for _ in 0..INCREMENTS {
-            node.counter("one").add(1).await.expect("added");
+            coordinator.counter("one").add(1).await.expect("added");
             let Some(seen) = register.read().await.expect("read") else { continue };
             let deleted = register.compare_and_delete(seen.version).await.optional().expect("answered");
             if deleted.is_some() {
@@ -150,20 +151,20 @@ async fn deletions_under_contention_lose_no_increment(fixture: Fixture) {
     });
 
     let taken: i64 = soon("all have counted", join_all(tasks)).await.into_iter().sum();
-    let counter = nodes[0].counter("one");
+    let counter = coordinators[0].counter("one");
     assert_eq!((taken, counter.read().await.expect("read")), (3 * INCREMENTS, 0));
 
     assert_eq!(counter.add(5).await.expect("added"), 5);
     assert!(counter.delete().await.expect("deleted"));
     assert_eq!(counter.read().await.expect("read"), 0);
-    assert_nothing_stored(&fixture, &nodes[0]).await;
+    assert_nothing_stored(&fixture, &coordinators[0]).await;
 }
 
 async fn a_deletion_is_not_fenced(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let register = node.register("one");
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let register = coordinator.register("one");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let stale = guard.held();
     let version = register.write_held(&stale, "first").await.expect("written");
     guard.release().await.expect("released");
@@ -173,27 +174,27 @@ async fn a_deletion_is_not_fenced(fixture: Fixture) {
     assert!(register.delete().await.expect("deleted"));
     assert_fails(register.write_held(&stale, "late").await, ErrorKind::Lost);
     assert_fails(register.compare_and_set_held(&stale, 0, "late").await, ErrorKind::Lost);
-    assert_nothing_stored(&fixture, &node).await;
+    assert_nothing_stored(&fixture, &coordinator).await;
 }
 
-async fn refused_first_writes_leave_no_key(fixture: Fixture) {
-    let node = fixture.node().await;
-    let register = node.register("one");
-    let guard = node.mutex("one").lock().await.expect("locked");
-    let large = || vec![b'x'; node.capabilities().max_value_bytes];
+async fn a_rejected_first_write_does_not_create_a_key(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let register = coordinator.register("one");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
+    let large = || vec![b'x'; coordinator.capabilities().max_value_bytes];
     assert_fails(register.compare_and_set_held(&guard, 0, large()).await, ErrorKind::TooLarge);
-    assert_nothing_stored(&fixture, &node).await;
+    assert_nothing_stored(&fixture, &coordinator).await;
     assert_fails(register.update(|_| Some(large().into())).await, ErrorKind::TooLarge);
     assert_eq!(register.update(|_| None).await.expect("answered").written(), None);
-    assert_fails(node.counter("one").compare_and_set(1, 2).await, ErrorKind::Conflict);
-    assert_eq!(node.counter("one").add(0).await.expect("answered"), 0);
-    assert!(!node.latch("one", 1).reset().await.expect("answered"));
-    assert_nothing_stored(&fixture, &node).await;
+    assert_fails(coordinator.counter("one").compare_and_set(1, 2).await, ErrorKind::Conflict);
+    assert_eq!(coordinator.counter("one").add(0).await.expect("answered"), 0);
+    assert!(!coordinator.latch("one", 1).reset().await.expect("answered"));
+    assert_nothing_stored(&fixture, &coordinator).await;
 }
 
 async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
-    let (node, calls) = fixture.counting_node().await;
-    let other = fixture.direct_node().await;
+    let (coordinator, calls) = fixture.counting_coordinator().await;
+    let other = fixture.direct_coordinator().await;
     let barrier = other.barrier("one");
     let latch = other.latch("one", 2);
 
@@ -201,7 +202,7 @@ async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
     assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
     assert!(barrier.is_set().await.expect("read"));
 
-    let waiter = node.latch("one", 2);
+    let waiter = coordinator.latch("one", 2);
     let waiting = spawn(async move { waiter.wait().await });
     wait_until("the waiter has created the latch", async || calls.register_waits() > 0).await;
 
@@ -217,10 +218,10 @@ async fn barriers_and_latches_in_use_are_not_deleted(fixture: Fixture) {
     assert_eq!(other.latch("one", 7).count_down().await.expect("a new latch"), 6);
 }
 
-async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
-    let node = fixture.node().await;
+async fn a_double_barrier_can_only_be_deleted_when_empty(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let barrier = node.double_barrier("one", 2);
+    let barrier = coordinator.double_barrier("one", 2);
     let in_use = async || assert_fails_for(barrier.delete().await, ErrorKind::InUse, "one");
 
     for leaves in [true, false, true] {
@@ -245,21 +246,21 @@ async fn a_double_barrier_is_deleted_only_without_parties(fixture: Fixture) {
 
         observer.wait_for_len_of(KeyKind::DoubleBarrier, "one", 0).await;
         assert!(barrier.delete().await.expect("deleted"));
-        assert_nothing_stored(&fixture, &node).await;
+        assert_nothing_stored(&fixture, &coordinator).await;
     }
 }
 
-async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let (node, calls) = fixture.counting_node().await;
-    let other = fixture.direct_node().await;
+async fn disconnected_waiters_fail_if_their_barrier_or_latch_is_deleted(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let (coordinator, calls) = fixture.counting_coordinator().await;
+    let other = fixture.direct_coordinator().await;
     let editor = fixture.direct_session().await;
 
     let mut waiting = Vec::new();
     for name in ["deleted", "recreated"] {
         other.barrier(name).set().await.expect("set");
-        let barrier = node.barrier(name);
-        let latch = node.latch(name, 1);
+        let barrier = coordinator.barrier(name);
+        let latch = coordinator.latch(name, 1);
         waiting
             .extend([spawn(async move { barrier.wait().await }), spawn(async move { latch.wait().await })]);
     }
@@ -286,21 +287,21 @@ async fn slow_waiters_fail_after_a_deletion(fixture: Fixture) {
     }
 }
 
-async fn damaged_values_and_placeholders_are_deleted(fixture: Fixture) {
-    let node = fixture.node().await;
+async fn corrupt_values_and_placeholders_can_be_deleted(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let editor = fixture.direct_session().await;
     let placeholder = &b"leasehold/1 reserved\n"[..];
     for (stored, kind) in KINDS {
         for content in [&b""[..], b"\xff\n", b"leasehold/1\nround=x", placeholder] {
             write_raw(&editor, &fixture.path_of(kind, "one"), content).await;
-            assert_eq!(node.admin().stored(stored, "").await.expect("listed"), ["one"]);
-            let had_value = delete(&node, stored, "one").await.expect("deleted");
+            assert_eq!(coordinator.admin().stored(stored, "").await.expect("listed"), ["one"]);
+            let had_value = delete(&coordinator, stored, "one").await.expect("deleted");
             assert_eq!(had_value, content != placeholder, "{stored}: {content:?}");
         }
     }
-    assert_nothing_stored(&fixture, &node).await;
+    assert_nothing_stored(&fixture, &coordinator).await;
     write_raw(&editor, &fixture.path_of(KeyKind::Register, "one"), placeholder).await;
-    let register = node.register("one");
+    let register = coordinator.register("one");
     assert_eq!(register.read().await.expect("read"), None);
     register.compare_and_set(0, "first").await.expect("answered");
 }

@@ -28,15 +28,15 @@ use crate::polls::poll_times;
 
 table! {
     all_watchers_see_joins_changes_and_leaves
-    a_dead_member_causes_a_left_event [63]
-    replaying_the_events_gives_the_member_list
+    a_member_crash_emits_a_left_event [63]
+    replaying_events_reconstructs_the_member_list
     foreign_entries_are_not_members [13]
     a_lost_membership_is_reported_and_stays_lost
     a_persistent_member_rejoins_after_session_loss
-    work_of_a_persistent_member_ends_only_with_the_membership
-    streams_continue_across_cuts_and_restarts [61]
+    a_persistent_member_keeps_working_across_rejoins_until_shutdown
+    streams_survive_disconnects_and_restarts [61]
     bad_names_large_values_and_calls_after_shutdown_fail
-    dropped_at_every_poll
+    membership_calls_can_be_dropped_at_every_poll
 }
 
 fn values(members: &[Member]) -> Vec<String> {
@@ -50,17 +50,18 @@ async fn wait_for_members(stream: &mut MemberStream, expected: &[&str]) -> Vec<M
 }
 
 async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let outsider = fixture.node().await;
-    let mut streams = [&node, &other, &outsider].map(|node| node.group("one").watch().expect("a valid name"));
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let outsider = fixture.coordinator().await;
+    let mut streams = [&coordinator, &other, &outsider]
+        .map(|coordinator| coordinator.group("one").watch().expect("a valid name"));
     for stream in &mut streams {
         assert_eq!(soon("the first state", stream.next()).await, Some(Vec::new()));
     }
 
-    let a = node.group("one").join("a").await.expect("joined");
+    let a = coordinator.group("one").join("a").await.expect("joined");
     let b = other.group("one").join("b").await.expect("joined");
-    let again = node.group("one").join("a too").await.expect("joined");
+    let again = coordinator.group("one").join("a too").await.expect("joined");
     assert!(a.id() != again.id() && a.is_held());
     assert!(a.fencing_token() < b.fencing_token() && b.fencing_token() < again.fencing_token());
 
@@ -70,8 +71,8 @@ async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
         assert_eq!(members[1].fencing_token(), b.fencing_token());
         assert_eq!(members[0].holder().pid, std::process::id());
     }
-    assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a", "b", "a too"]);
-    assert!(node.group("two").members().await.expect("answered").is_empty());
+    assert_eq!(values(&coordinator.group("one").members().await.expect("answered")), ["a", "b", "a too"]);
+    assert!(coordinator.group("two").members().await.expect("answered").is_empty());
 
     b.set_value("b changed").await.expect("changed");
     let seen = other.group("one").members().await.expect("answered");
@@ -91,13 +92,13 @@ async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_dead_member_causes_a_left_event(fixture: Fixture) {
+async fn a_member_crash_emits_a_left_event(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let mut killable = fixture.killable_node().await;
+    let coordinator = fixture.coordinator().await;
+    let mut killable = fixture.killable_coordinator().await;
     let dead = killable.coordinator.group("one").join("dead").await.expect("joined");
-    let alive = node.group("one").join("alive").await.expect("joined");
-    let mut events = node.group("one").events().expect("a valid name");
+    let alive = coordinator.group("one").join("alive").await.expect("joined");
+    let mut events = coordinator.group("one").events().expect("a valid name");
     for expected in [&dead, &alive] {
         let event = soon("an event for each existing member", events.next()).await;
         assert!(matches!(event, Some(GroupEvent::Joined(member)) if member.id() == expected.id()));
@@ -105,7 +106,7 @@ async fn a_dead_member_causes_a_left_event(fixture: Fixture) {
     killable.kill();
     let event = soon("its session ends", events.next()).await;
     assert!(matches!(event, Some(GroupEvent::Left(member)) if member.id() == dead.id()));
-    assert_eq!(values(&node.group("one").members().await.expect("answered")), ["alive"]);
+    assert_eq!(values(&coordinator.group("one").members().await.expect("answered")), ["alive"]);
     assert!(alive.is_held() && !dead.is_held());
     alive.release().await.expect("released");
     fixture.wait_until_empty().await;
@@ -172,17 +173,20 @@ impl ReplayedMembers {
     }
 }
 
-async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
-    let early = nodes[0].group("one").join("early").await.expect("joined");
-    let mut followers: Vec<_> = nodes
+async fn replaying_events_reconstructs_the_member_list(fixture: Fixture) {
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
+    let early = coordinators[0].group("one").join("early").await.expect("joined");
+    let mut followers: Vec<_> = coordinators
         .iter()
-        .map(|node| (node.group("one").events().expect("a valid name"), ReplayedMembers::default()))
+        .map(|coordinator| {
+            (coordinator.group("one").events().expect("a valid name"), ReplayedMembers::default())
+        })
         .collect();
 
     for round in 0..4 {
-        let busy = nodes.iter().enumerate().map(|(number, node)| {
-            let group = node.group("one");
+        let busy = coordinators.iter().enumerate().map(|(number, coordinator)| {
+            let group = coordinator.group("one");
             spawn(async move {
                 let mut stay = Vec::new();
                 for step in 0..6 {
@@ -207,7 +211,7 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
         early.set_value(format!("early, round {round}")).await.expect("changed");
 
         // The session that wrote last has seen all earlier writes once it sees all members.
-        let mut watch = nodes[0].group("one").watch().expect("a valid name");
+        let mut watch = coordinators[0].group("one").watch().expect("a valid name");
         let mut state = next_matching(&mut watch, "all members are visible", |state| {
             state.len() == there.len() + 1
                 && state.iter().filter(|member| member.value().ends_with(b"!")).count() == 6
@@ -231,13 +235,13 @@ async fn replaying_the_events_gives_the_member_list(fixture: Fixture) {
 
 async fn foreign_entries_are_not_members(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let path = fixture.path_of(KeyKind::Group, "one");
     fixture.service.insert_foreign_data(&path).await;
     let foreign = fixture.list_keys().await;
 
-    let mut events = node.group("one").events().expect("a valid name");
-    let member = node.group("one").join("a").await.expect("foreign data does not block joining");
+    let mut events = coordinator.group("one").events().expect("a valid name");
+    let member = coordinator.group("one").join("a").await.expect("foreign data does not block joining");
 
     // Add a well-formed entry with a value that is not a member's value.
     let session = fixture.direct_session().await;
@@ -247,12 +251,12 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
     session.queue(&path).enqueue(entry).await.expect("placed");
     fixture.observer().await.wait_for_len_of(KeyKind::Group, "one", 2).await;
 
-    let last = node.group("one").join("b").await.expect("joined");
+    let last = coordinator.group("one").join("b").await.expect("joined");
     for expected in [&member, &last] {
         let event = soon("an event", events.next()).await;
         assert!(matches!(event, Some(GroupEvent::Joined(seen)) if seen.id() == expected.id()));
     }
-    assert_eq!(values(&node.group("one").members().await.expect("answered")), ["a", "b"]);
+    assert_eq!(values(&coordinator.group("one").members().await.expect("answered")), ["a", "b"]);
 
     session.close().await;
     last.set_value("still b").await.expect("changed");
@@ -269,16 +273,16 @@ async fn foreign_entries_are_not_members(fixture: Fixture) {
 
 async fn a_lost_membership_is_reported_and_stays_lost(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let member = node.group("one").join("a").await.expect("joined");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let member = coordinator.group("one").join("a").await.expect("joined");
     let mut watch = other.group("one").watch().expect("a valid name");
     wait_for_members(&mut watch, &["a"]).await;
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     soon("the loss is reported", member.lost()).await;
     wait_for_members(&mut watch, &[]).await;
     assert_fails(member.set_value("b").await, ErrorKind::Lost);
-    let next = soon("the next session", node.group("one").join("c")).await.expect("joined");
+    let next = soon("the next session", coordinator.group("one").join("c")).await.expect("joined");
     assert!(!member.is_held() && next.id() != member.id());
     assert!(next.fencing_token() > member.fencing_token());
     assert!(member.release().await.expect_err("lost").loss_reason().is_some());
@@ -289,12 +293,12 @@ async fn a_lost_membership_is_reported_and_stays_lost(fixture: Fixture) {
 
 async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let mut watch = other.group("one").watch().expect("a valid name");
 
-    let persistent = node.group("one").join_persistent("a").await.expect("joined");
-    let dropped = node.group("one").join_persistent("dropped").await.expect("joined");
+    let persistent = coordinator.group("one").join_persistent("a").await.expect("joined");
+    let dropped = coordinator.group("one").join_persistent("dropped").await.expect("joined");
     let first = wait_for_members(&mut watch, &["a", "dropped"]).await[0].id();
     assert_eq!(persistent.id(), Some(first));
 
@@ -311,7 +315,7 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     persistent.set_value("b");
     wait_for_members(&mut watch, &["b"]).await;
 
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     let has_rejoined = |members: &Vec<Member>| members.first().is_some_and(|member| member.id() != first);
     let second = next_matching(&mut watch, "the member rejoins", has_rejoined).await.remove(0);
     assert_eq!(second.value(), "b", "the newest value");
@@ -330,10 +334,10 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     wait_for_members(&mut watch, &[]).await;
 
     // A shutdown notifies a persistent member and does not wait for it.
-    let last = node.group("one").join_persistent("last").await.expect("joined");
+    let last = coordinator.group("one").join_persistent("last").await.expect("joined");
     wait_for_members(&mut watch, &["last"]).await;
     let ended = last.ended();
-    node.shutdown(TEST_TIMEOUT).await.expect("the member does not block the shutdown");
+    coordinator.shutdown(TEST_TIMEOUT).await.expect("the member does not block the shutdown");
     assert_eq!(soon("the end is reported", ended).await.kind(), ErrorKind::Closed);
 
     assert_eq!(last.id(), None);
@@ -342,22 +346,22 @@ async fn a_persistent_member_rejoins_after_session_loss(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixture) {
+async fn a_persistent_member_keeps_working_across_rejoins_until_shutdown(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let observer = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let observer = fixture.coordinator().await;
     let mut watch = observer.group("one").watch().expect("a valid name");
-    let join = async || node.group("one").join_persistent("a").await.expect("joined");
+    let join = async || coordinator.group("one").join_persistent("a").await.expect("joined");
 
     let work = join().await.with(async |membership| {
         let first = membership.id();
-        fixture.expire(&node).await;
+        fixture.expire(&coordinator).await;
         membership.set_value("b");
         let has_rejoined = |members: &Vec<Member>| values(members) == ["b"] && Some(members[0].id()) != first;
         next_matching(&mut watch, "the member rejoins", has_rejoined).await;
         "done"
     });
-    assert_eq!(work.await.expect("a loss is no error"), "done");
+    assert_eq!(work.await.expect("losing the session is not an error"), "done");
     wait_for_members(&mut watch, &[]).await;
 
     let working = join().await;
@@ -365,7 +369,7 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
     wait_for_members(&mut watch, &["a", "a"]).await;
 
     let work = soon("the work stops", working.with(async |_| std::future::pending::<()>().await));
-    let (worked, shutdown) = tokio::join!(work, node.shutdown(TEST_TIMEOUT));
+    let (worked, shutdown) = tokio::join!(work, coordinator.shutdown(TEST_TIMEOUT));
     shutdown.expect("the members do not block the shutdown");
     assert_fails(worked, ErrorKind::Closed);
 
@@ -374,20 +378,20 @@ async fn work_of_a_persistent_member_ends_only_with_the_membership(fixture: Fixt
     wait_for_members(&mut watch, &[]).await;
 }
 
-async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
+async fn streams_survive_disconnects_and_restarts(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let mut events = other.group("one").events().expect("a valid name");
     let mut watch = other.group("one").watch().expect("a valid name");
     let mut replayed = ReplayedMembers::default();
 
-    let group = node.group("one");
+    let group = coordinator.group("one");
     let persistent = group.join_persistent("a").await.expect("joined");
     replayed.catch_up(&mut events, &group, |members| members.len() == 1).await;
     let before = persistent.id();
 
-    // Cut until the sessions have expired.
+    // Disconnect until the sessions have expired.
     fixture.service.cut().await;
     sleep(fixture.longer_than_the_ttl()).await;
     fixture.service.heal().await;
@@ -405,9 +409,9 @@ async fn streams_continue_across_cuts_and_restarts(fixture: Fixture) {
 }
 
 async fn bad_names_large_values_and_calls_after_shutdown_fail(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     for name in ["", "a\nb", &"x".repeat(256)] {
-        let group = node.group(name);
+        let group = coordinator.group(name);
         assert_fails(group.join("a").await, ErrorKind::InvalidName);
         assert_fails(group.join_persistent("a").await, ErrorKind::InvalidName);
         assert_fails(group.members().await, ErrorKind::InvalidName);
@@ -416,39 +420,39 @@ async fn bad_names_large_values_and_calls_after_shutdown_fail(fixture: Fixture) 
     }
 
     let huge = vec![0xff_u8; 1_000_000];
-    assert_fails(node.group("one").join(huge.clone()).await, ErrorKind::TooLarge);
+    assert_fails(coordinator.group("one").join(huge.clone()).await, ErrorKind::TooLarge);
 
-    let member = node.group("one").join("a").await.expect("joined");
+    let member = coordinator.group("one").join("a").await.expect("joined");
     assert_fails(member.set_value(huge).await, ErrorKind::TooLarge);
     assert_eq!(
-        values(&node.group("one").members().await.expect("answered")),
+        values(&coordinator.group("one").members().await.expect("answered")),
         ["a"],
         "the value is unchanged"
     );
     assert!(member.is_held());
     member.release().await.expect("released");
 
-    let mut watch = node.group("one").watch().expect("a valid name");
-    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    let mut watch = coordinator.group("one").watch().expect("a valid name");
+    coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     soon("the stream ends", async { while watch.next().await.is_some() {} }).await;
-    assert_fails(node.group("one").join("a").await, ErrorKind::Closed);
-    assert_fails(node.group("one").members().await, ErrorKind::Closed);
+    assert_fails(coordinator.group("one").join("a").await, ErrorKind::Closed);
+    assert_fails(coordinator.group("one").members().await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }
 
-async fn dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let group = node.group("one");
-    let pace = Duration::from_micros(150);
+async fn membership_calls_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let group = coordinator.group("one");
+    let poll_interval = Duration::from_micros(150);
 
     let join = async || group.join("a").await.expect("joined");
     // Members don't block each other, so there is nothing to probe.
-    fixture.drop_acquisition_at_every_poll(pace, join, async || ()).await;
+    fixture.drop_acquisition_at_every_poll(poll_interval, join, async || ()).await;
 
     for polls in 1..12 {
-        if let Some(persistent) = poll_times(group.join_persistent("a"), polls, pace).await {
+        if let Some(persistent) = poll_times(group.join_persistent("a"), polls, poll_interval).await {
             let leaving = persistent.expect("joined").release();
-            if let Some(left) = poll_times(leaving, polls, pace).await {
+            if let Some(left) = poll_times(leaving, polls, poll_interval).await {
                 left.expect("left");
             }
         }
@@ -458,14 +462,14 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     let member = group.join("a").await.expect("joined");
     for polls in 1..12 {
         // A polled change continues, and is applied before the next change.
-        if let Some(changed) = poll_times(member.set_value(format!("{polls}")), polls, pace).await {
+        if let Some(changed) = poll_times(member.set_value(format!("{polls}")), polls, poll_interval).await {
             changed.expect("changed");
         }
         let mut watch = group.watch().expect("a valid name");
         wait_for_members(&mut watch, &[&polls.to_string()]).await;
     }
 
-    if let Some(released) = poll_times(member.release(), 1, pace).await {
+    if let Some(released) = poll_times(member.release(), 1, poll_interval).await {
         released.expect("released");
     }
     fixture.wait_until_empty().await;

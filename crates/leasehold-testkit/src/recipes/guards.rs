@@ -26,21 +26,22 @@ use crate::is_busy;
 
 table! {
     every_guard_runs_work_and_releases
-    every_guard_reports_a_loss
+    every_guard_reports_a_lost_lock
     every_guard_reports_an_unconfirmed_release
-    a_try_succeeds_after_a_drop
-    kinds_of_locks_with_the_same_name_are_independent
+    try_lock_succeeds_right_after_the_guard_is_dropped
+    different_lock_types_with_the_same_name_are_independent
 }
 
-/// The event that a test triggers between calls to [`GuardTrial::add`] and [`GuardTrial::finish`].
+/// The event that a test triggers between calls to [`GuardHarness::add`] and
+/// [`GuardHarness::finish`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Disturbance {
+pub enum GuardFault {
     /// Nothing happens.
     None,
     /// The service revokes all locks.
     Loss,
     /// The service stops replying for longer than the request timeout, but less than the TTL.
-    Silence,
+    Outage,
 }
 
 /// The way in which a hold is used.
@@ -53,19 +54,19 @@ enum Usage {
 
 type HolderTask = JoinHandle<Result<(), Error>>;
 
-/// Tests how guards react to a [`Disturbance`]. You can also use this type to test locks that the
+/// Tests how guards react to a [`GuardFault`]. You can also use this type to test locks that the
 /// conformance suites don't cover.
 #[derive(Debug)]
-pub struct GuardTrial {
-    disturbance: Disturbance,
-    disturbed: CancellationToken,
+pub struct GuardHarness {
+    fault: GuardFault,
+    injected: CancellationToken,
     holds: Vec<(&'static str, Usage, HolderTask)>,
 }
 
-impl GuardTrial {
-    /// Creates a trial without guards.
-    pub fn new(disturbance: Disturbance) -> Self {
-        Self { disturbance, disturbed: CancellationToken::new(), holds: Vec::new() }
+impl GuardHarness {
+    /// Creates a harness without guards.
+    pub fn new(fault: GuardFault) -> Self {
+        Self { fault, injected: CancellationToken::new(), holds: Vec::new() }
     }
 
     /// Spawns one task for each way a guard can be used, and waits for the tasks to start. Each
@@ -75,12 +76,12 @@ impl GuardTrial {
     /// Panics if an acquisition fails.
     pub async fn add<G: Guard>(&mut self, acquire: impl AsyncFn(&str) -> Result<G, Error>) {
         for usage in [Usage::FinishedWork, Usage::Release, Usage::EndlessWork] {
-            if usage == Usage::EndlessWork && self.disturbance != Disturbance::Loss {
+            if usage == Usage::EndlessWork && self.fault != GuardFault::Loss {
                 continue;
             }
             let guard = acquire(&format!("guard-{}", self.holds.len())).await.expect("acquired");
             let (begun, beginning) = oneshot::channel();
-            let task = spawn(use_guard(guard, usage, begun, self.disturbed.clone()));
+            let task = spawn(use_guard(guard, usage, begun, self.injected.clone()));
             beginning.await.expect("the task has begun");
             self.holds.push((type_name::<G>(), usage, task));
         }
@@ -90,15 +91,15 @@ impl GuardTrial {
     /// was lost.
     ///
     /// # Panics
-    /// Panics if a task's outcome isn't the one expected for this `Disturbance`.
+    /// Panics if a task's outcome isn't the one expected for this `GuardFault`.
     pub async fn finish(self) -> Vec<LossReason> {
-        self.disturbed.cancel();
+        self.injected.cancel();
         let mut reasons = Vec::new();
         for (guard, usage, task) in self.holds {
             let error = soon(guard, task).await.expect("no panic").err();
-            let expected = match (self.disturbance, usage) {
-                (Disturbance::Loss, _) => Some(ErrorKind::Lost),
-                (Disturbance::Silence, Usage::Release) => Some(ErrorKind::Indeterminate),
+            let expected = match (self.fault, usage) {
+                (GuardFault::Loss, _) => Some(ErrorKind::Lost),
+                (GuardFault::Outage, Usage::Release) => Some(ErrorKind::Indeterminate),
                 _ => None,
             };
             assert_eq!(error.as_ref().map(Error::kind), expected, "{guard}, {usage:?}: {error:?}");
@@ -116,7 +117,7 @@ async fn use_guard<G: Guard>(
     guard: G,
     usage: Usage,
     begun: oneshot::Sender<()>,
-    disturbed: CancellationToken,
+    injected: CancellationToken,
 ) -> Result<(), Error> {
     let held = guard.held();
     let stop = guard.cancellation_token();
@@ -124,8 +125,8 @@ async fn use_guard<G: Guard>(
     let mut steps = 0;
     let work = async {
         assert!(held.is_held() && held.check_ignoring_stop().is_ok() && !stop.is_cancelled());
-        begun.send(()).expect("the trial listens");
-        disturbed.cancelled().await;
+        begun.send(()).expect("the harness listens");
+        injected.cancelled().await;
         if usage == Usage::EndlessWork {
             pending::<()>().await;
         }
@@ -146,50 +147,52 @@ async fn use_guard<G: Guard>(
     outcome
 }
 
-/// Returns a trial with every guard that a single coordinator can have.
-async fn trial_of_every_guard(node: &Coordinator, disturbance: Disturbance) -> GuardTrial {
+/// Returns a harness with every guard that a single coordinator can have.
+async fn harness_with_every_guard(coordinator: &Coordinator, fault: GuardFault) -> GuardHarness {
     async fn try_lock<L: Lock>(lock: L) -> Result<L::Guard, Error> {
         lock.try_lock_for(TEST_TIMEOUT).await
     }
     let both = |name: &str| {
-        MultiLock::new().member("a", node.mutex(name)).member("b", node.mutex(format!("{name}b")))
+        MultiLock::new()
+            .member("a", coordinator.mutex(name))
+            .member("b", coordinator.mutex(format!("{name}b")))
     };
-    let mut trial = GuardTrial::new(disturbance);
-    trial.add(async |name| try_lock(node.mutex(name)).await).await;
-    trial.add(async |name| try_lock(node.mutex(name).cohort(CohortConfig::default())).await).await;
-    trial.add(async |name| try_lock(node.rw_lock(name)).await).await;
-    trial.add(async |name| try_lock(both(name)).await).await;
-    trial.add(async |name| node.rw_lock(name).read().await).await;
-    trial.add(async |name| node.semaphore(name, 3).acquire_many(2).await).await;
-    trial.add(async |name| node.election(name).value("value").campaign().await).await;
-    trial.add(async |name| node.group(name).join("value").await).await;
-    trial.add(async |name| Ok(node.mutex(name).lock().await?.share())).await;
-    trial
+    let mut harness = GuardHarness::new(fault);
+    harness.add(async |name| try_lock(coordinator.mutex(name)).await).await;
+    harness.add(async |name| try_lock(coordinator.mutex(name).cohort(CohortConfig::default())).await).await;
+    harness.add(async |name| try_lock(coordinator.rw_lock(name)).await).await;
+    harness.add(async |name| try_lock(both(name)).await).await;
+    harness.add(async |name| coordinator.rw_lock(name).read().await).await;
+    harness.add(async |name| coordinator.semaphore(name, 3).acquire_many(2).await).await;
+    harness.add(async |name| coordinator.election(name).value("value").campaign().await).await;
+    harness.add(async |name| coordinator.group(name).join("value").await).await;
+    harness.add(async |name| Ok(coordinator.mutex(name).lock().await?.share())).await;
+    harness
 }
 
 async fn every_guard_runs_work_and_releases(fixture: Fixture) {
-    let node = fixture.node().await;
-    trial_of_every_guard(&node, Disturbance::None).await.finish().await;
+    let coordinator = fixture.coordinator().await;
+    harness_with_every_guard(&coordinator, GuardFault::None).await.finish().await;
     assert_eq!(fixture.list_keys().await, [""; 0], "each release was confirmed");
 }
 
-async fn every_guard_reports_a_loss(fixture: Fixture) {
+async fn every_guard_reports_a_lost_lock(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let trial = trial_of_every_guard(&node, Disturbance::Loss).await;
-    let _witness = node.mutex("witness").lock().await.expect("locked");
-    fixture.expire(&node).await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let harness = harness_with_every_guard(&coordinator, GuardFault::Loss).await;
+    let _witness = coordinator.mutex("witness").lock().await.expect("locked");
+    fixture.expire(&coordinator).await;
     acquire_and_release("the session has ended", other.mutex("witness").lock()).await;
-    trial.finish().await.into_iter().for_each(assert_lost_with_session);
+    harness.finish().await.into_iter().for_each(assert_lost_with_session);
 }
 
 async fn every_guard_reports_an_unconfirmed_release(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let trial = trial_of_every_guard(&node, Disturbance::Silence).await;
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let harness = harness_with_every_guard(&coordinator, GuardFault::Outage).await;
     fixture.service.cut().await;
-    trial.finish().await;
+    harness.finish().await;
     fixture.service.heal().await;
     fixture.wait_until_empty().await;
 }
@@ -205,25 +208,25 @@ pub async fn assert_free_after_each_drop<G>(try_acquire: impl AsyncFn() -> Resul
     }
 }
 
-async fn a_try_succeeds_after_a_drop(fixture: Fixture) {
-    let node = fixture.node().await;
-    let mutex = node.mutex("one");
-    let multi = MultiLock::new().member("a", node.mutex("one"));
+async fn try_lock_succeeds_right_after_the_guard_is_dropped(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one");
+    let multi = MultiLock::new().member("a", coordinator.mutex("one"));
     assert_free_after_each_drop(async || mutex.try_lock().await).await;
     assert_free_after_each_drop(async || mutex.cohort(CohortConfig::default()).try_lock().await).await;
     assert_free_after_each_drop(async || multi.try_lock().await).await;
-    assert_free_after_each_drop(async || node.rw_lock("one").try_read().await).await;
-    assert_free_after_each_drop(async || node.rw_lock("one").try_write().await).await;
-    assert_free_after_each_drop(async || node.semaphore("one", 1).try_acquire().await).await;
-    assert_free_after_each_drop(async || node.election("one").try_campaign().await).await;
+    assert_free_after_each_drop(async || coordinator.rw_lock("one").try_read().await).await;
+    assert_free_after_each_drop(async || coordinator.rw_lock("one").try_write().await).await;
+    assert_free_after_each_drop(async || coordinator.semaphore("one", 1).try_acquire().await).await;
+    assert_free_after_each_drop(async || coordinator.election("one").try_campaign().await).await;
     fixture.wait_until_empty().await;
 }
 
-async fn kinds_of_locks_with_the_same_name_are_independent(fixture: Fixture) {
-    let node = fixture.node().await;
-    let mutex = node.mutex("one").try_lock().await.expect("free");
-    let writer = node.rw_lock("one").try_write().await.expect("free");
-    let permit = node.semaphore("one", 1).try_acquire().await.expect("free");
+async fn different_lock_types_with_the_same_name_are_independent(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").try_lock().await.expect("free");
+    let writer = coordinator.rw_lock("one").try_write().await.expect("free");
+    let permit = coordinator.semaphore("one", 1).try_acquire().await.expect("free");
     assert!(mutex.is_held() && writer.is_held() && permit.is_held());
     drop((mutex, writer, permit));
     fixture.wait_until_empty().await;

@@ -16,42 +16,42 @@ use leasehold_core::LossReason;
 use super::table;
 use crate::fixture::{Fixture, acquire_and_release, granted, joined, soon, spawn};
 use crate::is_busy;
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
 table! {
-    a_maximum_hold_is_lost_and_handed_over
-    a_minimum_hold_outlives_its_guard
-    a_minimum_hold_dies_with_its_session
-    a_shutdown_cuts_a_minimum_hold
+    exceeding_max_hold_passes_the_lock_to_the_next_waiter
+    min_hold_keeps_the_lock_after_the_guard_is_released
+    session_expiry_frees_the_lock_despite_min_hold
+    min_hold_does_not_extend_the_shutdown_grace_period
 }
 
 /// Longer than any case.
 const LONG: Duration = Duration::from_secs(3600);
 
-async fn a_maximum_hold_is_lost_and_handed_over(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mutex = node.mutex("one").max_hold(Duration::from_millis(300));
+async fn exceeding_max_hold_passes_the_lock_to_the_next_waiter(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").max_hold(Duration::from_millis(300));
     let guard = mutex.lock().await.expect("locked");
     let next = spawn_lock(other.mutex("one"));
     let worked = soon("the work is dropped", guard.run_ignoring_stop(std::future::pending::<()>())).await;
     assert_eq!(worked.expect_err("lost").loss_reason(), Some(LossReason::MaxHoldPassed));
-    let next = granted("the next is granted", next).await;
+    let next = granted("the next waiter acquires", next).await;
     assert!(next.fencing_token() > guard.fencing_token());
     let error = guard.release().await.expect_err("lost");
     assert_eq!(error.loss_reason(), Some(LossReason::MaxHoldPassed));
     assert!(next.is_held());
     next.release().await.expect("released");
-    // The session is still alive, so the same node can lock again.
+    // The session is still alive, so the same coordinator can lock again.
     acquire_and_release("free", mutex.lock()).await;
     fixture.wait_until_empty().await;
 }
 
-async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
+async fn min_hold_keeps_the_lock_after_the_guard_is_released(fixture: Fixture) {
     const MIN: Duration = Duration::from_millis(700);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mutex = node.mutex("one").min_hold(MIN);
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").min_hold(MIN);
     let others = other.mutex("one");
 
     for dropped in [true, false] {
@@ -66,7 +66,7 @@ async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
         };
 
         let next = soon("granted in the end", others.lock()).await.expect("locked");
-        assert!(before.elapsed() >= MIN, "given away after {:?}", before.elapsed());
+        assert!(before.elapsed() >= MIN, "freed after only {:?}", before.elapsed());
         if let Some(releasing) = releasing {
             joined("the release returns", releasing).await.expect("released");
         }
@@ -76,13 +76,13 @@ async fn a_minimum_hold_outlives_its_guard(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
+async fn session_expiry_frees_the_lock_despite_min_hold(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let releasing = spawn(node.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let releasing = spawn(coordinator.mutex("one").min_hold(LONG).lock().await.expect("locked").release());
     assert!(is_busy(other.mutex("one").try_lock().await), "the minimum hold lasts");
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     let next = soon("the service frees the lock", other.mutex("one").lock()).await.expect("locked");
     let released = joined("the release is answered", releasing).await;
     assert!(released.expect_err("the minimum hold ended early").loss_reason().is_some());
@@ -90,13 +90,14 @@ async fn a_minimum_hold_dies_with_its_session(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_cuts_a_minimum_hold(fixture: Fixture) {
+async fn min_hold_does_not_extend_the_shutdown_grace_period(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    drop(node.mutex("one").min_hold(LONG).lock().await.expect("locked"));
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    drop(coordinator.mutex("one").min_hold(LONG).lock().await.expect("locked"));
     let error =
-        soon("the shutdown ends after its grace period", node.shutdown(Duration::from_millis(100))).await;
+        soon("the shutdown ends after its grace period", coordinator.shutdown(Duration::from_millis(100)))
+            .await;
     assert!(error.expect_err("the minimum hold lasts").detail().starts_with("1 acquisition(s)"));
     assert!(is_busy(other.mutex("one").try_lock().await), "the lock is held until the session expires");
     acquire_and_release("the entry expires with the session", other.mutex("one").lock()).await;

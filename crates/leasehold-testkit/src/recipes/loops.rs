@@ -35,14 +35,14 @@ use super::table;
 use crate::fixture::{Fixture, TEST_TIMEOUT, joined, soon, spawn};
 
 table! {
-    work_starts_again_however_it_ends
-    work_starts_again_after_a_refused_write
-    a_failing_leader_gives_way
-    a_failing_item_does_not_disturb_the_rest
+    work_restarts_after_returning_failing_or_panicking
+    work_restarts_after_a_rejected_guarded_write
+    a_failing_leader_yields_to_another_candidate
+    a_failing_item_does_not_affect_other_items
     a_release_request_stops_the_work
-    work_that_ignores_a_stop_keeps_the_lock_for_a_ttl
-    a_backlog_hides_no_item_and_no_shutdown
-    a_shutdown_ends_a_standby_with_ok
+    work_that_ignores_cancellation_blocks_the_lock_for_one_ttl
+    a_busy_task_does_not_starve_other_items_or_block_shutdown
+    active_and_standby_loops_return_ok_on_shutdown
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -76,16 +76,20 @@ impl Kind {
     }
 
     /// Spawns a loop with an unlimited grace period. `work` also gets the number of its run.
-    fn spawn<W>(self, node: &Coordinator, work: impl Fn(usize, Held) -> W + Send + Sync + 'static) -> Loop
+    fn spawn<W>(
+        self,
+        coordinator: &Coordinator,
+        work: impl Fn(usize, Held) -> W + Send + Sync + 'static,
+    ) -> Loop
     where
         W: Future<Output = Result<(), BoxError>> + Send + 'static,
     {
-        self.spawn_with_grace(node, Duration::MAX, work)
+        self.spawn_with_grace(coordinator, Duration::MAX, work)
     }
 
     fn spawn_with_grace<W>(
         self,
-        node: &Coordinator,
+        coordinator: &Coordinator,
         grace: Duration,
         work: impl Fn(usize, Held) -> W + Send + Sync + 'static,
     ) -> Loop
@@ -101,8 +105,8 @@ impl Kind {
 
         let stop = CancellationToken::new();
         let shutdown = stop.clone().cancelled_owned();
-        let election = node.election("one").grace(grace);
-        let partition = node.group("one").partition(["item"]).expect("valid names").grace(grace);
+        let election = coordinator.election("one").grace(grace);
+        let partition = coordinator.group("one").partition(["item"]).expect("valid names").grace(grace);
         let task = match self {
             Self::Leader => spawn(async move { election.lead(shutdown, move |held| work(held)).await }),
             Self::Item => {
@@ -128,20 +132,20 @@ impl Loop {
 
     async fn stop(self) {
         self.stop.cancel();
-        joined("the loop ends", self.task).await.expect("a shutdown is no error");
+        joined("the loop ends", self.task).await.expect("shutting down is not an error");
     }
 }
 
 /// Runs until it is asked to stop.
-async fn obey(held: Held) -> Result<(), BoxError> {
+async fn run_until_stopped(held: Held) -> Result<(), BoxError> {
     Ok(held.unless_stopped(pending()).await?)
 }
 
-async fn work_starts_again_however_it_ends(fixture: Fixture) {
+async fn work_restarts_after_returning_failing_or_panicking(fixture: Fixture) {
     for kind in Kind::BOTH {
-        let node = fixture.node().await;
+        let coordinator = fixture.coordinator().await;
         let (go_on, may_go_on) = watch::channel(0);
-        let mut running = kind.spawn(&node, move |run, held| {
+        let mut running = kind.spawn(&coordinator, move |run, held| {
             let mut may_go_on = may_go_on.clone();
             async move {
                 held.unless_stopped(may_go_on.wait_for(|runs| *runs > run)).await??;
@@ -161,26 +165,28 @@ async fn work_starts_again_however_it_ends(fixture: Fixture) {
             assert!(next.fencing_token() > held.fencing_token(), "{kind:?}");
             held = next;
 
-            let status = node.status().borrow();
+            let status = coordinator.status().borrow();
             let failure = status.last_failure.as_ref();
             assert_eq!(failure.map(|failure| (&*failure.error, failure.is_panic)), expected, "{kind:?}");
             assert!(failure.is_none_or(|failure| failure.name == kind.lock_name()), "{failure:?}");
         }
 
-        let mut status = node.status();
-        soon("the node is healthy", status.wait_for(|status| status.is_healthy())).await.expect("open");
+        let mut status = coordinator.status();
+        soon("the coordinator is healthy", status.wait_for(|status| status.is_healthy()))
+            .await
+            .expect("open");
         running.stop().await;
         fixture.wait_until_empty().await;
     }
 }
 
 /// The service may report the loss before the hold does, so that the work returns an error.
-async fn work_starts_again_after_a_refused_write(fixture: Fixture) {
+async fn work_restarts_after_a_rejected_guarded_write(fixture: Fixture) {
     for kind in Kind::BOTH {
-        let node = fixture.node().await;
-        let position = node.register("position");
+        let coordinator = fixture.coordinator().await;
+        let position = coordinator.register("position");
         let (wrote, mut writers) = watch::channel(None);
-        let running = kind.spawn(&node, move |_, held| {
+        let running = kind.spawn(&coordinator, move |_, held| {
             let position = position.clone();
             let wrote = wrote.clone();
             async move {
@@ -201,30 +207,31 @@ async fn work_starts_again_after_a_refused_write(fixture: Fixture) {
     }
 }
 
-async fn a_failing_leader_gives_way(fixture: Fixture) {
-    let mut failing = Kind::Leader.spawn(&fixture.node().await, async |_, _| Err("a broken disk".into()));
+async fn a_failing_leader_yields_to_another_candidate(fixture: Fixture) {
+    let mut failing =
+        Kind::Leader.spawn(&fixture.coordinator().await, async |_, _| Err("a broken disk".into()));
     failing.next_start().await;
 
-    let mut sound = Kind::Leader.spawn(&fixture.node().await, |_, held| obey(held));
-    let held = sound.next_start().await;
+    let mut healthy = Kind::Leader.spawn(&fixture.coordinator().await, |_, held| run_until_stopped(held));
+    let held = healthy.next_start().await;
     fixture.observer().await.wait_for_len_of(KeyKind::Election, "one", 2).await;
     assert!(held.is_held(), "the failing candidate waits in the queue");
 
     failing.stop().await;
-    sound.stop().await;
+    healthy.stop().await;
     fixture.wait_until_empty().await;
 }
 
-async fn a_failing_item_does_not_disturb_the_rest(fixture: Fixture) {
-    let node = fixture.node().await;
-    let partition = node.group("one").partition(["fails", "panics", "a", "b"]).expect("valid names");
+async fn a_failing_item_does_not_affect_other_items(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let partition = coordinator.group("one").partition(["fails", "panics", "a", "b"]).expect("valid names");
     let (started, mut starts) = watch::channel(Vec::new());
     let work = async move |item: OwnedItem| {
         started.send_modify(|starts| starts.push(item.item().to_owned()));
         match item.item() {
             "fails" => Err("a broken row".into()),
             "panics" => resume_unwind(Box::new("a bug")),
-            _ => obey(item.held().clone()).await,
+            _ => run_until_stopped(item.held().clone()).await,
         }
     };
 
@@ -238,10 +245,10 @@ async fn a_failing_item_does_not_disturb_the_rest(fixture: Fixture) {
 }
 
 async fn a_release_request_stops_the_work(fixture: Fixture) {
-    let admin = fixture.node().await.admin();
+    let admin = fixture.coordinator().await.admin();
     for kind in Kind::BOTH {
-        let node = fixture.node().await;
-        let mut running = kind.spawn(&node, |_, held| obey(held));
+        let coordinator = fixture.coordinator().await;
+        let mut running = kind.spawn(&coordinator, |_, held| run_until_stopped(held));
         let first = running.next_start().await;
 
         let asked = admin.ask_to_release(kind.recipe(), kind.lock_name(), "operator").await;
@@ -251,27 +258,27 @@ async fn a_release_request_stops_the_work(fixture: Fixture) {
         assert!(second.check_stop().is_ok(), "{kind:?}: the request applies to a single run");
 
         running.stop().await;
-        assert_eq!(node.status().borrow().last_failure, None, "{kind:?}: a stop is no failure");
+        assert_eq!(coordinator.status().borrow().last_failure, None, "{kind:?}: stopping is not a failure");
         fixture.wait_until_empty().await;
     }
 }
 
-async fn work_that_ignores_a_stop_keeps_the_lock_for_a_ttl(fixture: Fixture) {
+async fn work_that_ignores_cancellation_blocks_the_lock_for_one_ttl(fixture: Fixture) {
     const GRACE: Duration = Duration::from_millis(100);
     let fixture = fixture.with_expiry();
     let check = async |kind: Kind| {
-        let node = fixture.node().await;
-        let ttl = node.status().borrow().ttl.expect("connected");
-        let mut deaf = kind.spawn_with_grace(&node, GRACE, |_, _| pending());
-        let held = deaf.next_start().await;
+        let coordinator = fixture.coordinator().await;
+        let ttl = coordinator.status().borrow().ttl.expect("connected");
+        let mut unresponsive = kind.spawn_with_grace(&coordinator, GRACE, |_, _| pending());
+        let held = unresponsive.next_start().await;
 
         let stopped_at = Instant::now();
-        deaf.stop().await;
+        unresponsive.stop().await;
         let reason = held.lost().await.reason();
         // The lock must outlive the application's last handle.
-        drop(node);
+        drop(coordinator);
 
-        let mut next = kind.spawn(&fixture.node().await, |_, held| obey(held));
+        let mut next = kind.spawn(&fixture.coordinator().await, |_, held| run_until_stopped(held));
         next.next_start().await;
         let waited = stopped_at.elapsed();
         next.stop().await;
@@ -288,7 +295,7 @@ async fn work_that_ignores_a_stop_keeps_the_lock_for_a_ttl(fixture: Fixture) {
     }
 }
 
-async fn a_backlog_hides_no_item_and_no_shutdown(fixture: Fixture) {
+async fn a_busy_task_does_not_starve_other_items_or_block_shutdown(fixture: Fixture) {
     const ITEMS: usize = 16;
 
     /// Never waits, like a consumer of a channel that is never empty.
@@ -301,17 +308,17 @@ async fn a_backlog_hides_no_item_and_no_shutdown(fixture: Fixture) {
         }
     }
 
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let (worked, mut names) = watch::channel(BTreeSet::new());
     let partition =
-        node.group("one").partition((0..ITEMS).map(|item| item.to_string())).expect("valid names");
+        coordinator.group("one").partition((0..ITEMS).map(|item| item.to_string())).expect("valid names");
     let of_items = worked.clone();
     let work = move |item: OwnedItem| consume(item.held().clone(), of_items);
     let all_work = names.wait_for(|names| names.len() == ITEMS);
     soon("all items work", partition.run(all_work, work)).await.expect("stopped");
 
     // Unlike a cancellation token, a Tokio channel is subject to the task's coop budget.
-    let election = node.election("one").grace(Duration::MAX);
+    let election = coordinator.election("one").grace(Duration::MAX);
     let leader_works = async { drop(names.wait_for(|names| names.contains("one")).await) };
     soon("`lead` ends", election.lead(leader_works, |held| consume(held, worked.clone())))
         .await
@@ -319,26 +326,28 @@ async fn a_backlog_hides_no_item_and_no_shutdown(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_ends_a_standby_with_ok(fixture: Fixture) {
+async fn active_and_standby_loops_return_ok_on_shutdown(fixture: Fixture) {
     let observer = fixture.observer().await;
     for kind in Kind::BOTH {
-        let nodes = [fixture.node().await, fixture.node().await];
-        let loops = nodes.each_ref().map(|node| kind.spawn(node, |_, held| obey(held)));
+        let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+        let loops = coordinators
+            .each_ref()
+            .map(|coordinator| kind.spawn(coordinator, |_, held| run_until_stopped(held)));
         let members = match kind {
             Kind::Leader => KeyKind::Election,
             Kind::Item => KeyKind::Group,
         };
         observer.wait_for_len_of(members, "one", 2).await;
 
-        for node in &nodes {
-            node.shutdown(TEST_TIMEOUT).await.expect("the work obeys");
+        for coordinator in &coordinators {
+            coordinator.shutdown(TEST_TIMEOUT).await.expect("the work stops when asked");
         }
         for ended in loops {
-            joined("the loop ends", ended.task).await.expect("a shutdown is no error");
+            joined("the loop ends", ended.task).await.expect("shutting down is not an error");
         }
 
-        let late = kind.spawn(&nodes[0], |_, held| obey(held));
-        joined("a later loop ends at once", late.task).await.expect("a shutdown is no error");
+        let late = kind.spawn(&coordinators[0], |_, held| run_until_stopped(held));
+        joined("a later loop ends at once", late.task).await.expect("shutting down is not an error");
         fixture.wait_until_empty().await;
     }
 }

@@ -14,19 +14,19 @@ mod barriers;
 #[doc(hidden)]
 pub mod blocked_driver;
 mod cohort;
-mod common;
 mod deletion;
 mod double_barrier;
 mod election;
+mod error_propagation;
 mod group;
 #[doc(hidden)]
 pub mod guards;
+mod helpers;
 mod hold_limits;
 mod loops;
 mod multi_lock;
 mod once;
 mod partition;
-mod question_mark;
 mod reconciliation;
 mod register;
 mod rw_lock;
@@ -57,7 +57,7 @@ pub(crate) static SUITES: [(&str, &[Case]); 24] = [
     ("multi_lock", multi_lock::CASES),
     ("once", once::CASES),
     ("partition", partition::CASES),
-    ("question_mark", question_mark::CASES),
+    ("error_propagation", error_propagation::CASES),
     ("reconciliation", reconciliation::CASES),
     ("register", register::CASES),
     ("rw_lock", rw_lock::CASES),

@@ -27,32 +27,32 @@ use crate::fixture::{
 };
 use crate::is_busy;
 use crate::polls::{poll_counts, poll_times};
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
 table! {
-    opposite_orders_do_not_deadlock
+    locking_in_opposite_orders_does_not_deadlock
     a_ring_of_overlapping_sets_does_not_deadlock
     members_are_identified_by_label_namespace_and_name
-    all_or_nothing
-    a_failed_member_gives_back_the_others
+    acquisition_is_all_or_nothing
+    failing_to_lock_one_member_releases_the_others
     one_timeout_covers_all_members
-    dropped_at_every_poll
+    lock_and_release_can_be_dropped_at_every_poll
     losing_one_member_loses_the_multi_lock
-    work_is_dropped_with_the_first_loss
-    a_member_lost_while_waiting_is_locked_anew
+    losing_one_member_cancels_the_work
+    a_member_lost_while_waiting_is_reacquired
     shutdown_of_one_member_cancels_the_token
-    bad_sets_are_refused
+    invalid_member_sets_are_rejected
 }
 
 /// Returns a multi-lock of the named mutexes, all with the same label.
-fn multi_lock_of(node: &Coordinator, names: &[&str]) -> MultiLock {
-    names.iter().fold(MultiLock::new(), |multi, name| multi.member("service", node.mutex(name)))
+fn multi_lock_of(coordinator: &Coordinator, names: &[&str]) -> MultiLock {
+    names.iter().fold(MultiLock::new(), |multi, name| multi.member("service", coordinator.mutex(name)))
 }
 
-async fn opposite_orders_do_not_deadlock(fixture: Fixture) {
+async fn locking_in_opposite_orders_does_not_deadlock(fixture: Fixture) {
     const ROUNDS: usize = 20;
-    let one = fixture.node().await;
-    let two = fixture.node().await;
+    let one = fixture.coordinator().await;
+    let two = fixture.coordinator().await;
     let checkers = [ExclusionChecker::default(), ExclusionChecker::default()];
 
     let rounds = |multi: MultiLock| {
@@ -89,7 +89,7 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
     let mut tasks = Vec::new();
     for (left, name) in NAMES.into_iter().enumerate() {
         let right = (left + 1) % NAMES.len();
-        let multi = multi_lock_of(&fixture.node().await, &[name, NAMES[right]]);
+        let multi = multi_lock_of(&fixture.coordinator().await, &[name, NAMES[right]]);
         let checkers = [left, right].map(|at| (NAMES[at], checkers[at].clone()));
 
         tasks.push(spawn(async move {
@@ -117,20 +117,20 @@ async fn a_ring_of_overlapping_sets_does_not_deadlock(fixture: Fixture) {
 }
 
 async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
-    let node = fixture.node().await;
-    let beside = Namespace::parse(&format!("{}-2", node.namespace().as_str())).expect("valid");
-    let beside = fixture.connect(node.to_builder().namespace(beside)).await;
+    let coordinator = fixture.coordinator().await;
+    let beside = Namespace::parse(&format!("{}-2", coordinator.namespace().as_str())).expect("valid");
+    let beside = fixture.connect(coordinator.to_builder().namespace(beside)).await;
     let multi = MultiLock::new()
-        .member("b", node.mutex("x"))
+        .member("b", coordinator.mutex("x"))
         .member("a", beside.mutex("y"))
-        .member("a", node.mutex("z"))
-        .member("b", node.mutex("w"))
-        .member("a", node.mutex("y"));
+        .member("a", coordinator.mutex("z"))
+        .member("b", coordinator.mutex("w"))
+        .member("a", coordinator.mutex("y"));
 
     let guard = multi.lock().await.expect("locked");
     let members = guard.members();
     let order: Vec<_> = members.iter().map(|m| (m.label(), m.namespace(), m.name())).collect();
-    let here = node.namespace();
+    let here = coordinator.namespace();
     let there = beside.namespace();
     assert_eq!(
         order,
@@ -151,10 +151,10 @@ async fn members_are_identified_by_label_namespace_and_name(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn all_or_nothing(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let multi = multi_lock_of(&node, &["a", "b", "c"]);
+async fn acquisition_is_all_or_nothing(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let multi = multi_lock_of(&coordinator, &["a", "b", "c"]);
 
     for busy in ["a", "b", "c"] {
         let held = other.mutex(busy).lock().await.expect("locked");
@@ -178,14 +178,14 @@ async fn all_or_nothing(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_failed_member_gives_back_the_others(fixture: Fixture) {
-    let node = fixture.node().await;
-    let closed = fixture.node().await;
+async fn failing_to_lock_one_member_releases_the_others(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let closed = fixture.coordinator().await;
     closed.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     let multi = MultiLock::new()
-        .member("1", node.mutex("one"))
+        .member("1", coordinator.mutex("one"))
         .member("2", closed.mutex("two"))
-        .member("3", node.mutex("three"));
+        .member("3", coordinator.mutex("three"));
     for error in [multi.lock().await.map(drop), multi.try_lock().await.map(drop)] {
         let error = error.expect_err("a member's coordinator is closed");
         assert_eq!((error.kind(), error.name()), (ErrorKind::Closed, Some("two")), "{error}");
@@ -197,18 +197,18 @@ async fn a_failed_member_gives_back_the_others(fixture: Fixture) {
 }
 
 async fn one_timeout_covers_all_members(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
     let first = other.mutex("a").lock().await.expect("locked");
     let second = other.mutex("b").lock().await.expect("locked");
 
     let start = Instant::now();
-    let multi = multi_lock_of(&node, &["a", "b"]);
+    let multi = multi_lock_of(&coordinator, &["a", "b"]);
     let waiting = spawn(async move { multi.try_lock_for(SHORT_TIMEOUT).await });
     observer.wait_for_len("a", 2).await;
     first.release().await.expect("released");
-    assert_timed_out(joined("the time runs out", waiting).await);
+    assert_timed_out(joined("the call times out", waiting).await);
     assert!(start.elapsed() >= SHORT_TIMEOUT, "{:?}", start.elapsed());
 
     observer.wait_for_len("a", 0).await;
@@ -227,32 +227,37 @@ async fn one_timeout_covers_all_members(fixture: Fixture) {
         }
     };
 
-    let multi = multi_lock_of(&node, &["a", "b", "c"]);
+    let multi = multi_lock_of(&coordinator, &["a", "b", "c"]);
     // `join!` polls in order, so the deadline is set before the first sleep begins.
     let (outcome, ()) = futures::join!(multi.try_lock_for(SHORT_TIMEOUT), release_slowly);
     assert_timed_out(outcome);
     fixture.wait_until_empty().await;
 
-    let guard = multi_lock_of(&node, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("free");
+    let guard = multi_lock_of(&coordinator, &["b", "a"]).try_lock_for(Duration::MAX).await.expect("free");
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-async fn dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let multi = multi_lock_of(&node, &["a", "b", "c"]);
+async fn lock_and_release_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let multi = multi_lock_of(&coordinator, &["a", "b", "c"]);
     let same = multi_lock_of(&other, &["c", "b", "a"]);
-    let pace = Duration::from_micros(200);
+    let poll_interval = Duration::from_micros(200);
 
-    let probe = || acquire_and_release("the next is granted", same.lock());
-    fixture.drop_acquisition_at_every_poll(pace, async || multi.lock().await.expect("locked"), probe).await;
+    let probe = || acquire_and_release("the next waiter acquires", same.lock());
+    fixture
+        .drop_acquisition_at_every_poll(poll_interval, async || multi.lock().await.expect("locked"), probe)
+        .await;
 
-    // Another node holds the last member.
+    // Another coordinator holds the last member.
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let held = other.mutex("c").lock().await.expect("locked");
-        assert!(poll_times(multi.lock(), polls, pace).await.is_none(), "granted while another holds");
-        assert!(poll_times(multi.try_lock_for(TEST_TIMEOUT), polls, pace).await.is_none());
+        assert!(
+            poll_times(multi.lock(), polls, poll_interval).await.is_none(),
+            "granted while another holds"
+        );
+        assert!(poll_times(multi.try_lock_for(TEST_TIMEOUT), polls, poll_interval).await.is_none());
         held.release().await.expect("released");
         probe().await;
     }
@@ -261,7 +266,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     // `try_lock` finds the last member busy. Also drop it while it releases the earlier members.
     let held = other.mutex("c").lock().await.expect("locked");
     for polls in poll_counts() {
-        let tried = poll_times(multi.try_lock(), polls, pace).await;
+        let tried = poll_times(multi.try_lock(), polls, poll_interval).await;
         for name in ["a", "b"] {
             let mutex = other.mutex(name);
             drop(soon("the acquired members are released", mutex.lock()).await.expect("locked"));
@@ -276,7 +281,7 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     // A release continues after its future is dropped.
     for polls in 1..20 {
         let guard = multi.lock().await.expect("locked");
-        if let Some(released) = poll_times(guard.release(), polls, pace).await {
+        if let Some(released) = poll_times(guard.release(), polls, poll_interval).await {
             released.expect("released");
         }
         probe().await;
@@ -284,18 +289,18 @@ async fn dropped_at_every_poll(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-/// Returns a multi-lock with a member on each of two nodes.
-fn two_node_lock(one: &Coordinator, two: &Coordinator) -> MultiLock {
+/// Returns a multi-lock with a member on each of two coordinators.
+fn multi_lock_across(one: &Coordinator, two: &Coordinator) -> MultiLock {
     MultiLock::new().member("one", one.mutex("a")).member("two", two.mutex("b"))
 }
 
 async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let one = fixture.node().await;
-    let two = fixture.node().await;
-    let other = fixture.node().await;
+    let one = fixture.coordinator().await;
+    let two = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
 
-    let guard = two_node_lock(&one, &two).lock().await.expect("locked");
+    let guard = multi_lock_across(&one, &two).lock().await.expect("locked");
     let held = guard.held();
     let lost = guard.lost();
     let stop = guard.cancellation_token();
@@ -327,7 +332,7 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     fixture.wait_until_empty().await;
 
     // If nothing was lost, the reason is `Released`.
-    let guard = soon("the next sessions", two_node_lock(&one, &two).lock()).await.expect("locked");
+    let guard = soon("the next sessions", multi_lock_across(&one, &two).lock()).await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");
     assert!(!held.is_held());
@@ -335,16 +340,16 @@ async fn losing_one_member_loses_the_multi_lock(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
+async fn losing_one_member_cancels_the_work(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let one = fixture.node().await;
-    let two = fixture.node().await;
-    let multi = two_node_lock(&one, &two);
+    let one = fixture.coordinator().await;
+    let two = fixture.coordinator().await;
+    let multi = multi_lock_across(&one, &two);
 
     let (begun, beginning) = tokio::sync::oneshot::channel();
     let working = spawn(async move {
         let work = |held| async move {
-            begun.send(held).expect("the case listens");
+            begun.send(held).expect("the receiver is alive");
             std::future::pending::<()>().await
         };
         multi.with(work).await
@@ -358,25 +363,26 @@ async fn work_is_dropped_with_the_first_loss(fixture: Fixture) {
     assert!(error.to_string().contains("member \"one\""), "{error}");
     fixture.wait_until_empty().await;
 
-    let sum =
-        soon("a new session opens", two_node_lock(&one, &two).with(|_| async { 1 + 1 })).await.expect("done");
+    let sum = soon("a new session opens", multi_lock_across(&one, &two).with(|_| async { 1 + 1 }))
+        .await
+        .expect("done");
     assert_eq!(sum, 2);
     fixture.wait_until_empty().await;
 }
 
-async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
+async fn a_member_lost_while_waiting_is_reacquired(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let loser = fixture.node().await;
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let loser = fixture.coordinator().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
     let last = other.mutex("c").lock().await.expect("locked");
     let multi = MultiLock::new()
-        .member("service", node.mutex("a"))
+        .member("service", coordinator.mutex("a"))
         .member("service", loser.mutex("b"))
-        .member("service", node.mutex("b2"))
-        .member("service", node.mutex("c"));
+        .member("service", coordinator.mutex("b2"))
+        .member("service", coordinator.mutex("c"));
 
     let waiting = spawn(async move { multi.lock().await });
     observer.wait_for_len("c", 2).await;
@@ -408,9 +414,9 @@ async fn a_member_lost_while_waiting_is_locked_anew(fixture: Fixture) {
 }
 
 async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
-    let one = fixture.node().await;
-    let two = fixture.node().await;
-    let guard = two_node_lock(&one, &two).lock().await.expect("locked");
+    let one = fixture.coordinator().await;
+    let two = fixture.coordinator().await;
+    let guard = multi_lock_across(&one, &two).lock().await.expect("locked");
     let stop = guard.cancellation_token();
     let shutdown = spawn(async move { two.shutdown(TEST_TIMEOUT).await });
     soon("the work is asked to stop", stop.cancelled()).await;
@@ -420,19 +426,23 @@ async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn bad_sets_are_refused(fixture: Fixture) {
-    let node = fixture.node().await;
-    let again = fixture.node().await;
-    let sibling = fixture.connect(node.to_builder()).await;
+async fn invalid_member_sets_are_rejected(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let again = fixture.coordinator().await;
+    let sibling = fixture.connect(coordinator.to_builder()).await;
 
-    let twice = |label, mutex| multi_lock_of(&node, &["a", "one"]).member(label, mutex);
+    let twice = |label, mutex| multi_lock_of(&coordinator, &["a", "one"]).member(label, mutex);
     let bad = [
         (MultiLock::new(), ErrorKind::InvalidArgument, "no members"),
-        (twice("service", node.mutex("one")), ErrorKind::InvalidArgument, "listed twice"),
+        (twice("service", coordinator.mutex("one")), ErrorKind::InvalidArgument, "listed twice"),
         (twice("service", again.mutex("one")), ErrorKind::InvalidArgument, "listed twice"),
-        (twice("other", node.mutex("one")), ErrorKind::InvalidArgument, "listed twice, also as member"),
+        (
+            twice("other", coordinator.mutex("one")),
+            ErrorKind::InvalidArgument,
+            "listed twice, also as member",
+        ),
         (twice("other", sibling.mutex("one")), ErrorKind::InvalidArgument, "listed twice, also as member"),
-        (twice("z", node.mutex("\0")), ErrorKind::InvalidName, "member \"z\""),
+        (twice("z", coordinator.mutex("\0")), ErrorKind::InvalidName, "member \"z\""),
     ];
 
     for (multi, kind, says) in bad {
@@ -449,6 +459,6 @@ async fn bad_sets_are_refused(fixture: Fixture) {
     }
 
     assert!(fixture.list_keys().await.is_empty(), "no request was sent");
-    assert!(!is_busy(twice("service", node.mutex("two")).try_lock().await));
+    assert!(!is_busy(twice("service", coordinator.mutex("two")).try_lock().await));
     fixture.wait_until_empty().await;
 }

@@ -32,16 +32,16 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn, w
 
 table! {
     every_item_has_one_owner [63]
-    only_the_share_of_the_newcomer_moves
-    differing_lists_leave_no_item_without_an_owner
-    a_sick_member_hands_over_its_items
-    unreadable_claims_count_as_none
-    a_handover_waits_for_the_work
+    rebalancing_moves_items_only_to_the_new_member
+    every_item_is_assigned_even_if_members_list_different_items
+    an_unhealthy_member_hands_off_its_items
+    unreadable_claims_are_treated_as_empty
+    an_item_is_handed_off_only_after_its_work_stops
     items_can_be_added_and_removed_during_a_run
     lost_items_are_acquired_again
-    a_visitor_restarts_no_work
-    plain_members_get_nothing
-    a_shutdown_ends_the_run
+    a_non_worker_joining_the_group_does_not_restart_work
+    non_worker_members_are_not_assigned_items
+    shutdown_stops_the_member_and_reassigns_its_items
 }
 
 /// The owners of all items, as reported by the work. Detects items with two owners and fencing
@@ -73,7 +73,7 @@ impl OwnershipTracker {
                 owners.violations.push(format!("{name} belongs to {other} and to {owner}"));
             }
             if owners.tokens.insert(name.clone(), token).is_some_and(|last| last >= token) {
-                owners.violations.push(format!("the token of {name} does not rise"));
+                owners.violations.push(format!("the token of {name} did not increase"));
             }
             owners.stops.insert(name.clone(), item.cancellation_token());
             owners.acquisitions += 1;
@@ -98,7 +98,7 @@ impl OwnershipTracker {
     }
 
     /// Waits until the members in `among` own even shares of all items, and give up none.
-    async fn wait_until_divided(&self, items: usize, among: &[&'static str]) {
+    async fn wait_until_balanced(&self, items: usize, among: &[&'static str]) {
         let even = items / among.len()..=items.div_ceil(among.len());
         self.wait_for_state(&format!("{items} items are divided among {among:?}"), |owners| {
             let now = &owners.current;
@@ -163,8 +163,13 @@ fn items(count: usize) -> Vec<String> {
 }
 
 /// Spawns a run that keeps each item until asked to give it up.
-fn run(node: &Coordinator, name: &'static str, count: usize, tracker: &OwnershipTracker) -> PartitionTask {
-    let partition = node.group("one").partition(items(count)).expect("valid names").value(name);
+fn run(
+    coordinator: &Coordinator,
+    name: &'static str,
+    count: usize,
+    tracker: &OwnershipTracker,
+) -> PartitionTask {
+    let partition = coordinator.group("one").partition(items(count)).expect("valid names").value(name);
     run_until(partition, name, tracker, watch::channel(true).1)
 }
 
@@ -200,30 +205,30 @@ fn run_until(
 async fn every_item_has_one_owner(fixture: Fixture) {
     const ITEMS: usize = 40;
     let fixture = fixture.with_session_kills();
-    let first = fixture.node().await;
-    let second = fixture.node().await;
-    let third = fixture.node().await;
+    let first = fixture.coordinator().await;
+    let second = fixture.coordinator().await;
+    let third = fixture.coordinator().await;
     let tracker = OwnershipTracker::default();
 
     let a = run(&first, "a", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a"]).await;
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
     let b = run(&second, "b", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
+    tracker.wait_until_balanced(ITEMS, &["a", "b"]).await;
 
-    let mut killable = fixture.killable_node().await;
+    let mut killable = fixture.killable_coordinator().await;
     let dying = run(&killable.coordinator, "dying", ITEMS, &tracker);
     // During the rebalancing, `c` joins and `a` leaves.
     let c = run(&third, "c", ITEMS, &tracker);
     a.stop().await.expect("stopped");
-    tracker.wait_until_divided(ITEMS, &["b", "c", "dying"]).await;
+    tracker.wait_until_balanced(ITEMS, &["b", "c", "dying"]).await;
 
     killable.kill();
     assert_fails(joined("the run fails", dying.task).await, ErrorKind::DriverGone);
-    tracker.wait_until_divided(ITEMS, &["b", "c"]).await;
+    tracker.wait_until_balanced(ITEMS, &["b", "c"]).await;
 
     // Two runs of one process are two members.
     let d = run(&third, "d", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["b", "c", "d"]).await;
+    tracker.wait_until_balanced(ITEMS, &["b", "c", "d"]).await;
 
     for run in [b, c, d] {
         run.stop().await.expect("stopped");
@@ -232,34 +237,35 @@ async fn every_item_has_one_owner(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn only_the_share_of_the_newcomer_moves(fixture: Fixture) {
+async fn rebalancing_moves_items_only_to_the_new_member(fixture: Fixture) {
     const ITEMS: usize = 90;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
     let tracker = OwnershipTracker::default();
-    let _a = run(&nodes[0], "a", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a"]).await;
-    let _b = run(&nodes[1], "b", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
+    let _a = run(&coordinators[0], "a", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
+    let _b = run(&coordinators[1], "b", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a", "b"]).await;
 
     // On a busy machine, a member with a stale view can adopt extra items.
     wait_until("a join restarts only the newcomer's items", async || {
         let before = tracker.acquisitions();
-        let c = run(&nodes[2], "c", ITEMS, &tracker);
-        tracker.wait_until_divided(ITEMS, &["a", "b", "c"]).await;
+        let c = run(&coordinators[2], "c", ITEMS, &tracker);
+        tracker.wait_until_balanced(ITEMS, &["a", "b", "c"]).await;
         let restarts = tracker.acquisitions() - before;
 
         c.stop().await.expect("stopped");
-        tracker.wait_until_divided(ITEMS, &["a", "b"]).await;
+        tracker.wait_until_balanced(ITEMS, &["a", "b"]).await;
         restarts == ITEMS / 3
     })
     .await;
 }
 
-async fn differing_lists_leave_no_item_without_an_owner(fixture: Fixture) {
+async fn every_item_is_assigned_even_if_members_list_different_items(fixture: Fixture) {
     let tracker = OwnershipTracker::default();
     let mut runs = Vec::new();
     for (name, count) in [("empty", 0), ("old", 4), ("canary", 12)] {
-        runs.push(run(&fixture.node().await, name, count, &tracker));
+        runs.push(run(&fixture.coordinator().await, name, count, &tracker));
         tracker.wait_for_owners("each listed item has an owner", |now| now.len() == count).await;
     }
 
@@ -269,37 +275,37 @@ async fn differing_lists_leave_no_item_without_an_owner(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_sick_member_hands_over_its_items(fixture: Fixture) {
+async fn an_unhealthy_member_hands_off_its_items(fixture: Fixture) {
     const ITEMS: usize = 4;
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let wait_for_claims = async |expected: &[(MemberState, usize)]| {
         wait_until(&format!("the listing shows {expected:?}"), async || {
-            let members = node.admin().contenders(Recipe::Group, "one").await.expect("answered");
+            let members = coordinator.admin().contenders(Recipe::Group, "one").await.expect("answered");
             let claims = members.into_iter().filter_map(|member| member.details?.claims);
             claims.map(|claims| (claims.state, claims.count)).eq(expected.iter().copied())
         })
         .await;
     };
 
-    let partition = node.group("one").partition(items(ITEMS)).expect("valid names");
-    let sick =
+    let partition = coordinator.group("one").partition(items(ITEMS)).expect("valid names");
+    let unhealthy =
         spawn(async move { partition.run(pending::<()>(), async |_| Err("no database".into())).await });
     wait_for_claims(&[(MemberState::Offering, ITEMS)]).await;
 
     let tracker = OwnershipTracker::default();
-    let healthy = run(&fixture.node().await, "healthy", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["healthy"]).await;
+    let healthy = run(&fixture.coordinator().await, "healthy", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["healthy"]).await;
     wait_for_claims(&[(MemberState::Offering, 0), (MemberState::Healthy, ITEMS)]).await;
 
-    sick.abort();
+    unhealthy.abort();
     healthy.stop().await.expect("stopped");
     fixture.wait_until_empty().await;
 }
 
-async fn unreadable_claims_count_as_none(fixture: Fixture) {
+async fn unreadable_claims_are_treated_as_empty(fixture: Fixture) {
     const ITEMS: usize = 4;
-    let node = fixture.node().await;
-    let damaged = node.group("one").join("damaged").await.expect("joined");
+    let coordinator = fixture.coordinator().await;
+    let damaged = coordinator.group("one").join("damaged").await.expect("joined");
 
     let observer = fixture.observer().await;
     observer.wait_for_len_of(KeyKind::Group, "one", 1).await;
@@ -310,26 +316,26 @@ async fn unreadable_claims_count_as_none(fixture: Fixture) {
     queue.update_entry(update).await.expect("changed");
 
     let tracker = OwnershipTracker::default();
-    let a = run(&node, "a", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a"]).await;
-    assert_eq!(node.group("one").members().await.expect("answered")[0].value(), "damaged");
+    let a = run(&coordinator, "a", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
+    assert_eq!(coordinator.group("one").members().await.expect("answered")[0].value(), "damaged");
 
     a.stop().await.expect("stopped");
     drop(damaged);
     fixture.wait_until_empty().await;
 }
 
-async fn a_handover_waits_for_the_work(fixture: Fixture) {
+async fn an_item_is_handed_off_only_after_its_work_stops(fixture: Fixture) {
     const ITEMS: usize = 24;
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let tracker = OwnershipTracker::default();
 
     let (allow, allowed) = watch::channel(false);
-    let partition = node.group("one").partition(items(ITEMS)).expect("valid names").value("slow");
+    let partition = coordinator.group("one").partition(items(ITEMS)).expect("valid names").value("slow");
     let slow = run_until(partition, "slow", &tracker, allowed);
-    tracker.wait_until_divided(ITEMS, &["slow"]).await;
+    tracker.wait_until_balanced(ITEMS, &["slow"]).await;
     let before = tracker.current_owners();
 
     let quick = run(&other, "quick", ITEMS, &tracker);
@@ -339,12 +345,12 @@ async fn a_handover_waits_for_the_work(fixture: Fixture) {
     assert_eq!(tracker.current_owners(), before, "{waited_for} does not move while its work runs");
 
     allow.send_replace(true);
-    tracker.wait_until_divided(ITEMS, &["slow", "quick"]).await;
+    tracker.wait_until_balanced(ITEMS, &["slow", "quick"]).await;
     let moved = |now: &BTreeMap<String, &str>| now.get(&waited_for) == Some(&"quick") && now.len() == ITEMS;
     tracker.wait_for_owners("the new member gets the item", moved).await;
 
     slow.stop().await.expect("stopped");
-    tracker.wait_until_divided(ITEMS, &["quick"]).await;
+    tracker.wait_until_balanced(ITEMS, &["quick"]).await;
     quick.stop().await.expect("stopped");
     fixture.wait_until_empty().await;
 }
@@ -360,9 +366,9 @@ async fn wait_for_contended_item(fixture: &Fixture, count: usize) -> String {
 }
 
 async fn items_can_be_added_and_removed_during_a_run(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let tracker = OwnershipTracker::default();
-    let partition = node.group("one").partition(["a", "b/c", ""]).expect("valid names");
+    let partition = coordinator.group("one").partition(["a", "b/c", ""]).expect("valid names");
     let running = run_until(partition.clone(), "it", &tracker, watch::channel(true).1).task;
     let are = async |expected: &[&str]| {
         let what = format!("the items are {expected:?}");
@@ -375,7 +381,7 @@ async fn items_can_be_added_and_removed_during_a_run(fixture: Fixture) {
 
     for bad in ["\n", &"x".repeat(253)] {
         assert_fails(partition.set_items(["e", bad]), ErrorKind::InvalidName);
-        assert_fails(node.group("one").partition([bad]), ErrorKind::InvalidName);
+        assert_fails(coordinator.group("one").partition([bad]), ErrorKind::InvalidName);
     }
     are(&["a", "d"]).await;
 
@@ -389,38 +395,38 @@ async fn items_can_be_added_and_removed_during_a_run(fixture: Fixture) {
     are(&[]).await;
     fixture.wait_until_empty().await;
 
-    let bad = node.group("\n").partition(nothing).expect("no item is refused");
+    let bad = coordinator.group("\n").partition(nothing).expect("no item is refused");
     assert_fails(bad.run(pending::<()>(), |_| pending()).await, ErrorKind::InvalidName);
 }
 
 async fn lost_items_are_acquired_again(fixture: Fixture) {
     const ITEMS: usize = 6;
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let tracker = OwnershipTracker::default();
-    let a = run(&node, "a", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a"]).await;
+    let a = run(&coordinator, "a", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
     let lost = tracker.tokens();
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     tracker.wait_until_reacquired(&lost).await;
     // An administrator removes the entry of a single item.
     let mut lost = tracker.tokens();
     lost.retain(|item, _| item == "item 0");
     fixture.service.remove_queue(&fixture.path_of(KeyKind::Partition, "one/item 0")).await;
     tracker.wait_until_reacquired(&lost).await;
-    tracker.wait_until_divided(ITEMS, &["a"]).await;
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
     a.stop().await.expect("stopped");
     fixture.wait_until_empty().await;
 }
 
-async fn a_visitor_restarts_no_work(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+async fn a_non_worker_joining_the_group_does_not_restart_work(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
     let (begun, mut times) = watch::channel(0);
     let (stop, stopped) = oneshot::channel::<()>();
-    let partition = node.group("one").partition(["a"]).expect("valid names");
+    let partition = coordinator.group("one").partition(["a"]).expect("valid names");
     let running = spawn(async move {
         let work = async move |item: OwnedItem| {
             begun.send_modify(|times| *times += 1);
@@ -445,36 +451,36 @@ async fn a_visitor_restarts_no_work(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn plain_members_get_nothing(fixture: Fixture) {
+async fn non_worker_members_are_not_assigned_items(fixture: Fixture) {
     const ITEMS: usize = 8;
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let mut plain = Vec::new();
     for _ in 0..4 {
-        plain.push(node.group("one").join("plain").await.expect("joined"));
+        plain.push(coordinator.group("one").join("plain").await.expect("joined"));
     }
     let tracker = OwnershipTracker::default();
-    let a = run(&node, "a", ITEMS, &tracker);
-    tracker.wait_until_divided(ITEMS, &["a"]).await;
-    let members = node.group("one").members().await.expect("answered");
+    let a = run(&coordinator, "a", ITEMS, &tracker);
+    tracker.wait_until_balanced(ITEMS, &["a"]).await;
+    let members = coordinator.group("one").members().await.expect("answered");
     assert!(members.len() == 5 && members[4].value() == "a", "the run is listed as a member");
     a.stop().await.expect("stopped");
     drop(plain);
     fixture.wait_until_empty().await;
 }
 
-async fn a_shutdown_ends_the_run(fixture: Fixture) {
+async fn shutdown_stops_the_member_and_reassigns_its_items(fixture: Fixture) {
     const ITEMS: usize = 4;
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let tracker = OwnershipTracker::default();
 
-    let a = run(&node, "a", ITEMS, &tracker);
+    let a = run(&coordinator, "a", ITEMS, &tracker);
     let b = run(&other, "b", ITEMS, &tracker);
     tracker.wait_for_owners("all are owned", |now| now.len() == ITEMS).await;
 
-    node.shutdown(TEST_TIMEOUT).await.expect("the work ends when asked to stop");
-    joined("the run ends", a.task).await.expect("a shutdown is no error");
-    tracker.wait_until_divided(ITEMS, &["b"]).await;
+    coordinator.shutdown(TEST_TIMEOUT).await.expect("the work ends when asked to stop");
+    joined("the run ends", a.task).await.expect("shutting down is not an error");
+    tracker.wait_until_balanced(ITEMS, &["b"]).await;
 
     // Drop the run together with its work.
     b.task.abort();

@@ -19,19 +19,19 @@ use crate::fixture::{Fixture, soon, spawn};
 use crate::is_busy;
 
 table! {
-    the_last_share_releases
-    dropped_shares_release_with_the_last
-    the_last_concurrent_share_release_frees_the_lock
-    a_share_is_unwrapped_when_it_is_alone
-    a_loss_concerns_all_shares
-    a_share_does_not_make_the_lock_reentrant
-    guards_of_all_kinds_are_shared
+    releasing_the_last_clone_frees_the_lock
+    dropping_the_last_clone_frees_the_lock
+    releasing_all_clones_concurrently_frees_the_lock
+    try_unwrap_succeeds_only_for_the_last_clone
+    lock_loss_is_reported_to_all_clones
+    sharing_a_guard_does_not_make_the_lock_reentrant
+    read_write_and_multi_lock_guards_can_be_shared
 }
 
-async fn the_last_share_releases(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let first = node.mutex("one").lock().await.expect("locked").share();
+async fn releasing_the_last_clone_frees_the_lock(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let first = coordinator.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     let third = first.clone();
     let held = third.held();
@@ -46,9 +46,9 @@ async fn the_last_share_releases(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn dropped_shares_release_with_the_last(fixture: Fixture) {
-    let node = fixture.node().await;
-    let first = node.mutex("one").lock().await.expect("locked").share();
+async fn dropping_the_last_clone_frees_the_lock(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let first = coordinator.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     drop(first);
     // Dropping the unpolled future drops the share.
@@ -61,9 +61,9 @@ async fn dropped_shares_release_with_the_last(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn the_last_concurrent_share_release_frees_the_lock(fixture: Fixture) {
+async fn releasing_all_clones_concurrently_frees_the_lock(fixture: Fixture) {
     const SHARES: usize = 8;
-    let mutex = fixture.node().await.mutex("one");
+    let mutex = fixture.coordinator().await.mutex("one");
 
     for _ in 0..20 {
         let shared = soon("the round before has ended", mutex.lock()).await.expect("locked").share();
@@ -89,9 +89,9 @@ async fn the_last_concurrent_share_release_frees_the_lock(fixture: Fixture) {
     }
 }
 
-async fn a_share_is_unwrapped_when_it_is_alone(fixture: Fixture) {
-    let node = fixture.node().await;
-    let first = node.mutex("one").lock().await.expect("locked").share();
+async fn try_unwrap_succeeds_only_for_the_last_clone(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let first = coordinator.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
     let first = first.try_unwrap().expect_err("another share exists");
     drop(second);
@@ -100,12 +100,12 @@ async fn a_share_is_unwrapped_when_it_is_alone(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_loss_concerns_all_shares(fixture: Fixture) {
+async fn lock_loss_is_reported_to_all_clones(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let first = node.mutex("one").lock().await.expect("locked").share();
+    let coordinator = fixture.coordinator().await;
+    let first = coordinator.mutex("one").lock().await.expect("locked").share();
     let second = first.clone();
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     soon("the loss is reported", second.lost()).await;
     assert!(!first.is_held() && !second.is_held() && !first.clone().is_held());
     assert!(first.release().await.expect_err("lost").loss_reason().is_some());
@@ -113,8 +113,8 @@ async fn a_loss_concerns_all_shares(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_share_does_not_make_the_lock_reentrant(fixture: Fixture) {
-    let mutex = fixture.node().await.mutex("one");
+async fn sharing_a_guard_does_not_make_the_lock_reentrant(fixture: Fixture) {
+    let mutex = fixture.coordinator().await.mutex("one");
     let shared = mutex.lock().await.expect("locked").share();
     let share = shared.clone();
     assert!(is_busy(mutex.try_lock().await), "the lock is not reentrant");
@@ -122,7 +122,7 @@ async fn a_share_does_not_make_the_lock_reentrant(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn guards_of_all_kinds_are_shared(fixture: Fixture) {
+async fn read_write_and_multi_lock_guards_can_be_shared(fixture: Fixture) {
     /// Clones, unwraps and releases a share of any guard type.
     async fn pass_around<G: Guard>(shared: SharedGuard<G>) {
         let passed = shared.clone();
@@ -132,12 +132,12 @@ async fn guards_of_all_kinds_are_shared(fixture: Fixture) {
         guard.release().await.expect("released");
     }
 
-    let node = fixture.node().await;
-    let lock = node.rw_lock("one");
+    let coordinator = fixture.coordinator().await;
+    let lock = coordinator.rw_lock("one");
     pass_around(lock.read().await.expect("locked").share()).await;
     pass_around(lock.write().await.expect("locked").share()).await;
 
-    let multi = MultiLock::new().member("a", node.mutex("one")).member("a", node.mutex("two"));
+    let multi = MultiLock::new().member("a", coordinator.mutex("one")).member("a", coordinator.mutex("two"));
     let shared = multi.lock().await.expect("locked").share();
     assert_eq!(shared.members().len(), 2);
     let held = shared.held();

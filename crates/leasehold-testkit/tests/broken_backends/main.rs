@@ -55,25 +55,25 @@ table! {
     Bug in service_with;
 
     EntriesCommitOutOfOrder: "Queue 1",
-        "races::no_entry_appears_ahead_of_a_placed_entry", "visible out of order";
+        "races::concurrent_enqueues_become_visible_in_order", "visible out of order";
     OrdersRestartInAnEmptyQueue: "Queue 1",
-        "enqueueing::orders_grow_across_removals_and_session_ends", "1 after 1";
+        "enqueueing::order_numbers_increase_across_removals_and_sessions", "1 after 1";
     RepeatedEnqueueMovesTheEntry: "Queue 1",
-        "enqueueing::a_repeated_enqueue_returns_the_same_order", "left == right";
-    TryChecksThenEnqueues: "Queue 2",
+        "enqueueing::enqueue_is_idempotent", "left == right";
+    OnlyIfFreeChecksThenEnqueues: "Queue 2",
         "races::enqueue_if_free_never_lands_behind_a_conflicting_entry", "was admitted behind";
     ViewIsCached: "Queue 3",
         "enqueueing::a_session_reads_its_own_writes", "sees its own enqueue";
     ViewMissesOwnRemoval: "Queue 3",
-        "races::a_waiter_is_only_first_if_it_reached_the_head", "a view shows an entry first";
+        "races::a_waiter_is_never_falsely_reported_as_first", "a view shows an entry first";
     WaitReportsFirstWithoutProof: "Queue 4",
-        "races::a_waiter_is_only_first_if_it_reached_the_head", "the entry never reached the head";
+        "races::a_waiter_is_never_falsely_reported_as_first", "the entry never reached the head";
     WaitMissesEarlierChanges: "Queue 4",
-        "waiting::changed_reports_earlier_changes_at_once", "waiting for: Entry";
+        "waiting::wait_returns_if_the_target_has_already_changed", "waiting for: Entry";
     WithdrawalRemovesTheHead: "Queue 5",
         "withdrawal::a_withdrawal_removes_exactly_one_entry", "left == right";
     WithdrawalLeavesNoTombstone: "Queue 5",
-        "withdrawal::withdrawn_is_final", "expected Withdrawn";
+        "withdrawal::a_withdrawn_attempt_cannot_be_enqueued_again", "expected Withdrawn";
     TombstoneIsCheckedTooEarly: "Queue 5",
         "races::a_withdrawal_cancels_a_concurrent_enqueue", "survived its withdrawal";
     UpdateChecksThenWrites: "Queue 6",
@@ -85,32 +85,32 @@ table! {
     UpdateRecreatesTheEntry: "Queue 6",
         "races::an_update_does_not_revive_a_withdrawn_entry", "survived its withdrawal";
     PathsIgnoreCase: "Queue 7",
-        "naming::hostile_names_are_kept_apart", "is free";
+        "naming::unusual_names_do_not_collide", "is free";
     LongPathsAreTruncated: "Queue 7",
-        "naming::the_longest_paths_are_kept_apart", "a long path is free";
+        "naming::maximum_length_paths_do_not_collide", "a long path is free";
     DroppedEnqueueIsSentLater: "Queue 8",
         "withdrawal::a_dropped_enqueue_can_be_withdrawn", "left == right";
     EntryIsCached: "Queue 9",
-        "fault_injection::reads_and_reloads_need_no_notifications", "`entry` must ask the service";
+        "fault_injection::reads_and_reloads_work_without_notifications", "`entry` must ask the service";
     ConfirmationOmitsEntriesAhead: "Queue 10",
-        "races::no_entry_appears_ahead_of_a_placed_entry", "`confirm_grant` showed";
+        "races::concurrent_enqueues_become_visible_in_order", "`confirm_grant` showed";
 
     EntriesOutliveTheirSession: "Session 1",
-        "races::a_closing_session_gains_no_entry", "the entries of a closed session are gone";
+        "races::enqueues_racing_with_close_leave_no_entries", "the entries of a closed session are gone";
     DeadlineIsAfterTheExpiry: "Session 2",
-        "sessions::a_cut_session_is_lost_locally_before_it_expires", "considers the session alive";
-    CloseReleasesBeforeTheLivenessEnds: "Session 4",
-        "races::a_closing_session_is_lost_before_its_entries_go", "still alive";
+        "sessions::a_disconnected_session_is_marked_lost_before_it_expires", "considers the session alive";
+    CloseReleasesBeforeMarkingTheSessionLost: "Session 4",
+        "races::close_marks_the_session_lost_before_removing_its_entries", "still alive";
     ReadIsCached: "Session 5",
-        "races::a_register_never_goes_back_in_time", "a stale read";
+        "races::register_reads_are_monotonic", "a stale read";
     ConfirmedReadIsCached: "Session 5",
-        "races::a_register_never_goes_back_in_time", "a stale read";
+        "races::register_reads_are_monotonic", "a stale read";
     FailedReadReturnsNone: "Session 5",
         "fault_injection::an_outage_is_not_mistaken_for_missing_data", "a read needs the service";
     VersionsRestartAfterADeletion: "Session 5",
-        "deletion::versions_rise_across_deletions", "1 after";
+        "deletion::versions_increase_across_deletions", "1 after";
     WriteChecksTheVersionThenWrites: "Session 6",
-        "races::only_one_change_to_a_version_succeeds", "exactly one change";
+        "races::exactly_one_conditional_change_succeeds_per_version", "exactly one change";
     WriteChecksTheHoldThenWrites: "Session 6",
         "races::no_guarded_write_lands_after_a_withdrawal", "landed after its hold";
     CreationChecksTheHoldThenWrites: "Session 6",
@@ -118,20 +118,20 @@ table! {
     WriteChecksTheModeThenWrites: "Session 6",
         "races::no_guarded_write_lands_after_a_downgrade", "landed after its hold";
     WriteIgnoresTheOrder: "Session 6",
-        "guarded_writes::a_recreated_entry_meets_no_condition_on_the_removed_entry", "NotHeld";
+        "guarded_writes::a_recreated_entry_does_not_satisfy_stale_conditions", "NotHeld";
     WriteIsRetried: "Session 6",
         "fault_injection::a_write_on_a_broken_connection_is_indeterminate", "was repeated";
     OwnEntriesAreMissing: "Session 7",
-        "sessions::own_entries_lists_the_entries_of_the_session", "left: []";
+        "sessions::own_entries_lists_only_entries_owned_by_the_session", "left: []";
     DeletionChecksThenDeletes: "Session 9",
-        "races::only_one_change_to_a_version_succeeds", "exactly one change";
+        "races::exactly_one_conditional_change_succeeds_per_version", "exactly one change";
 
     LostWriteIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::a_write_on_a_broken_connection_is_indeterminate", "the write was applied";
     LostWriteIsReportedAsSessionLost: "LockBackend 3",
         "fault_injection::a_write_in_flight_when_its_session_closes_is_indeterminate", "the write was applied";
     LostUpdateIsReportedAsUnavailable: "LockBackend 3",
-        "fault_injection::other_changes_on_a_broken_connection_are_indeterminate", "the change was applied";
+        "fault_injection::updates_and_deletes_on_a_broken_connection_are_indeterminate", "the change was applied";
     LostEnqueueIsReportedAsUnavailable: "LockBackend 3",
         "fault_injection::an_enqueue_on_a_broken_connection_is_indeterminate", "the entry was created";
 }
@@ -140,13 +140,13 @@ table! {
     StoreBug in StoreService::with_bug;
 
     OnlyTheFirstPageIsLoaded: "Queue 3",
-        "long_queue::no_entry_of_a_long_queue_is_overlooked", "`view` overlooked";
+        "long_queue::reads_of_a_long_queue_return_every_entry", "`view` overlooked";
     RevisionIsReadAfterTheSnapshot: "Queue 3",
         "races::a_reload_does_not_hide_a_concurrent_change", "a reload hid";
     TombstoneIsOnlyLeftForAMissingEntry: "Queue 5",
-        "withdrawal::withdrawn_is_final", "expected Withdrawn";
+        "withdrawal::a_withdrawn_attempt_cannot_be_enqueued_again", "expected Withdrawn";
     OpeningTruncatesTheTtl: "Session 1",
-        "sessions::a_dropped_session_ends_within_its_ttl", "still alive";
+        "sessions::a_dropped_session_expires_after_its_ttl", "still alive";
     RenewalTruncatesTheTtl: "Session 2",
         "sessions::a_session_expires_one_ttl_after_its_last_renewal", "still alive";
     RenewalAddsToTheExpiryTime: "Session 2",
@@ -156,8 +156,8 @@ table! {
 #[tokio::test(start_paused = true)]
 async fn a_backend_may_round_the_ttl_if_it_reports_the_result() {
     let cases = [
-        ("sessions::a_dropped_session_ends_within_its_ttl", "Session 1"),
-        ("sessions::a_cut_session_is_lost_locally_before_it_expires", "Session 2"),
+        ("sessions::a_dropped_session_expires_after_its_ttl", "Session 1"),
+        ("sessions::a_disconnected_session_is_marked_lost_before_it_expires", "Session 2"),
         ("sessions::a_session_expires_one_ttl_after_its_last_renewal", "Session 2"),
     ];
 
@@ -178,15 +178,15 @@ async fn assert_caught(service: Arc<dyn TestService>, clause: &str, case: &str, 
 }
 
 fn service_with(bug: Bug) -> Arc<MemoryTestService> {
-    let breakage = Breakage { bug, uncommitted: Arc::default(), first_session: Arc::default() };
-    let wrap = move |backend| HookedBackend::new(backend, breakage.clone());
+    let injector = BugInjector { bug, uncommitted: Arc::default(), first_session: Arc::default() };
+    let wrap = move |backend| HookedBackend::new(backend, injector.clone());
 
     Arc::new(MemoryTestService::wrapping(MemoryService::with_tokio_time(), wrap))
 }
 
 /// A bug, and the state that it shares between all sessions of a service.
 #[derive(Clone)]
-struct Breakage {
+struct BugInjector {
     bug: Bug,
     /// The entries that exist in the memory service, but that no session can see for now.
     uncommitted: Arc<Mutex<HashSet<AttemptId>>>,
@@ -194,7 +194,7 @@ struct Breakage {
     first_session: Arc<OnceLock<Arc<dyn Session>>>,
 }
 
-impl BackendHooks for Breakage {
+impl BackendHooks for BugInjector {
     fn session(&self, opened: Arc<dyn Session>) -> Arc<dyn Session> {
         Arc::new(BrokenSession::new(opened, self.clone()))
     }

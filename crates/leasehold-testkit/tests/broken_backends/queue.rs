@@ -11,11 +11,11 @@ use leasehold_core::backend::{
     WaitOutcome, WatchTarget, WithdrawOutcome, async_trait,
 };
 
-use crate::{Breakage, Bug, Result, as_unavailable, round_trip};
+use crate::{Bug, BugInjector, Result, as_unavailable, round_trip};
 
 pub(crate) struct BrokenQueue {
     inner: Arc<dyn Queue>,
-    breakage: Breakage,
+    injector: BugInjector,
     first_view: Mutex<Option<Contenders>>,
     first_reads: Mutex<HashMap<AttemptId, Option<Entry>>>,
     /// Tombstones that only the client knows about.
@@ -23,10 +23,10 @@ pub(crate) struct BrokenQueue {
 }
 
 impl BrokenQueue {
-    pub(crate) fn new(inner: Arc<dyn Queue>, breakage: Breakage) -> Self {
+    pub(crate) fn new(inner: Arc<dyn Queue>, injector: BugInjector) -> Self {
         Self {
             inner,
-            breakage,
+            injector,
             first_view: Mutex::default(),
             first_reads: Mutex::default(),
             local_tombstones: Mutex::default(),
@@ -34,9 +34,9 @@ impl BrokenQueue {
     }
 
     async fn hide_for_a_round_trip(&self, attempt: AttemptId) {
-        self.breakage.uncommitted.lock().insert(attempt);
+        self.injector.uncommitted.lock().insert(attempt);
         round_trip().await;
-        self.breakage.uncommitted.lock().remove(&attempt);
+        self.injector.uncommitted.lock().remove(&attempt);
     }
 
     /// Draws the order at once, but commits every other entry late.
@@ -56,7 +56,7 @@ impl BrokenQueue {
 #[async_trait]
 impl Queue for BrokenQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome> {
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::EntriesCommitOutOfOrder => self.enqueue_out_of_order(entry).await,
             Bug::OrdersRestartInAnEmptyQueue => {
                 self.inner.enqueue(entry).await?;
@@ -67,7 +67,7 @@ impl Queue for BrokenQueue {
                 self.inner.withdraw(entry.attempt, EnqueueStatus::Confirmed).await?;
                 self.inner.enqueue(entry).await
             }
-            Bug::TryChecksThenEnqueues if entry.only_if_free => {
+            Bug::OnlyIfFreeChecksThenEnqueues if entry.only_if_free => {
                 let mut is_free = false;
                 self.inner.view(QueueScope::Whole, &mut |queue| is_free = queue.admits(entry.mode)).await?;
                 if !is_free {
@@ -103,11 +103,11 @@ impl Queue for BrokenQueue {
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<()> {
         let mut view = Contenders::default();
         self.inner.view(scope, &mut |queue| view = queue.clone()).await?;
-        for attempt in self.breakage.uncommitted.lock().iter() {
+        for attempt in self.injector.uncommitted.lock().iter() {
             view.remove(*attempt);
         }
 
-        match (self.breakage.bug, scope) {
+        match (self.injector.bug, scope) {
             (Bug::ViewIsCached, _) => view = self.first_view.lock().get_or_insert(view).clone(),
             (Bug::ViewMissesOwnRemoval, QueueScope::Own(attempt)) if view.get(attempt).is_none() => {
                 view.insert(Contender { attempt, position: u64::MAX, mode: Mode::Exclusive });
@@ -120,7 +120,7 @@ impl Queue for BrokenQueue {
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome> {
-        match (self.breakage.bug, scope) {
+        match (self.injector.bug, scope) {
             (Bug::WaitReportsFirstWithoutProof, QueueScope::Own(_)) => {
                 self.inner.wait(scope, target).await?;
                 Ok(WaitOutcome::First)
@@ -135,7 +135,7 @@ impl Queue for BrokenQueue {
     }
 
     async fn withdraw(&self, attempt: AttemptId, status: EnqueueStatus) -> Result<WithdrawOutcome> {
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::WithdrawalRemovesTheHead => {
                 let head = self.inner.entries().await?.first().map_or(attempt, |head| head.attempt);
                 self.inner.withdraw(head, status).await
@@ -153,7 +153,7 @@ impl Queue for BrokenQueue {
     async fn update_entry(&self, mut change: UpdateEntry) -> Result<UpdateEntryOutcome> {
         let UpdateEntry { attempt, mode, .. } = change;
 
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::DowngradeChecksThenWrites if mode == Mode::Exclusive => {}
             Bug::UpdateChecksThenWrites | Bug::DowngradeChecksThenWrites => {
                 let version = self.inner.entry(attempt).await?.map(|entry| entry.version);
@@ -181,7 +181,7 @@ impl Queue for BrokenQueue {
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>> {
         let entry = self.inner.entry(attempt).await?;
 
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::EntryIsCached => Ok(self.first_reads.lock().entry(attempt).or_insert(entry).clone()),
             _ => Ok(entry),
         }
@@ -194,7 +194,7 @@ impl Queue for BrokenQueue {
     async fn entries(&self) -> Result<Vec<Entry>> {
         let mut entries = self.inner.entries().await?;
 
-        let uncommitted = self.breakage.uncommitted.lock();
+        let uncommitted = self.injector.uncommitted.lock();
         entries.retain(|entry| !uncommitted.contains(&entry.attempt));
         Ok(entries)
     }
@@ -204,7 +204,7 @@ impl Queue for BrokenQueue {
     }
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::ConfirmationOmitsEntriesAhead => Some(Box::pin(async move {
                 let entry = self.inner.entry(attempt).await?.unwrap();
                 Ok(Contenders::single(attempt, entry.order, entry.mode))

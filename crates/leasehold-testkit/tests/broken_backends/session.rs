@@ -12,27 +12,27 @@ use leasehold_core::backend::{
 use tokio::sync::watch;
 
 use crate::queue::BrokenQueue;
-use crate::{Breakage, Bug, Result, as_unavailable, round_trip};
+use crate::{Bug, BugInjector, Result, as_unavailable, round_trip};
 
 pub(crate) struct BrokenSession {
     inner: Arc<dyn Session>,
-    breakage: Breakage,
+    injector: BugInjector,
     liveness: Arc<LivenessCell>,
     /// The first read of each register since this session's last write.
     cache: Mutex<HashMap<KeyPath, Option<VersionedValue>>>,
 }
 
 impl BrokenSession {
-    pub(crate) fn new(inner: Arc<dyn Session>, breakage: Breakage) -> Self {
+    pub(crate) fn new(inner: Arc<dyn Session>, injector: BugInjector) -> Self {
         let clock = inner.liveness().clock();
-        let liveness = match breakage.bug {
+        let liveness = match injector.bug {
             Bug::DeadlineIsAfterTheExpiry => {
                 Arc::new(LivenessCell::new(clock.clone(), clock.now(), inner.ttl() * 2))
             }
             _ => inner.liveness().clone(),
         };
 
-        Self { inner, breakage, liveness, cache: Mutex::default() }
+        Self { inner, injector, liveness, cache: Mutex::default() }
     }
 
     async fn read_cached(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
@@ -53,7 +53,7 @@ impl BrokenSession {
         let Some(entry) = self.entry_of(&held).await? else { return Ok(Some(held)) };
         let is_held = held.matches(entry.order, entry.mode);
 
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::WriteChecksTheHoldThenWrites if is_held => {
                 round_trip().await;
                 Ok(None)
@@ -101,18 +101,18 @@ impl Session for BrokenSession {
     }
 
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
-        let queue = match self.breakage.bug {
+        let queue = match self.injector.bug {
             Bug::PathsIgnoreCase => self.inner.queue(&renamed(path, &path.name().to_lowercase())),
             Bug::LongPathsAreTruncated if path.as_str().len() > 1024 => {
                 self.inner.queue(&renamed(path, &path.name()[..80]))
             }
             Bug::EntriesOutliveTheirSession => {
-                self.breakage.first_session.get_or_init(|| self.inner.clone()).queue(path)
+                self.injector.first_session.get_or_init(|| self.inner.clone()).queue(path)
             }
             _ => self.inner.queue(path),
         };
 
-        Arc::new(BrokenQueue::new(queue, self.breakage.clone()))
+        Arc::new(BrokenQueue::new(queue, self.injector.clone()))
     }
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>> {
@@ -120,21 +120,21 @@ impl Session for BrokenSession {
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>> {
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::OwnEntriesAreMissing => Ok(Vec::new()),
             _ => self.inner.own_entries().await,
         }
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::ReadIsCached => self.read_cached(register).await,
             _ => self.inner.read(register).await,
         }
     }
 
     async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>> {
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::FailedReadReturnsNone => Ok(self.inner.read_confirmed(register).await.unwrap_or(None)),
             Bug::ConfirmedReadIsCached => self.read_cached(register).await,
             _ => self.inner.read_confirmed(register).await,
@@ -147,7 +147,7 @@ impl Session for BrokenSession {
             write.if_held = self.weaken(held, write.if_version == Some(0)).await?;
         }
 
-        match self.breakage.bug {
+        match self.injector.bug {
             Bug::VersionsRestartAfterADeletion if write.if_version.is_none() => {
                 let was_absent = self.version_of(register).await? == 0;
                 let outcome = self.inner.write(register, write).await?;
@@ -185,7 +185,7 @@ impl Session for BrokenSession {
     }
 
     async fn delete(&self, register: &KeyPath, mut version: u64) -> Result<DeleteOutcome> {
-        if self.breakage.bug == Bug::DeletionChecksThenDeletes {
+        if self.injector.bug == Bug::DeletionChecksThenDeletes {
             let stored = self.version_of(register).await?;
             if stored == version {
                 round_trip().await;
@@ -215,7 +215,7 @@ impl Session for BrokenSession {
     }
 
     async fn close(&self) {
-        if self.breakage.bug == Bug::CloseReleasesBeforeTheLivenessEnds {
+        if self.injector.bug == Bug::CloseReleasesBeforeMarkingTheSessionLost {
             for OwnEntry { queue, attempt } in self.inner.own_entries().await.unwrap() {
                 self.inner.queue(&queue).withdraw(attempt, EnqueueStatus::Confirmed).await.unwrap();
             }

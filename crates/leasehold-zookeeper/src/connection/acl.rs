@@ -91,7 +91,7 @@ fn hidden_acl_warning(client: &Client, path: &str) -> Finding {
 
 #[derive(Debug, Clone)]
 pub(crate) struct AclPolicy {
-    has_login: bool,
+    is_authenticated: bool,
     /// `false` if the ACL was configured explicitly.
     inherits: bool,
     /// The ACL if none is inherited.
@@ -107,11 +107,11 @@ pub(crate) struct AclPolicy {
 }
 
 impl AclPolicy {
-    pub(crate) fn new(sharing: &Sharing, has_login: bool) -> Self {
+    pub(crate) fn new(sharing: &Sharing, is_authenticated: bool) -> Self {
         let (ids, inherits) = match sharing {
             // An unauthenticated session can only be given permissions through its IP address.
-            Sharing::With(others) if has_login || others.iter().any(|(scheme, _)| scheme == "ip") => {
-                let own = if has_login { Some(AuthId::authed()) } else { None };
+            Sharing::With(others) if is_authenticated || others.iter().any(|(scheme, _)| scheme == "ip") => {
+                let own = if is_authenticated { Some(AuthId::authed()) } else { None };
                 let shared = others.iter().map(|(scheme, id)| AuthId::new(scheme, id));
                 (own.into_iter().chain(shared).collect(), others.is_empty())
             }
@@ -121,7 +121,7 @@ impl AclPolicy {
 
         let default: Vec<_> = ids.into_iter().map(|id| Acl::new(Permission::ALL, id)).collect();
         Self {
-            has_login,
+            is_authenticated,
             inherits,
             nodes: default.clone(),
             ancestors: default.clone(),
@@ -140,10 +140,10 @@ impl AclPolicy {
         let NearestNode { acl, hidden, .. } = node;
         let nodes = if !self.inherits || hidden.is_some() {
             self.default.clone()
-        } else if self.has_login && acl.iter().any(is_world) {
+        } else if self.is_authenticated && acl.iter().any(is_world) {
             acl.iter().filter(|entry| !is_world(entry)).chain(&self.default).cloned().collect()
         } else {
-            self.with_own_rights(acl)
+            self.with_own_permissions(acl)
         };
         self.with_nodes(nodes, node)
     }
@@ -155,15 +155,15 @@ impl AclPolicy {
         } else if node.path == directory && node.hidden.is_none() {
             node.acl.clone()
         } else {
-            self.widest(node)
+            self.most_permissive_acl(node)
         };
         self.with_nodes(nodes, node)
     }
 
     /// Returns the ACL that admits this session and all visible users of `node`.
-    fn widest(&self, node: &NearestNode) -> Vec<Acl> {
+    fn most_permissive_acl(&self, node: &NearestNode) -> Vec<Acl> {
         match node.hidden {
-            None => self.with_own_rights(&node.acl),
+            None => self.with_own_permissions(&node.acl),
             Some(_) => [&node.acl[..], &self.default].concat(),
         }
     }
@@ -174,10 +174,10 @@ impl AclPolicy {
 
         let ancestors = match world {
             Some(world) => {
-                let rights = world.permission() & (Permission::READ | Permission::CREATE);
-                [&nodes[..], &[Acl::new(rights, AuthId::anyone())]].concat()
+                let permissions = world.permission() & (Permission::READ | Permission::CREATE);
+                [&nodes[..], &[Acl::new(permissions, AuthId::anyone())]].concat()
             }
-            None => self.widest(above),
+            None => self.most_permissive_acl(above),
         };
 
         Self { nodes, ancestors, is_public: world.is_some(), ..self.clone() }
@@ -185,9 +185,9 @@ impl AclPolicy {
 
     /// Adds an entry for this session, unless `acl` is known to grant the permissions it needs.
     /// Since the session was able to read `acl`, at least one entry must apply to it.
-    fn with_own_rights(&self, acl: &[Acl]) -> Vec<Acl> {
+    fn with_own_permissions(&self, acl: &[Acl]) -> Vec<Acl> {
         let needed = Permission::CREATE | Permission::DELETE | Permission::READ | Permission::WRITE;
-        let applies = |entry: &Acl| is_world(entry) || (!self.has_login && entry.scheme() == "ip");
+        let applies = |entry: &Acl| is_world(entry) || (!self.is_authenticated && entry.scheme() == "ip");
         let suffices = acl.iter().all(|entry| entry.permission() == Permission::ALL)
             || acl.iter().any(|entry| applies(entry) && entry.permission().has(needed));
 
@@ -220,7 +220,7 @@ fn is_world(entry: &Acl) -> bool {
 ///
 /// This relies on the server validating a new ACL before it looks for the node. A `whoAmI` request
 /// would be simpler, but servers older than 3.7 respond to it by closing the connection.
-pub(crate) async fn has_login(client: &Client) -> Result<bool, Error> {
+pub(crate) async fn is_authenticated(client: &Client) -> Result<bool, Error> {
     match client.set_acl("/!missing", &Acls::creator_all(), Some(i32::MAX)).await {
         Err(Error::InvalidAcl) => Ok(false),
         Ok(_) | Err(Error::NoNode | Error::NoAuth | Error::BadVersion) => Ok(true),

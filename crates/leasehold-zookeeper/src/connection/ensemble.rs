@@ -56,7 +56,7 @@ const RACE_DELAY: Duration = Duration::from_millis(1_500);
 const MAX_CLIENTS: usize = 16;
 
 /// How many times to repeat the server in the connect string if there is only one.
-const SINGLE_SERVER_LISTINGS: usize = 3;
+const SINGLE_SERVER_REPEATS: usize = 3;
 
 /// The prefix for entries that use TLS.
 pub(crate) const TLS_PREFIX: &str = "tcp+tls://";
@@ -162,23 +162,24 @@ impl Ensemble {
 
     /// Opens a session, requesting `ttl` as its timeout.
     pub(crate) async fn connect(&self, settings: &ClientSettings, ttl: Duration) -> Result<Client, Error> {
-        let connect_string = settings.lasting_connect_string();
+        let connect_string = settings.main_connect_string();
         let connect = || connect_on_tokio(settings.connector(ttl), &connect_string);
         let mut clients = FuturesUnordered::from_iter([connect()]);
         let mut last_start = Instant::now();
 
         let probe = async |endpoint| {
             sleep(ATTEMPT_DELAY).await;
-            probe::answers(self, endpoint).await
+            probe::is_responsive(self, endpoint).await
         };
-        let mut silent: FuturesUnordered<_> = self.endpoints.known().into_iter().map(&probe).collect();
-        let mut any_answers = false;
+        let mut pending_probes: FuturesUnordered<_> =
+            self.endpoints.known().into_iter().map(&probe).collect();
+        let mut is_any_responsive = false;
 
         let is_slow = |host| self.endpoints.lookup_time(host) >= ATTEMPT_DELAY;
         let is_dns_slow = !self.has_tls() && self.endpoints.hosts().iter().any(is_slow);
 
         loop {
-            let has_better_entry = any_answers && (is_dns_slow || !silent.is_empty());
+            let has_better_entry = is_any_responsive && (is_dns_slow || !pending_probes.is_empty());
             let delay = if has_better_entry { ATTEMPT_DELAY } else { RACE_DELAY };
 
             tokio::select! {
@@ -189,8 +190,8 @@ impl Ensemble {
                     Err(Error::NoHosts) if !clients.is_empty() => {}
                     connected => return connected,
                 },
-                Some(answers) = silent.next() => {
-                    any_answers |= answers;
+                Some(is_responsive) = pending_probes.next() => {
+                    is_any_responsive |= is_responsive;
                     // Give the client as much time as the probes, since it may be about to finish
                     // too.
                     last_start = Instant::now();
@@ -298,10 +299,11 @@ pub(crate) fn silence_timeout(ttl: Duration) -> Duration {
     (ttl / 5).clamp(MIN_SILENCE_TIMEOUT, MAX_SILENCE_TIMEOUT).min(ttl * 2 / 5)
 }
 
-fn slow_lookup_error(limit: Duration) -> BackendError {
+fn slow_lookup_error(time_limit: Duration) -> BackendError {
     let kind = BackendErrorKind::Unavailable;
-    let message =
-        format!("a DNS lookup takes longer than the {limit:?} that the ZooKeeper client allows with TLS");
+    let message = format!(
+        "a DNS lookup takes longer than the {time_limit:?} that the ZooKeeper client allows with TLS"
+    );
     let remedy =
         "fix the first nameserver, or set `options timeout:1` in resolv.conf; a TTL of 30s allows 6s";
     BackendError::new(kind, message).with_remedy(kind, remedy)
@@ -320,7 +322,7 @@ impl fmt::Display for Server {
 
 impl ClientSettings {
     /// Returns the connect string that the main client uses for the life of the session.
-    fn lasting_connect_string(&self) -> String {
+    fn main_connect_string(&self) -> String {
         let mut entries = Vec::new();
         for server in &self.servers {
             let direct = self.direct_entries(server);
@@ -380,8 +382,8 @@ impl ClientSettings {
         // The client tries each entry and then backs off for about as long as the outage has
         // lasted. Since an attempt can fail just because a concurrent renewal takes over the
         // session, we list a lone server several times.
-        let listings = if self.is_single_server { SINGLE_SERVER_LISTINGS } else { 1 };
-        let listed = vec![entries.join(","); listings];
+        let repeats = if self.is_single_server { SINGLE_SERVER_REPEATS } else { 1 };
+        let listed = vec![entries.join(","); repeats];
         listed.join(",") + &self.root
     }
 
@@ -425,8 +427,8 @@ impl ClientSettings {
         };
         let fastest = self.servers.iter().map(lookup_time).min().unwrap_or_default();
 
-        let limit = silence_timeout(ttl);
-        if fastest < limit { Ok(()) } else { Err(slow_lookup_error(limit)) }
+        let time_limit = silence_timeout(ttl);
+        if fastest < time_limit { Ok(()) } else { Err(slow_lookup_error(time_limit)) }
     }
 
     /// Returns an error if DNS problems prevent a TLS client from reaching any server.
@@ -437,11 +439,11 @@ impl ClientSettings {
 
         // Start without any cached addresses, just as the client does.
         let fresh = Endpoints::new(self.endpoints.hosts().iter().cloned(), Resolver::system());
-        let limit = silence_timeout(ttl);
-        match timeout(limit, fresh.resolve()).await {
+        let time_limit = silence_timeout(ttl);
+        match timeout(time_limit, fresh.resolve()).await {
             Ok(Ok(_)) => None,
             Ok(Err(error)) => Some(error.reworded(error.kind(), format!("DNS: {}", error.message()))),
-            Err(_) => Some(slow_lookup_error(limit)),
+            Err(_) => Some(slow_lookup_error(time_limit)),
         }
     }
 
@@ -476,11 +478,11 @@ mod tests {
     use super::*;
 
     async fn connect_string(config: ZooKeeperConfig) -> String {
-        Ensemble::new(config).unwrap().client_settings(String::new()).await.unwrap().lasting_connect_string()
+        Ensemble::new(config).unwrap().client_settings(String::new()).await.unwrap().main_connect_string()
     }
 
     #[test]
-    fn only_names_of_members_are_recommended() {
+    fn member_names_are_suggested_only_if_all_members_have_one() {
         let config = |first| {
             format!("server.1={first}:2888:3888:participant;0.0.0.0:2181\nserver.2=b.zk:2888:3888\nversion=0")
         };
@@ -491,7 +493,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_the_main_client_keeps_the_names_and_short_connections_follow_them() {
+    async fn main_client_uses_host_names_and_extra_clients_use_fresh_addresses() {
         let next = Arc::new(AtomicU8::new(1));
         let resolver = Resolver::new(move |host| {
             let last = next.fetch_add(1, Ordering::Relaxed);
@@ -502,7 +504,7 @@ mod tests {
         // As with the system's resolver.
         settings.servers = ensemble.endpoints.hosts().iter().cloned().map(Server::Name).collect();
 
-        assert_eq!(settings.lasting_connect_string(), "a:1,10.0.0.1:1,b:2,10.0.0.2:2");
+        assert_eq!(settings.main_connect_string(), "a:1,10.0.0.1:1,b:2,10.0.0.2:2");
 
         let tried = RefCell::new(Vec::new());
         let refuse = async |connect_string| {
@@ -514,7 +516,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_dual_stack_name_replaces_a_leading_ipv6_address_but_surveys_use_both_addresses() {
+    async fn only_the_main_client_replaces_a_leading_ipv6_address_with_its_name() {
         for (addresses, expected) in [
             (["[fd00::1]:1", "10.0.0.1:1"], "a:1,10.0.0.1:1,10.0.0.2:2"),
             (["10.0.0.1:1", "[fd00::1]:1"], "a:1,10.0.0.1:1,[fd00::1]:1,10.0.0.2:2"),
@@ -530,14 +532,14 @@ mod tests {
                 let settings = ensemble.client_settings(String::new()).await.unwrap();
                 let surveyed = settings.servers.iter().map(|server| settings.connect_string_of(server));
 
-                assert_eq!(settings.lasting_connect_string(), expected);
+                assert_eq!(settings.main_connect_string(), expected);
                 assert_eq!(Vec::from_iter(surveyed), ["10.0.0.1:1", "[fd00::1]:1", "10.0.0.2:2"]);
             }
         }
     }
 
     #[tokio::test]
-    async fn the_client_gets_an_entry_per_server() {
+    async fn the_connect_string_lists_every_server() {
         let two = ZooKeeperConfig::new(["10.0.0.1:1", "[::1]"]).root("/c");
         assert_eq!(connect_string(two).await, "10.0.0.1:1,[::1]:2181/c");
         assert_eq!(connect_string(ZooKeeperConfig::new(["[::1]:1"])).await, "[::1]:1,[::1]:1,[::1]:1");

@@ -19,9 +19,9 @@
 
 pub(crate) mod acl;
 mod catch_up;
-mod continuity;
+mod disconnect_tracker;
 pub(crate) mod ensemble;
-mod mute;
+mod mute_logs;
 pub(crate) mod spawner;
 pub(crate) mod survey;
 #[cfg(feature = "tls")]
@@ -43,12 +43,12 @@ use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error, SessionSt
 
 use self::acl::{AclPolicy, NearestNode};
 pub(crate) use self::catch_up::CatchUp;
-pub(crate) use self::continuity::Continuity;
+pub(crate) use self::disconnect_tracker::DisconnectTracker;
 use self::watches::Watches;
 use crate::error::{self, Idempotency};
 use crate::queue::attempts::AttemptTable;
+use crate::queue::directory_predictor::DirectoryPredictor;
 use crate::queue::layout::{Directory, Layout};
-use crate::queue::new_names::NewNames;
 use crate::queue::polled_entries::PolledEntries;
 use crate::session::cleanup;
 use crate::session::extra_client::{self, Dialer, SessionCloser};
@@ -97,7 +97,7 @@ pub(crate) struct Connection {
     pub(crate) attempts: AttemptTable,
     pub(crate) watches: Arc<Watches>,
     pub(crate) polled_entries: PolledEntries,
-    pub(crate) new_names: NewNames,
+    pub(crate) directory_predictor: DirectoryPredictor,
     pub(crate) pacer: WatchPacer,
     pub(crate) warnings: watch::Sender<Vec<Finding>>,
 }
@@ -126,7 +126,7 @@ impl Connection {
             liveness,
             attempts: AttemptTable::default(),
             polled_entries: PolledEntries::default(),
-            new_names: NewNames::default(),
+            directory_predictor: DirectoryPredictor::default(),
             pacer: WatchPacer::default(),
             warnings: watch::Sender::default(),
         }

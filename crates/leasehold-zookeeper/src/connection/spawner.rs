@@ -11,10 +11,10 @@ use std::pin::pin;
 use spawns_core::{Spawn, Task};
 use zookeeper_client::{Client, Connector, Error};
 
-use super::mute::muted;
+use super::mute_logs::muted;
 
 /// Connects like [`Connector::connect`], with the session's task on the current Tokio runtime. The
-/// client's logs are [muted](super::mute).
+/// client's logs are [muted](super::mute_logs).
 pub(crate) async fn connect_on_tokio(connector: Connector, connect_string: &str) -> Result<Client, Error> {
     let mut connecting = pin!(muted(connector.connect(connect_string)));
 

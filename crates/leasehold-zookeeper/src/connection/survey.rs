@@ -57,24 +57,24 @@ pub(crate) struct Survey {
 
 /// A survey that is still waiting for replies.
 pub(crate) struct PendingSurvey {
-    openings: Vec<(String, BoxFuture<'static, Option<Client>>)>,
+    connections: Vec<(String, BoxFuture<'static, Option<Client>>)>,
 }
 
 impl PendingSurvey {
     /// If there are several servers, asks each one for a session with `ttl`.
     pub(crate) fn start(settings: &ClientSettings, ttl: Duration) -> Self {
         if settings.is_single_server {
-            return Self { openings: Vec::new() };
+            return Self { connections: Vec::new() };
         }
 
         let ask = |server: &Server| (server.to_string(), open(settings, server, ttl).boxed());
-        Self { openings: settings.servers.iter().map(ask).collect() }
+        Self { connections: settings.servers.iter().map(ask).collect() }
     }
 
     pub(crate) async fn finish(self, deadline: Instant) -> Survey {
         let mut answered = Vec::new();
-        for (server, opening) in self.openings {
-            let opened = timeout_at(deadline, opening).await;
+        for (server, connection) in self.connections {
+            let opened = timeout_at(deadline, connection).await;
             if let Ok(Some(client)) = opened {
                 answered.push((server, client));
             }
@@ -108,25 +108,25 @@ impl Survey {
         ))
     }
 
-    /// Checks that every server has the `node` that `creator` created, waiting up to `limit` for
-    /// their replies.
+    /// Checks that every server has the `node` that `creator` created, waiting up to `time_limit`
+    /// for their replies.
     ///
     /// # Errors
     /// Returns `InvalidConfig` if the servers belong to different ensembles.
-    pub(crate) async fn check_one_ensemble(
+    pub(crate) async fn check_same_ensemble(
         &self,
         creator: &Client,
         node: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<(), BackendError> {
         let checks = self.clients.iter().map(|(server, client)| async move {
-            match timeout(limit, check_node(client, node)).await {
+            match timeout(time_limit, check_node(client, node)).await {
                 Ok(Presence::Absent) => Some(server.as_str()),
                 Ok(Presence::Present | Presence::Unknown) | Err(_) => None,
             }
         });
-        let apart: Vec<_> = join_all(checks).await.into_iter().flatten().collect();
-        if apart.is_empty() {
+        let missing_on: Vec<_> = join_all(checks).await.into_iter().flatten().collect();
+        if missing_on.is_empty() {
             return Ok(());
         }
 
@@ -138,7 +138,7 @@ impl Survey {
         let kind = BackendErrorKind::InvalidConfig;
         let message = format!(
             "the servers belong to different ensembles, which would each grant the same lock: a new node is missing on {}",
-            apart.join(", ")
+            missing_on.join(", ")
         );
         let remedy = "list only the servers of one ensemble, and check that none runs standalone";
         Err(BackendError::new(kind, message).with_remedy(kind, remedy))

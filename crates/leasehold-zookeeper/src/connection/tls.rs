@@ -11,7 +11,7 @@ use zookeeper_client::{Error, TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, Tls
 use crate::config::invalid;
 
 /// A command that always gets a reply, even if the server does not allow the command.
-const GREETING: &[u8] = b"srvr";
+const PROBE_COMMAND: &[u8] = b"srvr";
 
 /// Validated TLS settings.
 #[derive(Clone)]
@@ -79,9 +79,9 @@ impl TlsSettings {
         &self,
         what: &str,
         endpoints: &[Endpoint],
-        limit: Duration,
+        timeout: Duration,
     ) -> Option<BackendError> {
-        self.0.diagnose(&format!("{what}: ZooKeeper"), endpoints, GREETING, limit).await
+        self.0.diagnose(&format!("{what}: ZooKeeper"), endpoints, PROBE_COMMAND, timeout).await
     }
 
     pub(crate) async fn connect(

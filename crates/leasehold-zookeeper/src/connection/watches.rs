@@ -42,7 +42,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Client, Error, EventType, OneshotWatcher, Stat};
 
-use crate::connection::Continuity;
+use crate::connection::DisconnectTracker;
 use crate::queue::layout::Layout;
 use crate::queue::listing::{Children, as_unsigned};
 
@@ -75,7 +75,7 @@ pub(crate) enum WatchKind {
     /// Watches a node's data. No watch is set if the node doesn't exist.
     Data,
     /// Like `Data`, for a held entry with a known version.
-    KnownEntry,
+    HeldEntry,
     /// Watches a node's children, which are parsed using the layout. No watch is set if the node
     /// doesn't exist.
     Children(Layout),
@@ -86,7 +86,7 @@ pub(crate) enum WatchKind {
 impl WatchKind {
     fn budget(self) -> usize {
         match self {
-            Self::KnownEntry => MAX_HOLDER_PATH_BYTES,
+            Self::HeldEntry => MAX_HOLDER_PATH_BYTES,
             Self::Data | Self::Children(_) | Self::Creation => MAX_PATH_BYTES,
         }
     }
@@ -162,7 +162,7 @@ impl RegisteredWatch {
         self.is_watched && self.clone().wait_fired().now_or_never().is_none()
     }
 
-    fn is_spent(&self) -> bool {
+    fn is_consumed(&self) -> bool {
         !self.is_watched || self.fired.as_ref().is_none_or(|fired| fired.peek().is_some())
     }
 }
@@ -248,7 +248,7 @@ impl Watches {
         let mut table = self.table.lock();
         let shared = table.get(&key).and_then(Weak::upgrade);
         if let Some(shared) = &shared
-            && !shared.is_spent()
+            && !shared.is_consumed()
         {
             return shared.clone();
         }
@@ -277,10 +277,10 @@ impl Watch {
         self.registered.clone().await
     }
 
-    fn is_spent(&self) -> bool {
+    fn is_consumed(&self) -> bool {
         match self.registered.peek() {
             None => false,
-            Some(Ok(registered)) => registered.is_spent(),
+            Some(Ok(registered)) => registered.is_consumed(),
             Some(Err(_)) => true,
         }
     }
@@ -318,7 +318,7 @@ impl Drop for Watch {
             }
         }
 
-        if !self.is_spent() {
+        if !self.is_consumed() {
             self.delay_removal();
         }
     }
@@ -331,11 +331,11 @@ async fn register_watch(
     is_watched: bool,
 ) -> Result<RegisteredWatch, Error> {
     // Subscribe before sending, to see every later disconnection.
-    let continuity = Continuity::from_now(&client);
+    let disconnect_tracker = DisconnectTracker::from_now(&client);
 
     let (initial, fired) = if is_watched {
         let (initial, watcher) = read_and_watch(&client, kind, &path).await?;
-        (initial, watcher.map(|watcher| wait_event(watcher, continuity).boxed().shared()))
+        (initial, watcher.map(|watcher| wait_event(watcher, disconnect_tracker).boxed().shared()))
     } else {
         let initial = read_without_watch(&client, kind, &path).await?;
         (initial, Some(wait_next_poll().boxed().shared()))
@@ -351,7 +351,7 @@ async fn read_and_watch(
     path: &str,
 ) -> Result<(InitialState, Option<OneshotWatcher>), Error> {
     match kind {
-        WatchKind::Data | WatchKind::KnownEntry => match client.get_and_watch_data(path).await {
+        WatchKind::Data | WatchKind::HeldEntry => match client.get_and_watch_data(path).await {
             Ok((_, stat, watcher)) => Ok((InitialState::of_node(&stat), Some(watcher))),
             Err(Error::NoNode) => Ok((InitialState::Absent, None)),
             Err(error) => Err(error),
@@ -377,11 +377,12 @@ async fn read_without_watch(client: &Client, kind: WatchKind, path: &str) -> Res
             Err(Error::NoNode) => Ok(InitialState::Absent),
             Err(error) => Err(error),
         },
-        WatchKind::Data | WatchKind::KnownEntry | WatchKind::Creation => match client.check_stat(path).await?
-        {
-            Some(stat) => Ok(InitialState::of_node(&stat)),
-            None => Ok(InitialState::Absent),
-        },
+        WatchKind::Data | WatchKind::HeldEntry | WatchKind::Creation => {
+            match client.check_stat(path).await? {
+                Some(stat) => Ok(InitialState::of_node(&stat)),
+                None => Ok(InitialState::Absent),
+            }
+        }
     }
 }
 
@@ -390,7 +391,7 @@ async fn wait_next_poll() -> NodeEvent {
     NodeEvent::Changed
 }
 
-async fn wait_event(watcher: OneshotWatcher, continuity: Continuity) -> NodeEvent {
+async fn wait_event(watcher: OneshotWatcher, disconnect_tracker: DisconnectTracker) -> NodeEvent {
     // The watcher panics if the client's task is dropped while the session is open. This happens
     // when the client's runtime shuts down.
     let Ok(event) = AssertUnwindSafe(watcher.changed()).catch_unwind().await else {
@@ -398,7 +399,7 @@ async fn wait_event(watcher: OneshotWatcher, continuity: Continuity) -> NodeEven
     };
 
     match event.event_type {
-        EventType::NodeDeleted if continuity.is_unbroken() => NodeEvent::Deleted,
+        EventType::NodeDeleted if disconnect_tracker.has_stayed_connected() => NodeEvent::Deleted,
         EventType::NodeDeleted => NodeEvent::DeletedAfterReconnect,
         EventType::Session => NodeEvent::SessionEnded,
         EventType::NodeCreated | EventType::NodeDataChanged | EventType::NodeChildrenChanged => {

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_of_an_ensemble_only_has_a_problem_if_its_count_rises() {
+    fn ensemble_digest_mismatches_are_a_problem_only_while_increasing() {
         for (role, before, after, expected) in [
             ("follower", Some(0), Some(0), None),
             ("follower", Some(0), Some(1), Some(Severity::Problem)),

@@ -18,14 +18,14 @@ use self::probe::{ServerProbe, no_response_error};
 use crate::config::AuthMethod;
 use crate::connection::ensemble::{Ensemble, Server};
 use crate::connection::{CatchUp, survey};
-use crate::error::UNFIT_REMEDY;
+use crate::error::UNSUPPORTED_SERVER_REMEDY;
 
 /// The TTL of the session that makes a test write. The server adjusts it to its own bounds.
 const TEST_WRITE_TTL: Duration = Duration::from_secs(30);
 
-pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<ServerReport> {
-    let report = |endpoint| server_report(ServerProbe::new(ensemble, endpoint), limit);
-    let mut reports = ensemble.endpoints.reports(limit, report).await;
+pub(crate) async fn server_reports(ensemble: &Ensemble, time_limit: Duration) -> Vec<ServerReport> {
+    let report = |endpoint| server_report(ServerProbe::new(ensemble, endpoint), time_limit);
+    let mut reports = ensemble.endpoints.reports(time_limit, report).await;
 
     let is_standalone = |report: &ServerReport| report.role.as_deref() == Some("standalone");
     let has_ensemble = reports.iter().any(|report| report.role.is_some() && !is_standalone(report));
@@ -39,7 +39,7 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
         }
     }
 
-    check_digests(ensemble, &mut reports, limit).await;
+    check_digests(ensemble, &mut reports, time_limit).await;
 
     for report in &mut reports {
         let warning = version_warning(report);
@@ -51,7 +51,7 @@ pub(crate) async fn server_reports(ensemble: &Ensemble, limit: Duration) -> Vec<
 
 /// Asks each server that runs a supported version for its digest mismatch count and adds any
 /// findings to its report.
-async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit: Duration) {
+async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], time_limit: Duration) {
     let endpoints = ensemble.endpoints.known();
     let mut checked = Vec::new();
     let mut probes = Vec::new();
@@ -70,14 +70,15 @@ async fn check_digests(ensemble: &Ensemble, reports: &mut [ServerReport], limit:
         }
     }
 
-    let read_counts = || join_all(probes.iter().map(|probe| mismatch_count(probe, limit)));
+    let read_counts = || join_all(probes.iter().map(|probe| mismatch_count(probe, time_limit)));
     let before = read_counts().await;
 
     // Test every server, because a diverged leader only raises the counts of its followers.
     let has_mismatches = before.iter().flatten().any(|count| *count > 0);
     let after = if has_mismatches {
         // Even if our writes fail, those of other clients raise the counts.
-        join_all(probes.iter().map(|probe| timeout(limit, make_test_write(ensemble, &probe.endpoint)))).await;
+        join_all(probes.iter().map(|probe| timeout(time_limit, make_test_write(ensemble, &probe.endpoint))))
+            .await;
         read_counts().await
     } else {
         before.clone()
@@ -113,10 +114,11 @@ async fn make_test_write(ensemble: &Ensemble, endpoint: &Endpoint) {
     let _ = CatchUp::Quorum.send(&client, "/").await;
 }
 
-async fn server_report(probe: ServerProbe, limit: Duration) -> ServerReport {
+async fn server_report(probe: ServerProbe, time_limit: Duration) -> ServerReport {
     let mut report = ServerReport::new(probe.endpoint.to_string());
-    let answered = timeout(limit, probe.send_command("srvr")).await;
-    let response = answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {limit:?}"))));
+    let answered = timeout(time_limit, probe.send_command("srvr")).await;
+    let response =
+        answered.unwrap_or_else(|_| Err(no_response_error(format!("timed out after {time_limit:?}"))));
 
     match response {
         Ok(response) => read_srvr(&response, &mut report),
@@ -125,8 +127,8 @@ async fn server_report(probe: ServerProbe, limit: Duration) -> ServerReport {
     report
 }
 
-async fn mismatch_count(probe: &ServerProbe, limit: Duration) -> Option<u64> {
-    match timeout(limit, probe.send_command("mntr")).await {
+async fn mismatch_count(probe: &ServerProbe, time_limit: Duration) -> Option<u64> {
+    match timeout(time_limit, probe.send_command("mntr")).await {
         Ok(Ok(response)) => divergence::parse_count(&response),
         Ok(Err(_)) | Err(_) => None,
     }
@@ -144,10 +146,10 @@ fn read_srvr(response: &str, report: &mut ServerReport) {
         && is_too_old(version)
     {
         let what = format!("version {version} is too old to be supported");
-        report.findings.push(Finding::new(Severity::Problem, what, UNFIT_REMEDY));
+        report.findings.push(Finding::new(Severity::Problem, what, UNSUPPORTED_SERVER_REMEDY));
     } else if field("ClickHouse Keeper version").is_some() {
         let what = "the server is ClickHouse Keeper, which does not provide ZooKeeper's session guarantees";
-        report.findings.push(Finding::new(Severity::Problem, what, UNFIT_REMEDY));
+        report.findings.push(Finding::new(Severity::Problem, what, UNSUPPORTED_SERVER_REMEDY));
     } else if response.contains("not currently serving requests") {
         report.findings.push(Finding::new(
             Severity::Problem,
@@ -232,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn unfit_servers_are_reported_as_a_problem() {
+    fn unsupported_servers_are_reported_as_a_problem() {
         for (first_line, expected) in [
             ("Zookeeper version: 3.4.13-2d71af4d, built on 06/29/2018", Some("version 3.4.13")),
             ("Zookeeper version: 3.5.10-aa3f2c1, built on 05/29/2022", Some("version 3.5.10")),
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_of_an_ensemble_before_3_9_4_gets_a_warning() {
+    fn only_ensemble_members_older_than_3_9_4_get_a_version_warning() {
         let warning = |version, role| {
             version_warning(&report(&format!("Zookeeper version: {version}-a\nMode: {role}\n")))
         };

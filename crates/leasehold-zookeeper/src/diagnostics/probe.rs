@@ -18,7 +18,7 @@ const WHAT: &str = "checking a server";
 
 /// Returns `true` if the server replies or closes the connection, and keeps waiting for as long as
 /// it is silent.
-pub(crate) async fn answers(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
+pub(crate) async fn is_responsive(ensemble: &Ensemble, endpoint: Endpoint) -> bool {
     ServerProbe::new(ensemble, endpoint).send_command("srvr").await.is_ok()
 }
 

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_withdrawals_is_bounded() {
+    fn the_withdrawal_history_is_bounded() {
         let attempts = AttemptTable::default();
         let ids = AttemptIds::new().unwrap();
         for _ in 0..MAX_WITHDRAWALS + 10 {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn path_bytes_are_limited_and_freed_with_their_entries() {
+    fn the_path_budget_is_enforced_and_freed_when_entries_are_removed() {
         let attempts = AttemptTable::default();
         let ids = AttemptIds::new().unwrap();
         let opened: Vec<_> = (0..MAX_PATH_BYTES)

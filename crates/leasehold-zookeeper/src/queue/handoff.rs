@@ -45,7 +45,7 @@ use futures::try_join;
 use leasehold_core::backend::{AttemptId, BackendError, Contender, Mode, WaitOutcome, WatchTarget};
 
 use crate::connection::watches::WatchKind;
-use crate::connection::{Continuity, watch_retry};
+use crate::connection::{DisconnectTracker, watch_retry};
 use crate::queue::ZooKeeperQueue;
 use crate::queue::layout::NodeName;
 use crate::queue::listing::Listing;
@@ -56,17 +56,17 @@ pub(super) struct Handoff<'a> {
     queue: &'a ZooKeeperQueue,
     own: NodeName,
     predecessor: Contender,
-    place: Place,
+    position: QueuePosition,
 }
 
 /// The part of a listing that a waiter keeps. Whole listings would take quadratic memory.
-struct Place {
+struct QueuePosition {
     predecessor: Option<Contender>,
     two_ahead: Option<Contender>,
-    continuity: Continuity,
+    disconnect_tracker: DisconnectTracker,
 }
 
-impl Place {
+impl QueuePosition {
     /// Returns `None` if the listing does not contain the node.
     fn of(own: NodeName, listing: Arc<Listing>) -> Option<Self> {
         if listing.name_of(own.attempt) != Some(own) {
@@ -77,14 +77,14 @@ impl Place {
         Some(Self {
             predecessor: ahead.next(),
             two_ahead: ahead.next(),
-            continuity: listing.continuity.clone()?,
+            disconnect_tracker: listing.disconnect_tracker.clone()?,
         })
     }
 }
 
 /// What a waiter knows about the entries ahead once it wakes up.
 #[derive(PartialEq, Eq)]
-enum Ahead {
+enum EntriesAhead {
     /// All entries ahead have left the queue.
     Gone,
     /// Only a read can tell.
@@ -103,15 +103,15 @@ impl<'a> Handoff<'a> {
             return None;
         }
 
-        let place = Place::of(own, queue.reader.last_listing()?)?;
-        let predecessor = place.predecessor?;
+        let position = QueuePosition::of(own, queue.reader.last_listing()?)?;
+        let predecessor = position.predecessor?;
         let expected =
             WatchTarget::Entry { attempt: predecessor.attempt, mode: predecessor.mode, version: None };
         if target != expected {
             return None;
         }
 
-        Some(Self { queue, own, predecessor, place })
+        Some(Self { queue, own, predecessor, position })
     }
 
     pub(super) async fn wait(mut self) -> Result<WaitOutcome, BackendError> {
@@ -122,42 +122,47 @@ impl<'a> Handoff<'a> {
             self.wait_for_entries_ahead()
         )?;
 
-        let is_first =
-            ahead == Ahead::Gone && own_watch.registered.is_pending() && self.place.continuity.is_unbroken();
+        let is_first = ahead == EntriesAhead::Gone
+            && own_watch.registered.is_pending()
+            && self.position.disconnect_tracker.has_stayed_connected();
         Ok(if is_first { WaitOutcome::First } else { WaitOutcome::ReadAgain })
     }
 
     /// Waits until the predecessor has changed.
-    async fn wait_for_entries_ahead(&mut self) -> Result<Ahead, BackendError> {
+    async fn wait_for_entries_ahead(&mut self) -> Result<EntriesAhead, BackendError> {
         let ZooKeeperQueue { connection, reader, .. } = self.queue;
         let changed = |entry: Contender| entry_changed(connection, reader, entry.attempt, entry.mode, None);
         let mut predecessor_changed = pin!(changed(self.predecessor));
 
-        while let Some(two_ahead) = self.place.two_ahead {
+        while let Some(two_ahead) = self.position.two_ahead {
             tokio::select! {
                 biased;
-                change = &mut predecessor_changed => return change.map(|_| Ahead::Unknown),
+                change = &mut predecessor_changed => return change.map(|_| EntriesAhead::Unknown),
                 // This watch is only an optimisation. If it fails, keep waiting for the
                 // predecessor.
                 Ok(_) = changed(two_ahead) => {}
             }
 
             let listing = list_with_retry(connection, reader).await?;
-            let Some(place) = Place::of(self.own, listing) else { return Ok(Ahead::Unknown) };
-            self.place = place;
+            let Some(position) = QueuePosition::of(self.own, listing) else {
+                return Ok(EntriesAhead::Unknown);
+            };
+            self.position = position;
 
-            let Some(predecessor) = self.place.predecessor else { return Ok(Ahead::Gone) };
+            let Some(predecessor) = self.position.predecessor else { return Ok(EntriesAhead::Gone) };
             if predecessor != self.predecessor {
-                return Ok(Ahead::Unknown);
+                return Ok(EntriesAhead::Unknown);
             }
         }
 
-        let WakeReason::Deleted { owner } = predecessor_changed.await? else { return Ok(Ahead::Unknown) };
+        let WakeReason::Deleted { owner } = predecessor_changed.await? else {
+            return Ok(EntriesAhead::Unknown);
+        };
 
         // If this session is ending, the predecessor may simply have been deleted first; see
         // step 5.
         let deletion_counts =
             owner != connection.session_id() || connection.attempts.is_withdrawn(self.predecessor.attempt);
-        Ok(if deletion_counts { Ahead::Gone } else { Ahead::Unknown })
+        Ok(if deletion_counts { EntriesAhead::Gone } else { EntriesAhead::Unknown })
     }
 }

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 
 use leasehold_core::backend::{AttemptId, BackendError, BackendErrorKind, Contender, Contenders};
 
-use crate::connection::Continuity;
+use crate::connection::DisconnectTracker;
 use crate::queue::layout::{Child, Directory, Layout, NodeName};
 
 /// The parsed children of a queue's directory.
@@ -105,7 +105,7 @@ pub(crate) struct Listing {
     foreign_node: Option<String>,
     /// Tracks the connection from before the listing was requested. `None` if the listing came with
     /// an enqueue.
-    pub(crate) continuity: Option<Continuity>,
+    pub(crate) disconnect_tracker: Option<DisconnectTracker>,
 }
 
 impl Listing {
@@ -127,7 +127,7 @@ impl Listing {
         let mut contenders: Contenders = names.iter().rev().map(contender).collect();
         contenders.set_revision(revision);
 
-        Self { contenders, names, created, foreign_node: None, continuity: None }
+        Self { contenders, names, created, foreign_node: None, disconnect_tracker: None }
     }
 
     /// Checks that all clients of the directory agree on the contenders.
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn ordered_by_sequence_whatever_the_names_sort_like() {
+    fn entries_are_sorted_by_sequence_number_not_by_name() {
         let ids = AttemptIds::new().unwrap();
         let a = ids.next();
         let b = ids.next();
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_node_keeps_its_place_and_its_order() {
+    fn a_replaced_node_keeps_its_position_and_fencing_token() {
         let ids = AttemptIds::new().unwrap();
         let a = ids.next();
         let b = ids.next();

@@ -8,11 +8,11 @@
 //! withdrawn or the session ends.
 
 pub(crate) mod attempts;
+pub(crate) mod directory_predictor;
 pub(crate) mod enqueue;
 pub(crate) mod handoff;
 pub(crate) mod layout;
 pub(crate) mod listing;
-pub(crate) mod new_names;
 pub(crate) mod observer;
 mod placement;
 pub(crate) mod polled_entries;
@@ -61,7 +61,7 @@ pub(crate) struct ZooKeeperQueue {
     pub(crate) directory: Directory,
     pub(crate) reader: Arc<QueueReader>,
     reserved_path_bytes: usize,
-    modes_change: bool,
+    can_change_mode: bool,
     /// The ACL policy for a foreign directory, determined by the first enqueue.
     foreign_acl: OnceLock<AclPolicy>,
     observers: Arc<Observers>,
@@ -84,7 +84,7 @@ impl ZooKeeperQueue {
             path: path.clone(),
             directory,
             reserved_path_bytes: if fills_session { RESERVED_PATH_BYTES } else { 0 },
-            modes_change: !kind.is_some_and(KeyKind::has_fixed_modes),
+            can_change_mode: !kind.is_some_and(KeyKind::has_fixed_modes),
             foreign_acl: OnceLock::new(),
             observers,
             observer,
@@ -94,7 +94,7 @@ impl ZooKeeperQueue {
     fn observer(&self) -> &Arc<ReplicaTask<Observer>> {
         let Connection { closing, pacer, .. } = &*self.connection;
         let new_task = || {
-            let observer = Observer::new(self.connection.clone(), self.reader.clone(), self.modes_change);
+            let observer = Observer::new(self.connection.clone(), self.reader.clone(), self.can_change_mode);
             ReplicaTask::new(observer, closing.clone(), pacer.clone())
         };
         self.observer.get_or_init(|| self.observers.get_or_insert_with(&self.path, new_task))
@@ -152,7 +152,7 @@ impl ZooKeeperQueue {
         self.directory.layout != Layout::Native
     }
 
-    async fn withdraw_within(
+    async fn withdraw_inner(
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
@@ -173,7 +173,7 @@ impl ZooKeeperQueue {
         Ok(if existed { WithdrawOutcome::Removed } else { WithdrawOutcome::NotFound })
     }
 
-    async fn entries_within(&self, request: &Request<'_>) -> Result<Vec<Entry>, BackendError> {
+    async fn entries_inner(&self, request: &Request<'_>) -> Result<Vec<Entry>, BackendError> {
         let nodes = loop {
             let listing = self.list(request).await?;
             let names: Vec<_> = listing.names().collect();
@@ -221,7 +221,7 @@ impl ZooKeeperQueue {
         }
     }
 
-    async fn entry_within(
+    async fn entry_inner(
         &self,
         request: &Request<'_>,
         attempt: AttemptId,
@@ -300,7 +300,7 @@ impl Queue for ZooKeeperQueue {
         let may_exist = self.connection.attempts.status(entry.attempt).is_some();
         request.set_indeterminate(may_exist);
 
-        let outcome = request.run(self.enqueue_within(&request, &entry)).await;
+        let outcome = request.run(self.enqueue_inner(&request, &entry)).await;
         self.connection.attempts.remove_if_not_created(entry.attempt);
         outcome
     }
@@ -345,7 +345,7 @@ impl Queue for ZooKeeperQueue {
         // Do this first, so no concurrent enqueue can create the entry afterwards.
         self.connection.attempts.mark_withdrawn(attempt);
 
-        request.run(self.withdraw_within(&request, attempt, enqueue_status)).await
+        request.run(self.withdraw_inner(&request, attempt, enqueue_status)).await
     }
 
     async fn update_entry(&self, change: UpdateEntry) -> Result<UpdateEntryOutcome, BackendError> {
@@ -357,7 +357,7 @@ impl Queue for ZooKeeperQueue {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let request = self.connection.request("reading an entry")?;
-        let read = request.run(self.entry_within(&request, attempt)).map_ok(Vec::from_iter);
+        let read = request.run(self.entry_inner(&request, attempt)).map_ok(Vec::from_iter);
         Ok(self.record_versions(read).await?.pop())
     }
 
@@ -367,7 +367,7 @@ impl Queue for ZooKeeperQueue {
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let request = self.connection.request("listing entries")?;
-        self.record_versions(request.run(self.entries_within(&request))).await
+        self.record_versions(request.run(self.entries_inner(&request))).await
     }
 
     async fn reload(&self) {

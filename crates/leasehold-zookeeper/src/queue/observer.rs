@@ -50,7 +50,7 @@ pub(crate) struct Observer {
     connection: Arc<Connection>,
     reader: Arc<QueueReader>,
     /// `false` if entries in this kind of queue never change mode.
-    modes_change: bool,
+    can_change_mode: bool,
     nodes: Mutex<Nodes>,
 }
 
@@ -74,7 +74,7 @@ enum PersistentWatch {
     /// The watch has been added, but we haven't listed the queue since.
     New,
     /// The server may have lost the watch; see clause 5.
-    Doubtful,
+    PossiblyLost,
 }
 
 #[derive(Clone, Copy)]
@@ -114,10 +114,10 @@ impl Nodes {
         match self.watch {
             PersistentWatch::Absent => false,
             PersistentWatch::New => {
-                self.watch = PersistentWatch::Doubtful;
+                self.watch = PersistentWatch::PossiblyLost;
                 false
             }
-            PersistentWatch::Doubtful => true,
+            PersistentWatch::PossiblyLost => true,
         }
     }
 
@@ -127,7 +127,7 @@ impl Nodes {
         node.listed()
     }
 
-    fn apply(&mut self, event: EventType, name: NodeName, modes_change: bool) -> Effect {
+    fn apply(&mut self, event: EventType, name: NodeName, can_change_mode: bool) -> Effect {
         let was_changed = self.last_changed.take() == Some(name);
         let known = self.by_attempt.get(&name.attempt).copied();
 
@@ -141,7 +141,7 @@ impl Nodes {
                 Effect::Changed(EntryChange::Put(entry))
             }
             (EventType::NodeDataChanged, Some(known)) => {
-                if modes_change {
+                if can_change_mode {
                     self.last_changed = Some(name);
                 }
                 let entry = self.put(name, known.position);
@@ -168,8 +168,8 @@ enum WatchState {
 }
 
 impl Observer {
-    pub(crate) fn new(connection: Arc<Connection>, reader: Arc<QueueReader>, modes_change: bool) -> Self {
-        Self { connection, reader, modes_change, nodes: Mutex::default() }
+    pub(crate) fn new(connection: Arc<Connection>, reader: Arc<QueueReader>, can_change_mode: bool) -> Self {
+        Self { connection, reader, can_change_mode, nodes: Mutex::default() }
     }
 
     pub(crate) fn name_of(&self, attempt: AttemptId) -> Option<NodeName> {
@@ -279,7 +279,7 @@ impl Observer {
         if has_reconnected {
             let mut nodes = self.nodes.lock();
             nodes.by_attempt.clear();
-            nodes.watch = PersistentWatch::Doubtful;
+            nodes.watch = PersistentWatch::PossiblyLost;
             return Effect::NeedsListing;
         }
 
@@ -290,7 +290,7 @@ impl Observer {
         }
 
         match directory.layout.parse_name(child) {
-            Child::Entry(name) => self.nodes.lock().apply(event.event_type, name, self.modes_change),
+            Child::Entry(name) => self.nodes.lock().apply(event.event_type, name, self.can_change_mode),
             Child::Ignored => Effect::Ignored,
             Child::Foreign => Effect::NeedsListing,
         }

@@ -7,9 +7,10 @@
 //! 2. A non-blocking attempt lists the queue first, to avoid a write if the lock is busy. So does
 //!    an enqueue in a foreign layout, to look for unknown nodes. Both check again after creating
 //!    the entry.
-//! 3. The server deletes empty directories, so a name is often *new*. In leasehold's layout, a
+//! 3. The server deletes empty directories, so they are often missing. In leasehold's layout, a
 //!    single transaction then creates the directory and the entry. It is sent once a request has
-//!    found no directory, or as the first request in a [run of new names](super::new_names).
+//!    found no directory, or as the first request if one is [predicted to be
+//!    missing](super::directory_predictor).
 //! 4. That transaction has no effect if the directory exists or we aren't allowed to create it. The
 //!    enqueue then falls back to separate requests, which report any error.
 
@@ -36,7 +37,7 @@ struct PlacedEntry {
     /// The state of the queue at or after the time the entry was created, if known.
     listing: Option<Arc<Listing>>,
     /// `true` if this enqueue also created the directory.
-    is_new_name: bool,
+    is_new_directory: bool,
 }
 
 /// The result of the checks that run before creating an entry.
@@ -44,7 +45,7 @@ enum Admission {
     /// A non-blocking attempt found the lock busy.
     Busy,
     /// The listing showed that the directory doesn't exist.
-    NewName,
+    MissingDirectory,
     /// The entry may be created.
     Admitted,
 }
@@ -58,7 +59,7 @@ enum Placement {
 }
 
 /// The result of creating a directory together with its first entry.
-enum JointCreation {
+enum CreateWithDirectoryOutcome {
     /// The transaction created both.
     Placed(PlacedEntry),
     /// The directory exists, or the layout or permissions rule out the transaction.
@@ -66,7 +67,7 @@ enum JointCreation {
 }
 
 impl ZooKeeperQueue {
-    pub(super) async fn enqueue_within(
+    pub(super) async fn enqueue_inner(
         &self,
         request: &Request<'_>,
         entry: &NewEntry,
@@ -84,8 +85,8 @@ impl ZooKeeperQueue {
         };
 
         if !self.is_foreign() {
-            let is_new_name = matches!(&placement, Placement::Placed(placed) if placed.is_new_name);
-            self.connection.new_names.record(is_new_name);
+            let is_new_directory = matches!(&placement, Placement::Placed(placed) if placed.is_new_directory);
+            self.connection.directory_predictor.record(is_new_directory);
         }
 
         match placement {
@@ -96,18 +97,18 @@ impl ZooKeeperQueue {
 
     /// Creates the entry if the queue admits it.
     async fn place_entry(&self, request: &Request<'_>, entry: &NewEntry) -> Result<Placement, BackendError> {
-        if self.connection.new_names.is_in_run() {
+        if self.connection.directory_predictor.predicts_missing() {
             let creation = self.create_with_directory(request, entry).await?;
-            if let JointCreation::Placed(placed) = creation {
+            if let CreateWithDirectoryOutcome::Placed(placed) = creation {
                 return Ok(Placement::Placed(placed));
             }
         }
 
         match self.admit(request, entry).await? {
             Admission::Busy => return Ok(Placement::Busy),
-            Admission::NewName => {
+            Admission::MissingDirectory => {
                 let creation = self.create_with_directory(request, entry).await?;
-                if let JointCreation::Placed(placed) = creation {
+                if let CreateWithDirectoryOutcome::Placed(placed) = creation {
                     return Ok(Placement::Placed(placed));
                 }
             }
@@ -142,7 +143,7 @@ impl ZooKeeperQueue {
         listing.check_no_foreign_node(&self.directory)?;
 
         if !listing.has_directory() {
-            return Ok(Admission::NewName);
+            return Ok(Admission::MissingDirectory);
         }
         if entry.only_if_free && !listing.contenders.admits(entry.mode) {
             return Ok(Admission::Busy);
@@ -234,7 +235,7 @@ impl ZooKeeperQueue {
 
         let order = order(&name, stat.czxid);
         self.connection.attempts.set_created(name, order)?;
-        Ok(Some(PlacedEntry { name, order, listing: Some(listing), is_new_name: false }))
+        Ok(Some(PlacedEntry { name, order, listing: Some(listing), is_new_directory: false }))
     }
 
     /// Creates the entry and reads the queue. In a native directory, the transaction also counts
@@ -282,7 +283,7 @@ impl ZooKeeperQueue {
                 // The directory was never created, or the server deleted the empty container.
                 CreationError::Other(Error::NoNode) if can_count => {
                     let creation = self.create_with_directory(request, entry).await?;
-                    if let JointCreation::Placed(placed) = creation {
+                    if let CreateWithDirectoryOutcome::Placed(placed) = creation {
                         return Ok(placed);
                     }
                 }
@@ -300,9 +301,9 @@ impl ZooKeeperQueue {
         &self,
         request: &Request<'_>,
         entry: &NewEntry,
-    ) -> Result<JointCreation, BackendError> {
+    ) -> Result<CreateWithDirectoryOutcome, BackendError> {
         if !self.reader.can_count() {
-            return Ok(JointCreation::NeedsSeparateRequests);
+            return Ok(CreateWithDirectoryOutcome::NeedsSeparateRequests);
         }
 
         let path = &self.directory.path;
@@ -327,7 +328,10 @@ impl ZooKeeperQueue {
             let error = match request.reply(created).await {
                 Ok(created) => {
                     let placed = self.record_creation(created, None).await?;
-                    return Ok(JointCreation::Placed(PlacedEntry { is_new_name: true, ..placed }));
+                    return Ok(CreateWithDirectoryOutcome::Placed(PlacedEntry {
+                        is_new_directory: true,
+                        ..placed
+                    }));
                 }
                 Err(error) => error,
             };
@@ -340,11 +344,13 @@ impl ZooKeeperQueue {
                 CreationError::Other(Error::NoNode) => {
                     request.create_parents(path, CreateMode::Persistent).await?;
                 }
-                CreationError::Other(Error::NodeExists) => return Ok(JointCreation::NeedsSeparateRequests),
+                CreationError::Other(Error::NodeExists) => {
+                    return Ok(CreateWithDirectoryOutcome::NeedsSeparateRequests);
+                }
                 // The server checks permissions first, so the directory may still exist.
                 CreationError::CountDenied | CreationError::Other(Error::NoAuth) => {
                     self.reader.disable_counting();
-                    return Ok(JointCreation::NeedsSeparateRequests);
+                    return Ok(CreateWithDirectoryOutcome::NeedsSeparateRequests);
                 }
                 CreationError::Other(error) => return Err(request.write_error(error)),
             }
@@ -372,7 +378,7 @@ impl ZooKeeperQueue {
             self.reader.list_shared().await
         };
 
-        Ok(PlacedEntry { name: created.name, order, listing: listing.ok(), is_new_name: false })
+        Ok(PlacedEntry { name: created.name, order, listing: listing.ok(), is_new_directory: false })
     }
 
     /// Records that a create request had no effect.

@@ -40,18 +40,18 @@ pub(super) const MAX_VALUE_BYTES: i32 = 2 * 1024;
 /// A session's waiters that rely on polling.
 #[derive(Default)]
 pub(crate) struct PolledEntries {
-    waits: Mutex<Waits>,
+    waiters: Mutex<Waiters>,
 }
 
 #[derive(Default)]
-struct Waits {
+struct Waiters {
     /// The waiters to check in the next round.
-    pending: Vec<Wait>,
+    pending: Vec<Waiter>,
     /// `true` while `poll` runs.
     task_running: bool,
 }
 
-struct Wait {
+struct Waiter {
     kind: WatchKind,
     path: String,
     /// The zxid of the last change that the waiter has seen.
@@ -64,10 +64,10 @@ struct Wait {
 pub(super) async fn wait_changed(connection: &Arc<Connection>, kind: WatchKind, path: String, seen: u64) {
     let (wake, woken) = oneshot::channel();
     {
-        let mut waits = connection.polled_entries.waits.lock();
-        waits.pending.push(Wait { kind, path, seen, wake });
-        if !waits.task_running {
-            waits.task_running = true;
+        let mut waiters = connection.polled_entries.waiters.lock();
+        waiters.pending.push(Waiter { kind, path, seen, wake });
+        if !waiters.task_running {
+            waiters.task_running = true;
             tokio::spawn(poll(connection.clone()));
         }
     }
@@ -82,9 +82,9 @@ async fn poll(connection: Arc<Connection>) {
             sleep_until(next_round).await;
             next_round = Instant::now() + POLL_INTERVAL;
 
-            let Some(waits) = connection.polled_entries.take() else { return };
-            let remaining = run_round(&connection, waits).await;
-            connection.polled_entries.waits.lock().pending.extend(remaining);
+            let Some(waiters) = connection.polled_entries.take() else { return };
+            let remaining = run_round(&connection, waiters).await;
+            connection.polled_entries.waiters.lock().pending.extend(remaining);
         }
     };
 
@@ -94,61 +94,61 @@ async fn poll(connection: Arc<Connection>) {
 impl PolledEntries {
     /// Takes the waiters for the next round. Returns `None` if there are none and the task must
     /// exit.
-    fn take(&self) -> Option<Vec<Wait>> {
-        let mut waits = self.waits.lock();
-        waits.pending.retain(|wait| !wait.wake.is_closed());
+    fn take(&self) -> Option<Vec<Waiter>> {
+        let mut waiters = self.waiters.lock();
+        waiters.pending.retain(|waiter| !waiter.wake.is_closed());
 
-        waits.task_running = !waits.pending.is_empty();
-        if !waits.task_running {
+        waiters.task_running = !waiters.pending.is_empty();
+        if !waiters.task_running {
             return None;
         }
-        Some(mem::take(&mut waits.pending))
+        Some(mem::take(&mut waiters.pending))
     }
 }
 
 /// Runs one round and returns the waiters that should keep waiting.
-async fn run_round(connection: &Connection, mut waits: Vec<Wait>) -> Vec<Wait> {
+async fn run_round(connection: &Connection, mut waiters: Vec<Waiter>) -> Vec<Waiter> {
     let Ok(client) = connection.client() else { return Vec::new() };
 
-    let mut promised_bytes = 0;
-    waits.retain(|wait| {
-        let bytes = promised_bytes + path_bytes(&client, &wait.path);
-        let gets_watch = connection.watches.has_room(wait.kind, bytes);
+    let mut reserved_bytes = 0;
+    waiters.retain(|waiter| {
+        let bytes = reserved_bytes + path_bytes(&client, &waiter.path);
+        let gets_watch = connection.watches.has_room(waiter.kind, bytes);
         if gets_watch {
-            promised_bytes = bytes;
+            reserved_bytes = bytes;
         }
         !gets_watch
     });
 
     let mut reads = Vec::new();
-    while !waits.is_empty() {
-        let batch = waits.split_off(waits.len().saturating_sub(NODES_PER_READ));
+    while !waiters.is_empty() {
+        let batch = waiters.split_off(waiters.len().saturating_sub(NODES_PER_READ));
         reads.push(keep_unchanged(&client, batch));
     }
     join_all(reads).await.into_iter().flatten().collect()
 }
 
 /// Reads the waiters' nodes in a single request and returns the waiters that should keep waiting.
-async fn keep_unchanged(client: &Client, waits: Vec<Wait>) -> Vec<Wait> {
-    let results = match read_nodes(client, &waits).await {
+async fn keep_unchanged(client: &Client, waiters: Vec<Waiter>) -> Vec<Waiter> {
+    let results = match read_nodes(client, &waiters).await {
         Ok(results) => results,
         Err(error) if error::kind_of(&error, Idempotency::ReadOnly) == BackendErrorKind::Unavailable => {
-            return waits;
+            return waiters;
         }
         Err(_) => return Vec::new(),
     };
 
-    let unchanged = waits.into_iter().zip(results).filter(|(wait, result)| match result {
-        MultiReadResult::Data { stat, .. } => as_unsigned(stat.mzxid) == wait.seen,
+    let unchanged = waiters.into_iter().zip(results).filter(|(waiter, result)| match result {
+        MultiReadResult::Data { stat, .. } => as_unsigned(stat.mzxid) == waiter.seen,
         _ => false,
     });
-    unchanged.map(|(wait, _)| wait).collect()
+    unchanged.map(|(waiter, _)| waiter).collect()
 }
 
-async fn read_nodes(client: &Client, waits: &[Wait]) -> Result<Vec<MultiReadResult>, Error> {
+async fn read_nodes(client: &Client, waiters: &[Waiter]) -> Result<Vec<MultiReadResult>, Error> {
     let mut reader = client.new_multi_reader();
-    for wait in waits {
-        reader.add_get_data(&wait.path)?;
+    for waiter in waiters {
+        reader.add_get_data(&waiter.path)?;
     }
     reader.commit().await
 }

@@ -20,7 +20,7 @@ use leasehold_core::backend::sync::Mutex;
 use tokio::sync::oneshot;
 use zookeeper_client::{Client, Error};
 
-use crate::connection::{Connection, Continuity, MAX_IN_FLIGHT};
+use crate::connection::{Connection, DisconnectTracker, MAX_IN_FLIGHT};
 use crate::queue::layout::{Directory, Layout, NodeName};
 use crate::queue::listing::{Children, Listing};
 
@@ -88,7 +88,7 @@ impl QueueReader {
 
     /// Lists the queue. Passes the request to the client before the future is polled.
     pub(crate) fn list<'a>(&'a self, client: &'a Client) -> impl Future<Output = ListResult> + Send + 'a {
-        let continuity = Continuity::from_now(client);
+        let disconnect_tracker = DisconnectTracker::from_now(client);
         let mut reply = client.get_children(&self.directory.path);
 
         async move {
@@ -124,7 +124,7 @@ impl QueueReader {
                 // left out.
                 listing.contenders.set_revision(listing.revision().saturating_sub(1));
             }
-            listing.continuity = Some(continuity);
+            listing.disconnect_tracker = Some(disconnect_tracker);
 
             let listing = Arc::new(listing);
             *self.last.lock() = Some(listing.clone());

@@ -62,10 +62,10 @@ impl Registers {
     ) -> Result<Option<VersionedValue>, BackendError> {
         let request = self.connection.request("reading a register")?;
         let path = RegisterNode::of(register).path;
-        request.run(self.read_within(&request, &path, catch_up)).await
+        request.run(self.read_inner(&request, &path, catch_up)).await
     }
 
-    async fn read_within(
+    async fn read_inner(
         &self,
         request: &Request<'_>,
         path: &str,
@@ -107,10 +107,10 @@ impl Registers {
 
         let request = self.connection.persistent_request("deleting a register")?;
         let node = RegisterNode::of(register);
-        request.run(self.delete_within(&request, &node, version)).await
+        request.run(self.delete_inner(&request, &node, version)).await
     }
 
-    async fn delete_within(
+    async fn delete_inner(
         &self,
         request: &Request<'_>,
         node: &RegisterNode,

@@ -62,7 +62,7 @@ impl WriteMode {
 }
 
 /// The outcome of a single write attempt.
-enum TryOutcome {
+enum WriteTxnOutcome {
     Written { version: u64 },
     NotHeld,
     Absent,
@@ -82,7 +82,7 @@ impl RegisterWriter<'_> {
         let mut mode = match self.write.if_version {
             Some(0) => WriteMode::create()?,
             Some(version) => match self.registers.stamp_of(self.request, &self.node.path, version).await? {
-                None => return self.differs_unless_not_held().await,
+                None => return self.version_mismatch_outcome().await,
                 expected => WriteMode::Set { expected },
             },
             None => WriteMode::Set { expected: None },
@@ -99,15 +99,15 @@ impl RegisterWriter<'_> {
             };
 
             match self.try_write(mode, holder.as_deref()).await? {
-                TryOutcome::Written { version } => return Ok(RegisterWriteOutcome::Written { version }),
+                WriteTxnOutcome::Written { version } => return Ok(RegisterWriteOutcome::Written { version }),
                 // The entry was deleted, or replaced by a mode change.
-                TryOutcome::NotHeld => stale_path = holder,
-                TryOutcome::VersionDiffers => return Ok(RegisterWriteOutcome::VersionDiffers),
-                TryOutcome::Exists if self.write.if_version.is_some() => {
+                WriteTxnOutcome::NotHeld => stale_path = holder,
+                WriteTxnOutcome::VersionDiffers => return Ok(RegisterWriteOutcome::VersionDiffers),
+                WriteTxnOutcome::Exists if self.write.if_version.is_some() => {
                     return Ok(RegisterWriteOutcome::VersionDiffers);
                 }
-                TryOutcome::Exists => mode = WriteMode::Set { expected: None },
-                TryOutcome::Absent => match mode {
+                WriteTxnOutcome::Exists => mode = WriteMode::Set { expected: None },
+                WriteTxnOutcome::Absent => match mode {
                     WriteMode::Set { expected: Some(_) } => return Ok(RegisterWriteOutcome::VersionDiffers),
                     WriteMode::Set { expected: None } => mode = WriteMode::create()?,
                     WriteMode::Create { .. } => {
@@ -120,7 +120,7 @@ impl RegisterWriter<'_> {
 
     /// Returns the outcome of a version mismatch, which is `NotHeld` if the `if_held` condition
     /// fails too.
-    async fn differs_unless_not_held(&self) -> Result<RegisterWriteOutcome, BackendError> {
+    async fn version_mismatch_outcome(&self) -> Result<RegisterWriteOutcome, BackendError> {
         let Some(held) = &self.write.if_held else { return Ok(RegisterWriteOutcome::VersionDiffers) };
 
         match self.listed_entry(held, None).await? {
@@ -180,7 +180,11 @@ impl RegisterWriter<'_> {
         }
     }
 
-    async fn try_write(&self, mode: WriteMode, holder: Option<&str>) -> Result<TryOutcome, BackendError> {
+    async fn try_write(
+        &self,
+        mode: WriteMode,
+        holder: Option<&str>,
+    ) -> Result<WriteTxnOutcome, BackendError> {
         let committed = commit(self.request.client(), |writer| {
             if let Some(holder) = holder {
                 writer.add_check_version(holder, ANY_VERSION)?;
@@ -200,12 +204,12 @@ impl RegisterWriter<'_> {
         match written.await {
             Ok(stamp) => {
                 self.registers.stamps.insert(&self.node.path, stamp);
-                Ok(TryOutcome::Written { version: stamp.version })
+                Ok(WriteTxnOutcome::Written { version: stamp.version })
             }
-            Err(Error::NoNode) if has_holder_check_failed => Ok(TryOutcome::NotHeld),
-            Err(Error::NoNode) => Ok(TryOutcome::Absent),
-            Err(Error::NodeExists) => Ok(TryOutcome::Exists),
-            Err(Error::BadVersion) => Ok(TryOutcome::VersionDiffers),
+            Err(Error::NoNode) if has_holder_check_failed => Ok(WriteTxnOutcome::NotHeld),
+            Err(Error::NoNode) => Ok(WriteTxnOutcome::Absent),
+            Err(Error::NodeExists) => Ok(WriteTxnOutcome::Exists),
+            Err(Error::BadVersion) => Ok(WriteTxnOutcome::VersionDiffers),
             Err(error) => Err(self.request.write_error(error)),
         }
     }

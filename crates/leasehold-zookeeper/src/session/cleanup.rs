@@ -12,7 +12,7 @@ use crate::queue::attempts::CreateStatus;
 use crate::queue::layout::{Directory, NodeName};
 
 /// The delay before retrying a failed deletion.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// After this many unexpected errors in a row, we assume that the client's task died with the
 /// application's runtime. Such a client appears connected but fails every request immediately.
@@ -36,7 +36,7 @@ pub(crate) async fn remove_entries(client: Arc<Client>, left: Vec<(Directory, At
                 _ => break,
             }
 
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }

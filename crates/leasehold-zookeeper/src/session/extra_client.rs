@@ -65,7 +65,7 @@ impl Dialer {
     /// Returns the cause of a failed connection, which the client hides.
     pub(crate) async fn find_cause(self) -> Option<BackendError> {
         tokio::select! {
-            Some(cause) = self.find_refusal() => Some(cause),
+            Some(cause) = self.find_connection_refused() => Some(cause),
             Some(cause) = self.clone().find_dns_failure() => Some(cause),
             else => None,
         }
@@ -77,7 +77,7 @@ impl Dialer {
     }
 
     /// Returns an error if all hosts refuse a connection.
-    async fn find_refusal(&self) -> Option<BackendError> {
+    async fn find_connection_refused(&self) -> Option<BackendError> {
         let servers = &self.settings.servers;
         let entries: Vec<_> =
             servers.iter().flat_map(|server| self.settings.direct_entries(server)).collect();
@@ -110,10 +110,10 @@ pub(crate) struct SessionCloser {
 /// Closes the client's session. Returns a closer for retrying if the service did not confirm.
 pub(crate) async fn close_session(client: Arc<Client>, dialer: Dialer) -> Option<SessionCloser> {
     // If its runtime has shut down, the client never reports that it has terminated.
-    let limit = client.session_timeout() * 2;
+    let time_limit = client.session_timeout() * 2;
     let closer = SessionCloser { session: client.session().clone(), dialer };
 
-    match timeout(limit, drop_and_wait_terminated(client)).await {
+    match timeout(time_limit, drop_and_wait_terminated(client)).await {
         Ok(SessionState::Closed) => None,
         _ => Some(closer),
     }

@@ -2,9 +2,9 @@
 
 pub(crate) mod cleanup;
 pub(crate) mod extra_client;
-pub(crate) mod opening;
 pub(crate) mod renewal;
 pub(crate) mod renewal_window;
+pub(crate) mod setup;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl ZooKeeperSession {
         }
     }
 
-    async fn queues_within(
+    async fn queues_inner(
         &self,
         request: &Request<'_>,
         directory: &str,
@@ -70,7 +70,7 @@ impl ZooKeeperSession {
 
         let mut queues = Vec::new();
         for page in paths.chunks(QUEUES_PER_READ) {
-            queues.extend(occupied(request, page).await?);
+            queues.extend(non_empty_queues(request, page).await?);
         }
         queues.sort();
         Ok(queues)
@@ -125,7 +125,7 @@ impl Session for ZooKeeperSession {
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let directory = format!("/{}", KeyPath::prefix(&self.namespace, kind).trim_end_matches('/'));
         let request = self.connection.request("listing queues")?;
-        request.run(self.queues_within(&request, &directory, kind, prefix)).await
+        request.run(self.queues_inner(&request, &directory, kind, prefix)).await
     }
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
@@ -182,7 +182,7 @@ impl Session for ZooKeeperSession {
 }
 
 /// Returns the paths of the queues with contenders. Normally needs a single request.
-async fn occupied(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPath>, BackendError> {
+async fn non_empty_queues(request: &Request<'_>, paths: &[KeyPath]) -> Result<Vec<KeyPath>, BackendError> {
     let mut reader = request.client().new_multi_reader();
     for path in paths {
         reader.add_get_children(&Directory::of(path).path).map_err(|error| request.read_error(error))?;

@@ -84,7 +84,7 @@ pub(crate) async fn keep_renewed(
     let interval = interval(ttl, window.tick());
     // Let a connected client detect a silent server first. It checks eight times per silence
     // timeout.
-    let longest_quiet = |state| match (state, connection.dialer()) {
+    let touch_delay = |state| match (state, connection.dialer()) {
         (SessionState::SyncConnected, Some(dialer)) => {
             (interval + dialer.silence_timeout() * 5 / 4).max(ttl / 3)
         }
@@ -101,7 +101,7 @@ pub(crate) async fn keep_renewed(
     let mut sync: Renewal<()> = None;
     let mut sync_at = Instant::now();
     let mut touch: Renewal<Duration> = None;
-    let mut touch_at = Instant::now() + longest_quiet(state);
+    let mut touch_at = Instant::now() + touch_delay(state);
 
     loop {
         match state {
@@ -125,7 +125,7 @@ pub(crate) async fn keep_renewed(
             }
             changed = states.changed() => {
                 state = changed;
-                touch_at = Instant::now() + longest_quiet(state);
+                touch_at = Instant::now() + touch_delay(state);
 
                 if state == SessionState::SyncConnected {
                     sync = None;
@@ -158,7 +158,7 @@ pub(crate) async fn keep_renewed(
                     let round_trip = connection.liveness.clock().now().saturating_since(sent_at);
                     sync_at -= round_trip.min(interval);
                     touch = None;
-                    touch_at = Instant::now() + longest_quiet(state);
+                    touch_at = Instant::now() + touch_delay(state);
                 }
 
                 renewals.handle_response(&connection, outcome, |window, now| window.on_synced(sent_at, now));
@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_healthy_session_keeps_its_minimum_remaining_time() {
+    fn a_healthy_session_never_drops_below_min_remaining() {
         let tick = Duration::from_secs(2);
         for ttl in [3100, 4000, 5000, 6000, 15_000, 40_000].map(Duration::from_millis) {
             let mut window = RenewalWindow::new(tick);

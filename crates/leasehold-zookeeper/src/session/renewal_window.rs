@@ -109,7 +109,7 @@ mod tests {
 
     /// The server may not have relayed the renewal when the next request is sent.
     #[test]
-    fn a_sync_that_was_answered_late_is_proven_half_a_tick_later() {
+    fn a_slow_sync_counts_as_a_renewal_half_a_tick_after_its_reply() {
         let mut window = RenewalWindow::new(TICK);
         assert_eq!(window.on_synced(at(0), at(490)), None);
         assert_eq!(acknowledged(&mut window, 500), None);
@@ -118,7 +118,7 @@ mod tests {
 
     /// A frozen leader answers when it wakes, and may have been deposed meanwhile.
     #[test]
-    fn a_new_connection_is_proven_a_tick_after_its_answer() {
+    fn a_new_connection_counts_as_a_renewal_a_tick_after_its_reply() {
         let mut window = RenewalWindow::new(TICK);
         assert_eq!(window.on_connected(at(0), at(2_000)), None);
         assert_eq!(acknowledged(&mut window, 2_300), None);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_not_covered_by_the_first_renewal_after_it() {
+    fn the_first_renewal_after_a_gap_only_counts_a_tick_later() {
         let mut window = RenewalWindow::new(TICK);
         acknowledged(&mut window, 0);
         assert_eq!(acknowledged(&mut window, 600), Some(at(0)));
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_neither_grows_the_window_nor_proves_too_much() {
+    fn the_window_stays_bounded_and_accurate_during_a_renewal_burst() {
         let mut window = RenewalWindow::new(TICK);
         for ms in 0..2_000 {
             let proven = acknowledged(&mut window, ms);

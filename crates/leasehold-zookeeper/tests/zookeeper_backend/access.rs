@@ -16,16 +16,16 @@ use leasehold_testkit::conformance::record_behaviours;
 #[tokio::test]
 async fn refused_connection_is_reported() {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(["127.0.0.1:1", "127.0.0.1:2"])).unwrap();
-    let began = Instant::now();
+    let started = Instant::now();
     let options = options(&namespace());
     let error = backend.open_session(options.clone()).await.map(|_| ()).unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Unavailable);
     assert!(error.to_string().contains("127.0.0.1:1,127.0.0.1:2: the server did not respond"), "{error}");
-    assert!(began.elapsed() < options.connect_timeout, "fails before the timeout");
+    assert!(started.elapsed() < options.connect_timeout, "fails before the timeout");
 }
 
 #[tokio::test]
-async fn missing_root_and_unusable_ttl_are_invalid_config() {
+async fn a_missing_root_or_unusable_ttl_returns_invalid_config() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let open =
@@ -40,7 +40,7 @@ async fn missing_root_and_unusable_ttl_are_invalid_config() {
 }
 
 #[tokio::test]
-async fn servers_that_give_local_sessions_are_refused_with_the_remedy() {
+async fn servers_with_local_sessions_are_rejected_with_a_hint() {
     let options = ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=false"];
     let options = options.into_iter().fold(ServerOptions::default(), ServerOptions::config_line);
     let cluster = ZooKeeperCluster::start(options).await;
@@ -56,17 +56,17 @@ async fn other_users_can_read_but_not_change_the_format_version() {
     let ns = namespace();
     let alice = ZooKeeperBackend::new(ZooKeeperConfig::new([&endpoint]).digest("alice", "a")).unwrap();
     alice.open_session(options(&ns)).await.unwrap();
-    let other = observer(&endpoint).await;
+    let other = raw_client(&endpoint).await;
     let path = format!("/{}/!format", ns.as_str());
     assert!(other.get_data(&path).await.unwrap().0.starts_with(b"2 "));
     assert_eq!(other.set_data(&path, b"2", None).await, Err(zookeeper_client::Error::NoAuth));
 }
 
 #[tokio::test]
-async fn a_namespace_of_format_1_is_refused() {
+async fn a_namespace_with_format_version_1_is_rejected() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
-    let client = observer(&endpoint).await;
+    let client = raw_client(&endpoint).await;
     let path = format!("/{}/!format", ns.as_str());
     client.mkdir(&path, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     client.set_data(&path, b"1 leasehold 0.0.1", None).await.unwrap();
@@ -75,7 +75,7 @@ async fn a_namespace_of_format_1_is_refused() {
 }
 
 #[tokio::test]
-async fn a_shared_user_can_delete_registers() {
+async fn share_with_lets_another_user_write_and_delete_registers() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let user = async |name: &str| {
@@ -91,11 +91,11 @@ async fn a_shared_user_can_delete_registers() {
 }
 
 #[tokio::test]
-async fn below_a_root() {
+async fn entries_and_registers_are_stored_under_the_chroot() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
-    let outside = observer(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let open_to_all = CreateMode::Persistent.with_acls(Acls::anyone_all());
     outside.mkdir("/apps/ours", &open_to_all).await.unwrap();
 
@@ -118,7 +118,7 @@ async fn below_a_root() {
 }
 
 #[tokio::test]
-async fn nodes_of_a_digest_user_are_closed_to_others() {
+async fn nodes_created_with_digest_auth_are_private() {
     let _cited = record_behaviours("zookeeper", &[29]);
     let endpoint = server().await.endpoint();
     let ns = namespace();
@@ -135,26 +135,26 @@ async fn nodes_of_a_digest_user_are_closed_to_others() {
         zookeeper_client::Client::connector().with_auth("digest", b"locks:secret").connect(&endpoint).await;
     let (acls, _) = owning.unwrap().get_acl(&format!("/{}", ns.as_str())).await.unwrap();
     assert!(acls.iter().all(|acl| acl.scheme() == "digest" && acl.id().starts_with("locks:")), "{acls:?}");
-    assert_eq!(attempts(&*queue).await, [x], "nothing was left");
+    assert_eq!(attempts(&*queue).await, [x], "no entry leaked");
 }
 
 #[tokio::test]
-async fn a_new_digest_password_is_used_only_where_its_user_has_access() {
+async fn a_rotated_digest_password_is_used_only_if_it_grants_access() {
     let server = server().await;
     let file = tempfile::NamedTempFile::new().unwrap();
     let with = |password: Secret| {
         let config = ZooKeeperConfig::new([server.endpoint()]).digest("app", password).tick(TICK);
         ZooKeeperBackend::new(config).unwrap()
     };
-    let of_old = options(&namespace());
-    let of_new = options(&namespace());
-    with("new".into()).open_session(of_new.clone()).await.unwrap();
+    let old_options = options(&namespace());
+    let new_options = options(&namespace());
+    with("new".into()).open_session(new_options.clone()).await.unwrap();
     std::fs::write(&file, "old").unwrap();
     let backend = with(Secret::from_file(&file).unwrap());
-    backend.open_session(of_old.clone()).await.unwrap();
-    assert_eq!(kind(backend.open_session(of_new.clone()).await), BackendErrorKind::PermissionDenied);
+    backend.open_session(old_options.clone()).await.unwrap();
+    assert_eq!(kind(backend.open_session(new_options.clone()).await), BackendErrorKind::PermissionDenied);
 
     std::fs::write(&file, "new").unwrap();
-    backend.open_session(of_old).await.expect("the last accepted password");
-    backend.open_session(of_new).await.expect("the password in the file");
+    backend.open_session(old_options).await.expect("the last accepted password");
+    backend.open_session(new_options).await.expect("the password in the file");
 }

@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use leasehold_core::Coordinator;
-use leasehold_fixtures::patient_builder;
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::servers::{ClockOffset, ServerOptions, WallClock, ZooKeeperServer};
 use leasehold_testkit::proxy::Proxy;
 use zookeeper_client::{Acls, CreateMode};
@@ -14,12 +14,12 @@ use crate::fixture::*;
 const JUMP: Duration = Duration::from_secs(3_600);
 
 async fn coordinator(endpoint: &str) -> Coordinator {
-    patient_builder(backend(endpoint)).ttl(SHORT_TTL).connect().await.unwrap()
+    long_timeout_builder(backend(endpoint)).ttl(SHORT_TTL).connect().await.unwrap()
 }
 
 /// Returns the server's time, taken from a new node's `ctime`.
 async fn time_of(server: &ZooKeeperServer) -> i64 {
-    let client = observer(&server.endpoint()).await;
+    let client = raw_client(&server.endpoint()).await;
     let options = CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
     client.create("/time-", b"", &options).await.unwrap().0.ctime
 }
@@ -49,7 +49,7 @@ async fn clock_jumps_do_not_affect_expiry() {
         assert!((0..60_000).contains(&reported), "{reported} ms off");
 
         let waited = tokio::time::timeout(SHORT_TTL * 2, &mut next).await;
-        assert!(waited.is_err() && first.held().is_held(), "the clock jump ended the hold");
+        assert!(waited.is_err() && first.held().is_held(), "the clock jump caused the lock to be lost");
 
         proxy.black_hole();
         // The jump must not delay the expiry by an hour.

@@ -9,18 +9,18 @@ use crate::fixture::*;
 const ROUNDS: u64 = 200;
 
 /// The allowance for renewals and pings.
-const OTHERS: u64 = ROUNDS;
+const BACKGROUND_REQUESTS: u64 = ROUNDS;
 
 /// Returns the number of packets that the server has received.
 pub(crate) async fn received(server: &ZooKeeperServer) -> u64 {
-    let told = server.four_letter("srvr").await;
-    let received = told.lines().find_map(|line| line.strip_prefix("Received:"));
+    let stats = server.four_letter("srvr").await;
+    let received = stats.lines().find_map(|line| line.strip_prefix("Received:"));
     received.and_then(|number| number.trim().parse().ok()).expect("srvr counts packets")
 }
 
 /// The reply to the creation already shows that the entry is alone.
 #[tokio::test]
-async fn an_entry_that_is_alone_takes_two_requests() {
+async fn an_uncontended_lock_and_release_take_two_requests() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -34,12 +34,12 @@ async fn an_entry_that_is_alone_takes_two_requests() {
         withdraw(&*queue, attempt).await;
     }
     let requests = received(&server).await - before;
-    assert!((2 * ROUNDS..2 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
+    assert!((2 * ROUNDS..2 * ROUNDS + BACKGROUND_REQUESTS).contains(&requests), "{requests} for {ROUNDS}");
 }
 
 /// The reply with the directory's ACL also shows that no unknown node is there.
 #[tokio::test]
-async fn a_foreign_entry_that_is_alone_takes_at_most_four_requests() {
+async fn an_uncontended_curator_or_kazoo_lock_takes_at_most_four_requests() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -52,14 +52,17 @@ async fn a_foreign_entry_that_is_alone_takes_at_most_four_requests() {
             withdraw(&*queue, enqueue(&*queue, &ids).await).await;
         }
         let requests = received(&server).await - before;
-        assert!((3 * ROUNDS..4 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
+        assert!(
+            (3 * ROUNDS..4 * ROUNDS + BACKGROUND_REQUESTS).contains(&requests),
+            "{requests} for {ROUNDS}"
+        );
     }
 }
 
 /// Without write permission, the backend cannot get the child count by setting the directory's
 /// data. It lists the directory instead.
 #[tokio::test]
-async fn directory_without_write_permission_is_listed() {
+async fn enqueue_falls_back_to_listing_without_write_permission() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -68,7 +71,7 @@ async fn directory_without_write_permission_is_listed() {
 
     let acl = [Acl::new(Permission::READ | Permission::CREATE | Permission::DELETE, AuthId::anyone())];
     let kept = CreateMode::Persistent.with_acls(Acls::new(&acl));
-    let observer = observer(&server.endpoint()).await;
+    let observer = raw_client(&server.endpoint()).await;
     let parent = format!("/{path}").rsplit_once('/').unwrap().0.to_owned();
     observer.mkdir(&parent, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     observer.create(&format!("/{path}"), b"theirs", &kept).await.unwrap();
@@ -89,7 +92,7 @@ async fn directory_without_write_permission_is_listed() {
         withdraw(&*queue, attempt).await;
     }
     let requests = received(&server).await - before;
-    assert!((3 * ROUNDS..3 * ROUNDS + OTHERS).contains(&requests), "{requests} for {ROUNDS}");
+    assert!((3 * ROUNDS..3 * ROUNDS + BACKGROUND_REQUESTS).contains(&requests), "{requests} for {ROUNDS}");
 
     let (data, _) = observer.get_data(&format!("/{path}")).await.unwrap();
     assert_eq!(data, b"theirs");

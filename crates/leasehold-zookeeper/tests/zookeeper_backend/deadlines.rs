@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use leasehold_core::backend::{Clock, LockBackend, SessionOptions};
-use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::dns::{HOST, Records};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_fixtures::until;
 use leasehold_testkit::TEST_TIMEOUT;
@@ -26,13 +26,13 @@ fn options_with(clock: Clock) -> SessionOptions {
 async fn the_first_deadline_is_measured_from_before_the_client_connected() {
     let proxy = Proxy::start(&server().await.endpoint()).await;
     let backend = backend(&proxy.endpoint());
-    let (clock, hand) = Clock::manual();
+    let (clock, clock_handle) = Clock::manual();
     let requested_at = clock.now();
 
     proxy.black_hole();
     let (opened, ()) = tokio::join!(backend.open_session(options_with(clock)), async {
         proxy.wait_until(|counts| counts.accepted > 0).await;
-        hand.advance(LONG_TTL / 10);
+        clock_handle.advance(LONG_TTL / 10);
         proxy.heal();
     });
 
@@ -41,31 +41,31 @@ async fn the_first_deadline_is_measured_from_before_the_client_connected() {
 
 /// The server that accepted the connection may be following a deposed leader.
 #[tokio::test]
-async fn a_short_connection_only_extends_the_deadline_a_tick_later() {
+async fn renewal_over_a_temporary_connection_only_counts_a_tick_later() {
     let server = server().await;
     let old = Proxy::start(&server.endpoint()).await;
     let records = Records::new(&[old.endpoint()]);
     let config = ZooKeeperConfig::new([HOST]).resolver(records.resolver()).tick(TICK);
-    let (clock, hand) = Clock::manual();
+    let (clock, clock_handle) = Clock::manual();
     let session = ZooKeeperBackend::new(config).unwrap().open_session(options_with(clock)).await.unwrap();
     let first_deadline = deadline_of(&*session);
 
     // Only the short connections follow the name to its new address.
     old.cut();
     until_suspect(&*session).await;
-    hand.advance(TICK * 4);
+    clock_handle.advance(TICK * 4);
     records.set(&[server.endpoint()]);
     until_live(&*session).await;
     assert_eq!(deadline_of(&*session), first_deadline);
 
-    hand.advance(TICK);
+    clock_handle.advance(TICK);
     until(async || deadline_of(&*session) == first_deadline + TICK * 4).await;
 }
 
 #[tokio::test]
-async fn the_deadline_moves_earlier_for_good_if_a_server_restarts_with_a_shorter_ttl() {
+async fn a_restart_with_a_lower_max_ttl_permanently_shortens_the_deadline() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
-    let (clock, _hand) = Clock::manual();
+    let (clock, _clock_handle) = Clock::manual();
     let shorter_ttl = LONG_TTL * 3 / 4;
     let expiry = clock.now() + shorter_ttl;
 

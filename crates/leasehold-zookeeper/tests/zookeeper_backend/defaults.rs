@@ -1,4 +1,4 @@
-//! Dead servers, with the defaults of leasehold and the usual settings of ZooKeeper.
+//! Dead servers, with leasehold's defaults and typical ZooKeeper settings.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ fn builder(endpoints: impl IntoIterator<Item = String>) -> CoordinatorBuilder {
 }
 
 #[tokio::test]
-async fn the_default_ttl_is_longer_and_an_explicit_ttl_stays() {
+async fn the_ttl_defaults_to_30_seconds_and_can_be_overridden() {
     let builder = builder([server().await.endpoint()]).connect_timeout(TTL);
     for (builder, seconds) in [(builder.clone(), 30), (builder.ttl(Duration::from_secs(15)), 15)] {
         let coordinator = builder.connect().await.unwrap();
@@ -29,7 +29,7 @@ async fn the_default_ttl_is_longer_and_an_explicit_ttl_stays() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn locks_outlive_a_dead_leader() {
+async fn locks_survive_a_frozen_leader() {
     let usual = ServerOptions::default().tick_time(Duration::from_secs(2)).config_line("syncLimit=5");
     let cluster = ZooKeeperCluster::start(usual).await;
     let lock = async |_| {
@@ -48,7 +48,7 @@ async fn locks_outlive_a_dead_leader() {
 /// Behind a load balancer, any attempt may reach a live server.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_single_address_gets_many_tries_in_a_ttl() {
+async fn a_single_address_is_retried_many_times_within_a_ttl() {
     let proxy = Proxy::start(&server().await.endpoint()).await;
     let coordinator = builder([proxy.endpoint()]).connect_within(TTL).await.unwrap();
     let guard = coordinator.mutex("a").lock().await.unwrap();
@@ -64,7 +64,7 @@ async fn a_single_address_gets_many_tries_in_a_ttl() {
 
 /// Behind a load balancer, the first connection of a new session may reach a dead server.
 #[tokio::test]
-async fn a_new_session_does_not_wait_for_a_silent_first_connection() {
+async fn connect_succeeds_even_if_the_first_connection_hangs() {
     let server = server().await;
     // A busy machine can miss the default timeout.
     until(async || {

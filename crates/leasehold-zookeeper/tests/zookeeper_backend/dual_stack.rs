@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use futures::future::join_all;
 use leasehold::{Coordinator, ErrorKind, MutexGuard};
-use leasehold_fixtures::patient_builder;
+use leasehold_fixtures::long_timeout_builder;
 use leasehold_fixtures::process::{Worker, test_arguments};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
 use leasehold_zookeeper::{ZooKeeperBackend, ZooKeeperConfig};
@@ -92,17 +92,17 @@ async fn warm_up(server: &ZooKeeperServer) {
 
 async fn start_holders() -> Vec<(Coordinator, MutexGuard)> {
     let start = async |_| {
-        let node = coordinator(NAMES.map(String::from), &namespace()).await;
-        let guard = node.mutex("kept").lock().await.unwrap();
-        (node, guard)
+        let coordinator = coordinator(NAMES.map(String::from), &namespace()).await;
+        let guard = coordinator.mutex("kept").lock().await.unwrap();
+        (coordinator, guard)
     };
     join_all((0..HOLDERS).map(start)).await
 }
 
 async fn assert_all_reconnect_in_time(holders: &[(Coordinator, MutexGuard)]) {
-    for (node, guard) in holders {
-        drop(soon(node.mutex("next").lock()).await.unwrap());
-        assert!(guard.is_held(), "{:?}", node.status().borrow());
+    for (coordinator, guard) in holders {
+        drop(soon(coordinator.mutex("next").lock()).await.unwrap());
+        assert!(guard.is_held(), "{:?}", coordinator.status().borrow());
     }
 }
 
@@ -110,7 +110,7 @@ async fn assert_rejected_as_two_ensembles(names: &[&str]) {
     // A survey that picked one of a name's addresses at random would only sometimes notice.
     for _ in 0..8 {
         let backend = ZooKeeperBackend::new(ZooKeeperConfig::new(names.iter().copied())).unwrap();
-        let error = patient_builder(backend).namespace(namespace()).connect().await.unwrap_err();
+        let error = long_timeout_builder(backend).namespace(namespace()).connect().await.unwrap_err();
 
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error}");
         assert!(error.to_string().contains("different ensembles"), "{error}");
@@ -136,7 +136,7 @@ async fn locks_survive_a_rollout_that_changes_every_address() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn locks_survive_the_death_of_a_server_while_ipv6_packets_are_dropped() {
+async fn locks_survive_a_server_crash_while_ipv6_packets_are_dropped() {
     isolated(async || {
         let (cluster, mut relays) = start_ensemble().await;
         let mut holders = start_holders().await;
@@ -155,7 +155,7 @@ async fn locks_survive_the_death_of_a_server_while_ipv6_packets_are_dropped() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_second_ensemble_is_detected_at_either_address_of_a_name() {
+async fn a_second_ensemble_is_detected_over_either_ipv4_or_ipv6() {
     isolated(async || {
         let own = ZooKeeperServer::start(ServerOptions::default()).await;
         let other = ZooKeeperServer::start(ServerOptions::default()).await;
@@ -176,17 +176,18 @@ async fn a_second_ensemble_is_detected_at_either_address_of_a_name() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_lock_on_localhost_survives_the_restart_of_a_server_that_only_listens_on_ipv4() {
+async fn a_lock_survives_restarting_an_ipv4_only_server_on_localhost() {
     isolated(async || {
         let server = ZooKeeperServer::start(ServerOptions::default()).await;
         set_addresses("localhost", ["127.0.0.1", "::1"]).await;
-        let node = coordinator([server.endpoint().replace("127.0.0.1", "localhost")], &namespace()).await;
-        let guard = node.mutex("kept").lock().await.unwrap();
-        assert_eq!(node.status().borrow().warnings, []);
+        let coordinator =
+            coordinator([server.endpoint().replace("127.0.0.1", "localhost")], &namespace()).await;
+        let guard = coordinator.mutex("kept").lock().await.unwrap();
+        assert_eq!(coordinator.status().borrow().warnings, []);
 
         server.restart().await;
 
-        assert_all_reconnect_in_time(&[(node, guard)]).await;
+        assert_all_reconnect_in_time(&[(coordinator, guard)]).await;
     })
     .await;
 }

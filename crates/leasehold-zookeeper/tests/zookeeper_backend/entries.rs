@@ -23,7 +23,7 @@ fn updated(outcome: UpdateEntryOutcome) -> u64 {
 }
 
 #[tokio::test]
-async fn enqueues_of_one_attempt_at_once_make_one_entry() {
+async fn concurrent_enqueues_of_the_same_attempt_create_one_entry() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -39,7 +39,7 @@ async fn enqueues_of_one_attempt_at_once_make_one_entry() {
 }
 
 #[tokio::test]
-async fn only_if_free() {
+async fn only_if_free_admits_readers_and_writes_nothing_when_busy() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -52,7 +52,7 @@ async fn only_if_free() {
     let x = ids.next();
     let order = placed(queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap());
     assert_eq!(placed(queue.enqueue(try_entry(x, Mode::Shared)).await.unwrap()), order);
-    assert!(!busy(Mode::Shared).await, "beside another reader");
+    assert!(!busy(Mode::Shared).await, "readers share the lock");
     let before = read_queue(&*queue).await.1;
     assert!(busy(Mode::Exclusive).await);
     let (entries, revision) = read_queue(&*queue).await;
@@ -60,7 +60,7 @@ async fn only_if_free() {
 }
 
 #[tokio::test]
-async fn entry_changes_are_reported_and_leave_no_watch() {
+async fn entry_changes_are_reported_without_leaking_watches() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -131,7 +131,7 @@ async fn queue_changes_are_reported() {
     assert!(stays_pending(&mut changed).await);
     let change = |mode| UpdateEntry { attempt: x, mode, value: Bytes::new(), if_version: None };
     qa.update_entry(change(Mode::Exclusive)).await.unwrap();
-    assert!(stays_pending(&mut changed).await, "a value changes no membership");
+    assert!(stays_pending(&mut changed).await, "a value update does not change the queue");
 
     qa.update_entry(change(Mode::Shared)).await.unwrap();
     soon(changed).await.unwrap();
@@ -145,7 +145,7 @@ async fn queue_changes_are_reported() {
 }
 
 #[tokio::test]
-async fn a_change_of_mode_keeps_place_and_order() {
+async fn a_mode_change_keeps_the_position_and_fencing_token() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -169,7 +169,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
 
     let mut seen = None;
     qb.view(QueueScope::Whole, &mut |contenders| seen = contenders.get(x)).await.unwrap();
-    assert_eq!(seen.map(|contender| contender.mode), Some(Mode::Shared), "replaced, not departed");
+    assert_eq!(seen.map(|contender| contender.mode), Some(Mode::Shared), "the entry is still in the queue");
 
     for (queue, mode) in [(&qb, Mode::Shared), (&qa, Mode::Exclusive)] {
         let stale = queue.update_entry(change(mode, "t", Some(first))).await;
@@ -197,7 +197,7 @@ async fn a_change_of_mode_keeps_place_and_order() {
 }
 
 #[tokio::test]
-async fn foreign_nodes_are_left_alone() {
+async fn unrecognised_nodes_are_ignored_and_not_deleted() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -205,7 +205,7 @@ async fn foreign_nodes_are_left_alone() {
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
 
-    let outside = observer(&server.endpoint()).await;
+    let outside = raw_client(&server.endpoint()).await;
     let directory = format!("/{path}");
     let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
     outside.mkdir(&directory, &persistent).await.unwrap();
@@ -222,7 +222,7 @@ async fn foreign_nodes_are_left_alone() {
 }
 
 #[tokio::test]
-async fn a_reaped_directory_is_made_again_and_orders_rise() {
+async fn a_reaped_directory_is_recreated_and_tokens_keep_increasing() {
     let reaping = ServerOptions::default().container_check_interval(Duration::from_millis(100));
     let server = ZooKeeperServer::start(reaping).await;
     let ns = namespace();
@@ -230,7 +230,7 @@ async fn a_reaped_directory_is_made_again_and_orders_rise() {
     let session = open(&server.endpoint(), &ns).await;
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
-    let outside = observer(&server.endpoint()).await;
+    let outside = raw_client(&server.endpoint()).await;
 
     let mut last = 0;
     for _ in 0..3 {
@@ -251,7 +251,7 @@ async fn a_reaped_directory_is_made_again_and_orders_rise() {
 }
 
 #[tokio::test]
-async fn a_value_that_is_too_large_is_refused_and_the_largest_is_not() {
+async fn values_are_accepted_up_to_exactly_the_size_limit() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();

@@ -24,7 +24,7 @@ async fn wait_for_lost_reply(proxy: &Proxy) {
 
 /// The retry finds the existing node and creates no duplicate.
 #[tokio::test]
-async fn node_is_adopted_after_a_lost_creation_reply() {
+async fn a_retry_adopts_the_existing_node_after_a_lost_create_reply() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -50,7 +50,7 @@ async fn node_is_adopted_after_a_lost_creation_reply() {
         let y = ids.next();
         let behind = enqueue_exclusive(&*qb, y).await;
         let order = enqueue_exclusive(&*qa, x).await;
-        assert!(order < behind, "the place was kept");
+        assert!(order < behind, "the entry keeps its position");
         assert_eq!(attempts(&*qb).await, [x, y]);
         assert_eq!(qb.entries().await.unwrap()[0].order, order);
 
@@ -81,7 +81,7 @@ async fn a_retry_does_not_adopt_a_node_that_another_session_owns() {
 
 /// A creation still in flight when its attempt is withdrawn must not leave a node.
 #[tokio::test]
-async fn a_withdrawn_creation_cannot_land_late() {
+async fn a_delayed_create_request_leaves_no_node_after_withdrawal() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -128,7 +128,7 @@ async fn a_withdrawn_creation_cannot_land_late() {
 
 /// While disconnected, no request reaches the client library, so a failed request was not applied.
 #[tokio::test]
-async fn without_a_connection_nothing_is_in_doubt() {
+async fn writes_while_disconnected_return_unavailable_and_have_no_effect() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -150,7 +150,7 @@ async fn without_a_connection_nothing_is_in_doubt() {
 
 /// A withdrawal cleans up after an enqueue that was dropped at any point.
 #[tokio::test]
-async fn dropped_at_every_poll() {
+async fn withdraw_cleans_up_an_enqueue_cancelled_at_any_point() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -177,7 +177,7 @@ async fn dropped_at_every_poll() {
 /// A thousand waiters on one connection are handed the lock in turn.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_thousand_waiters() {
+async fn a_thousand_waiters_acquire_in_order_over_one_connection() {
     let _cited = record_behaviours("zookeeper", &[71]);
     const WAITERS: usize = 1_000;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
@@ -229,7 +229,7 @@ async fn a_thousand_waiters() {
 /// A non-blocking attempt on a held lock returns `Busy` and leaves no entry, even after a lost
 /// reply.
 #[tokio::test]
-async fn try_with_lost_reply_is_decided_by_the_retry() {
+async fn try_lock_retried_after_a_lost_reply_leaves_no_entry_if_busy() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -307,7 +307,7 @@ async fn the_hold_condition_follows_a_downgrade_whose_reply_was_lost() {
     let ns = namespace();
     let path = lock(&ns, "a");
     let session = open(&endpoint, &ns).await;
-    let outside = observer(&endpoint).await;
+    let outside = raw_client(&endpoint).await;
     let queue = session.queue(&path);
     let attempt = AttemptIds::new().unwrap().next();
     let order = enqueue_exclusive(&*queue, attempt).await;

@@ -91,7 +91,7 @@ pub(crate) fn lock_in_each_layout(namespace: &Namespace, name: &str) -> [KeyPath
 }
 
 /// Returns a client that bypasses the backend.
-pub(crate) async fn observer(endpoint: &str) -> Client {
+pub(crate) async fn raw_client(endpoint: &str) -> Client {
     Client::connector().with_session_timeout(TTL).connect(endpoint).await.unwrap()
 }
 

@@ -7,7 +7,7 @@ use leasehold_core::group::OwnedItem;
 use leasehold_core::observability::{Alert, Alerts};
 use leasehold_core::{Coordinator, ErrorKind, Held};
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use leasehold_testkit::proxy::Proxy;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -16,12 +16,12 @@ use crate::costs::received;
 use crate::fixture::*;
 
 #[tokio::test]
-async fn a_watcher_of_many_members_needs_few_requests() {
+async fn watching_a_large_group_takes_few_requests() {
     const MEMBERS: usize = 100;
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let connect =
-        async |endpoint: String| patient_builder(backend(&endpoint)).ttl(TTL).connect().await.unwrap();
+        async |endpoint: String| long_timeout_builder(backend(&endpoint)).ttl(TTL).connect().await.unwrap();
     let group = connect(server.endpoint()).await.group("a");
     let watcher = connect(proxy.endpoint()).await;
 
@@ -59,9 +59,9 @@ async fn a_watcher_of_many_members_needs_few_requests() {
 }
 
 /// Runs the partition, and counts the owned items.
-async fn run_partition(node: &Coordinator, items: usize, owned: &watch::Sender<usize>) {
+async fn run_partition(coordinator: &Coordinator, items: usize, owned: &watch::Sender<usize>) {
     // Long names fill a session with about 300 items.
-    let partition = node.group("a").partition((0..items).map(|item| format!("{item:%>200}")));
+    let partition = coordinator.group("a").partition((0..items).map(|item| format!("{item:%>200}")));
     let owned = owned.clone();
     let work = async move |item: OwnedItem| {
         owned.send_modify(|owned| *owned += 1);
@@ -73,9 +73,9 @@ async fn run_partition(node: &Coordinator, items: usize, owned: &watch::Sender<u
 }
 
 #[tokio::test]
-async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
+async fn a_partition_too_big_for_one_session_recovers_when_a_member_joins() {
     const ITEMS: usize = 450;
-    let builder = patient_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
+    let builder = long_timeout_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
     let builder = builder.request_timeout(Duration::from_secs(30));
 
     let alerts = watch::Sender::new(0);
@@ -105,22 +105,22 @@ async fn a_partition_keeps_the_items_that_fit_until_another_member_joins() {
 
 #[tokio::test]
 async fn a_leader_loop_waits_for_room_in_a_full_session() {
-    let builder = patient_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
-    let node = builder.connect().await.unwrap();
+    let builder = long_timeout_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
+    let coordinator = builder.connect().await.unwrap();
     let long_name = |number: usize| format!("{number:%>200}");
 
     let mut guards = Vec::new();
     let refusal = loop {
-        match node.mutex(long_name(guards.len())).lock().await {
+        match coordinator.mutex(long_name(guards.len())).lock().await {
             Ok(guard) => guards.push(guard),
             Err(error) => break error,
         }
     };
     assert_eq!(refusal.kind(), ErrorKind::TooLarge);
 
-    let election = node.election(long_name(0));
+    let election = coordinator.election(long_name(0));
     let make_room = async {
-        until(async || node.status().borrow().stalled_loops == 1).await;
+        until(async || coordinator.status().borrow().stalled_loops == 1).await;
         guards.clear();
         until(async || election.is_leader()).await;
     };

@@ -1,4 +1,5 @@
-//! Attacks on the grant without a read. The steps are those of `src/queue/handoff.rs`.
+//! Races against handoffs that skip rereading the queue. Step numbers refer to
+//! `src/queue/handoff.rs`.
 
 use std::collections::HashSet;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -18,8 +19,8 @@ use leasehold_testkit::proxy::Proxy;
 use tokio::time::sleep;
 use zookeeper_client::{Acls, Client};
 
-use crate::evidence;
 use crate::fixture::*;
+use crate::server_logs;
 
 /// Waits until the shared server has this many watches of `session`.
 async fn wait_for_watches(session: &str, count: usize) {
@@ -81,7 +82,7 @@ impl<const AHEAD: usize> Scenario<AHEAD> {
 }
 
 #[tokio::test]
-async fn a_mutex_and_an_election_are_granted_without_a_request() {
+async fn mutex_and_election_handoffs_need_no_request_from_the_waiter() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let proxy = Proxy::start(&endpoint).await;
@@ -103,7 +104,7 @@ async fn a_mutex_and_an_election_are_granted_without_a_request() {
 
 /// Step 1.
 #[tokio::test]
-async fn the_second_waiter_lists_early() {
+async fn a_waiter_lists_the_queue_before_its_predecessor_releases() {
     let mut scenario = Scenario::<3>::start().await;
     // The entry two ahead goes first, so the waiter must find the next one.
     for gone in [1, 0] {
@@ -116,7 +117,7 @@ async fn the_second_waiter_lists_early() {
 }
 
 #[tokio::test]
-async fn an_unreadable_entry_two_ahead_is_no_error() {
+async fn a_waiter_tolerates_an_unreadable_entry_two_places_ahead() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -138,7 +139,7 @@ async fn an_unreadable_entry_two_ahead_is_no_error() {
 
 /// Step 2.
 #[tokio::test]
-async fn a_predecessor_that_gives_up_or_changes_its_mode_grants_nothing() {
+async fn a_cancelled_or_downgraded_predecessor_forces_a_reread() {
     let scenario = Scenario::<2>::start().await;
     withdraw(&*scenario.other, scenario.ahead[1]).await;
     assert_eq!(soon(scenario.outcome).await, WaitOutcome::ReadAgain);
@@ -152,7 +153,7 @@ async fn a_predecessor_that_gives_up_or_changes_its_mode_grants_nothing() {
 
 /// Step 2. The listing shows a single entry ahead, but that entry is the holder.
 #[tokio::test]
-async fn a_predecessor_that_gives_up_during_the_early_listing_grants_nothing() {
+async fn a_predecessor_cancelled_during_the_listing_forces_a_reread() {
     let mut scenario = Scenario::<3>::start().await;
     let [_holder, two_ahead, predecessor] = scenario.ahead;
 
@@ -167,7 +168,7 @@ async fn a_predecessor_that_gives_up_during_the_early_listing_grants_nothing() {
 
 /// Step 3. A change of the waiter's value consumes its watch, so the removal sends no event.
 #[tokio::test]
-async fn a_changed_and_then_removed_waiter_is_not_first() {
+async fn a_waiter_that_is_updated_and_then_removed_is_not_granted_the_lock() {
     let scenario = Scenario::<1>::start().await;
     let change =
         UpdateEntry { attempt: scenario.waiter, mode: Mode::Exclusive, value: "".into(), if_version: None };
@@ -180,7 +181,7 @@ async fn a_changed_and_then_removed_waiter_is_not_first() {
 /// Step 3. The waiter is removed, a third client enqueues, and the holder releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
+async fn a_removed_entry_is_never_granted_the_lock() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -214,7 +215,7 @@ async fn a_removed_waiter_gets_no_guard_in_a_thousand_tries() {
 
 /// Step 4.
 #[tokio::test]
-async fn a_deletion_during_a_disconnection_needs_a_read() {
+async fn a_deletion_while_disconnected_forces_a_reread() {
     let scenario = Scenario::<1>::start().await;
     scenario.proxy.cut();
     withdraw(&*scenario.other, scenario.ahead[0]).await;
@@ -224,7 +225,7 @@ async fn a_deletion_during_a_disconnection_needs_a_read() {
 
 /// Step 4. The watches are set on the new connection, but the listing came from the old one.
 #[tokio::test]
-async fn a_listing_from_before_a_reconnection_grants_nothing() {
+async fn reconnecting_after_the_listing_forces_a_reread() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -249,7 +250,7 @@ async fn a_listing_from_before_a_reconnection_grants_nothing() {
 
 /// Step 5.
 #[tokio::test]
-async fn a_predecessor_of_the_same_session_must_be_withdrawn_by_it() {
+async fn external_removal_of_a_same_session_predecessor_forces_a_reread() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -271,7 +272,7 @@ async fn a_predecessor_of_the_same_session_must_be_withdrawn_by_it() {
 
 /// Step 6.
 #[tokio::test]
-async fn a_foreign_layout_needs_a_read() {
+async fn curator_and_kazoo_handoffs_always_reread_the_queue() {
     let ns = namespace();
     for path in &lock_in_each_layout(&ns, "a")[1..] {
         let scenario = Scenario::<1>::start_at(&ns, path, 1).await;
@@ -323,11 +324,11 @@ async fn remove_successor(operator: &Client, queue: &KeyPath, holder: AttemptId)
 }
 
 #[tokio::test]
-async fn the_attack_removes_a_waiter_but_never_the_next_holder() {
+async fn remove_successor_removes_a_waiter_but_never_a_holder() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
-    let operator = observer(&endpoint).await;
+    let operator = raw_client(&endpoint).await;
     let session = open(&endpoint, &ns).await;
     let path = lock(&ns, "a");
     let queue = session.queue(&path);
@@ -345,24 +346,24 @@ async fn the_attack_removes_a_waiter_but_never_the_next_holder() {
 /// All steps. Waiters give up and are removed, while connections break and leaders die.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "too slow for the regular CI checks"]
-async fn an_ensemble_under_attack_has_one_holder() {
-    let cluster = ZooKeeperCluster::start(evidence::server_options()).await;
+async fn exclusion_holds_despite_removals_disconnects_and_leader_crashes() {
+    let cluster = ZooKeeperCluster::start(server_logs::server_options()).await;
     let ns = namespace();
     let proxies = join_all(cluster.endpoints().iter().map(|endpoint| Proxy::start(endpoint))).await;
-    let nodes = join_all((0..5).map(|_| coordinator(proxies.iter().map(Proxy::endpoint), &ns))).await;
-    let operator = observer(&cluster.endpoints().join(",")).await;
+    let coordinators = join_all((0..5).map(|_| coordinator(proxies.iter().map(Proxy::endpoint), &ns))).await;
+    let operator = raw_client(&cluster.endpoints().join(",")).await;
     let queue = lock(&ns, "a");
 
     let grants = Mutex::new(Grants::default());
     let is_over = AtomicBool::new(false);
 
-    let contend = async |node: &Coordinator| {
+    let contend = async |coordinator: &Coordinator| {
         for timeout in [TTL, TTL, Duration::from_millis(10)].into_iter().cycle() {
             if is_over.load(Ordering::Relaxed) {
                 return;
             }
             // The test kills servers, so an outage is as expected as a busy lock.
-            let Ok(guard) = node.mutex("a").try_lock_for(timeout).await else { continue };
+            let Ok(guard) = coordinator.mutex("a").try_lock_for(timeout).await else { continue };
             if grants.lock().unwrap().record(guard.held()) % 4 == 0 {
                 let removed = remove_successor(&operator, &queue, guard.held().attempt()).await;
                 grants.lock().unwrap().removed.extend(removed);
@@ -378,7 +379,7 @@ async fn an_ensemble_under_attack_has_one_holder() {
         }
     };
 
-    let attack = async {
+    let inject_faults = async {
         for _ in 0..5 {
             for proxy in proxies.iter().cycle().take(6) {
                 soon(more_grants()).await;
@@ -399,9 +400,9 @@ async fn an_ensemble_under_attack_has_one_holder() {
     };
 
     // Two of the sessions have a second contender.
-    let contenders = join_all(nodes.iter().cycle().take(7).map(&contend));
-    if let Err(panic) = AssertUnwindSafe(future::join(attack, contenders)).catch_unwind().await {
-        evidence::keep(&cluster, ns.as_str()).await;
+    let contenders = join_all(coordinators.iter().cycle().take(7).map(&contend));
+    if let Err(panic) = AssertUnwindSafe(future::join(inject_faults, contenders)).catch_unwind().await {
+        server_logs::save(&cluster, ns.as_str()).await;
         resume_unwind(panic);
     }
     assert!(grants.into_inner().unwrap().removed.len() > 100);

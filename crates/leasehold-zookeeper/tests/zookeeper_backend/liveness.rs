@@ -19,7 +19,7 @@ use zookeeper_client::Client;
 use crate::fixture::*;
 
 #[tokio::test]
-async fn a_session_outlives_its_ttl_many_times() {
+async fn renewals_keep_a_session_alive_for_several_ttls() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -33,9 +33,9 @@ async fn a_session_outlives_its_ttl_many_times() {
 
     // Skip the initial deadline, which counts from the leader's commit of the session.
     tokio::time::sleep(TICK * 2).await;
-    let began = Instant::now();
+    let started = Instant::now();
     let mut most = Duration::ZERO;
-    while began.elapsed() < 3 * ttl {
+    while started.elapsed() < 3 * ttl {
         tokio::time::sleep(Duration::from_millis(50)).await;
         let (Liveness::Live { until } | Liveness::Suspect { until }) = session.liveness().current() else {
             panic!("{:?}", session.liveness().current())
@@ -76,14 +76,14 @@ async fn closing_a_session_deletes_its_entries() {
     let y = enqueue(&*c.queue(&lock(&ns, "a")), &ids).await;
     attempts(&*qb).await;
     let gone = qb.wait(QueueScope::Whole, entry_target(y));
-    let began = Instant::now();
+    let started = Instant::now();
     drop(c);
     soon(gone).await.unwrap();
-    assert!(began.elapsed() < TTL, "not by expiry");
+    assert!(started.elapsed() < TTL, "the entry is deleted before the session expires");
 }
 
 #[tokio::test]
-async fn session_ended_by_the_service_is_lost() {
+async fn a_session_closed_by_the_server_is_reported_as_lost() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -101,7 +101,7 @@ async fn session_ended_by_the_service_is_lost() {
 }
 
 #[tokio::test]
-async fn cut_off_session_is_lost_before_the_service_expires_it() {
+async fn a_partitioned_session_is_lost_before_the_server_expires_it() {
     let _cited = record_behaviours("zookeeper", &[67]);
     for silently in [false, true] {
         let server = server().await;
@@ -115,7 +115,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
 
         let x = enqueue(&*qa, &ids).await;
         attempts(&*qb).await;
-        let given_away = tokio::spawn({
+        let expired = tokio::spawn({
             let qb = qb.clone();
             let clock = b.liveness().clock().clone();
             async move {
@@ -138,7 +138,7 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
         };
         assert_eq!(soon(a.liveness().lost()).await, LossReason::DeadlinePassed);
         assert!(a.liveness().clock().now() >= until, "the session was lost before its deadline");
-        assert!(until < soon(given_away).await.unwrap());
+        assert!(until < soon(expired).await.unwrap());
 
         proxy.heal();
         let outcome = soon(qa.wait(QueueScope::Whole, entry_target(x))).await;
@@ -148,7 +148,11 @@ async fn cut_off_session_is_lost_before_the_service_expires_it() {
 
 /// Opens a session and disconnects it for 14 s. The client library's backoff doubles, so after 13.4
 /// s its next attempt is at 25.5 s, past the deadline.
-async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncFn(&str)) -> Arc<dyn Session> {
+async fn open_and_disconnect(
+    endpoint: &str,
+    ns: &Namespace,
+    meanwhile: impl AsyncFn(&str),
+) -> Arc<dyn Session> {
     let proxy = Proxy::start(endpoint).await;
     let ttl = Duration::from_secs(24);
     let session = open_with(&proxy.endpoint(), SessionOptions { ttl, ..options(ns) }).await;
@@ -165,27 +169,27 @@ async fn cut_off_for_long(endpoint: &str, ns: &Namespace, meanwhile: impl AsyncF
 }
 
 #[tokio::test]
-async fn a_session_is_renewed_while_its_client_pauses() {
+async fn a_session_is_renewed_during_the_reconnect_backoff() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
-    let session = cut_off_for_long(&server.endpoint(), &ns, async |_| {}).await;
+    let session = open_and_disconnect(&server.endpoint(), &ns, async |_| {}).await;
     assert!(matches!(session.liveness().current(), Liveness::Live { .. }), "{:?}", session.liveness());
     // The client reconnects, and the session works.
     soon(enqueue_exclusive(&*session.queue(&lock(&ns, "a")), ids.next())).await;
 }
 
 #[tokio::test]
-async fn a_session_that_ended_while_its_client_pauses_is_lost_at_once() {
+async fn session_expiry_is_detected_during_the_reconnect_backoff() {
     let endpoint = server().await.endpoint();
     let end = async |id: &str| end_zookeeper_session(&endpoint, id).await.unwrap();
-    let session = cut_off_for_long(&endpoint, &namespace(), end).await;
+    let session = open_and_disconnect(&endpoint, &namespace(), end).await;
     assert_eq!(session.liveness().current(), Liveness::Lost(LossReason::SessionEnded));
 }
 
 /// Holders and waiters survive a short outage.
 #[tokio::test]
-async fn a_restart_while_waiting() {
+async fn holders_and_waiters_survive_a_server_restart() {
     let _cited = record_behaviours("zookeeper", &[68]);
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
@@ -232,7 +236,7 @@ async fn open_at(endpoints: Vec<String>, ns: &Namespace, ttl: Duration) -> Arc<d
 
 /// Holds survive, and waiters are notified of changes under the new leader.
 #[tokio::test]
-async fn a_leader_is_killed() {
+async fn holders_and_waiters_survive_a_leader_crash() {
     let _cited = record_behaviours("zookeeper", &[69]);
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let ns = namespace();
@@ -255,14 +259,14 @@ async fn a_leader_is_killed() {
 
     let z = ids.next();
     let third = soon(enqueue_exclusive(&*qa, z)).await;
-    assert!(first < second && second < third, "orders rise across leaders");
+    assert!(first < second && second < third, "tokens increase across leader changes");
     assert_eq!(attempts(&*qb).await, [y, z]);
     assert!(a.liveness().is_alive() && b.liveness().is_alive());
 }
 
 /// The new leader restarts every session's timeout, so the entry outlives the holder's deadline.
 #[tokio::test]
-async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
+async fn loss_is_signalled_before_the_entry_expires_after_a_leader_change() {
     let _cited = record_behaviours("zookeeper", &[70]);
     let cluster = ZooKeeperCluster::start(ServerOptions::default()).await;
     let leader = cluster.leader().await;
@@ -284,16 +288,16 @@ async fn after_a_change_of_leader_the_loss_is_still_signalled_first() {
     })
     .await;
 
-    let mut given_away = Box::pin(async {
+    let mut expired = Box::pin(async {
         while attempts(&*qb).await.contains(&x) {
             qb.wait(QueueScope::Whole, entry_target(x)).await.unwrap();
         }
     });
-    assert!(stays_pending(&mut given_away).await);
+    assert!(stays_pending(&mut expired).await);
 
     cluster.node(leader).kill().await;
     proxy.cut();
-    soon(assert_lost_before(a.liveness().lost(), given_away)).await;
+    soon(assert_lost_before(a.liveness().lost(), expired)).await;
 }
 
 /// A follower without a leader keeps serving for a while, but cannot renew a session.

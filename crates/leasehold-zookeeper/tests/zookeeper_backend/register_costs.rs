@@ -25,7 +25,7 @@ async fn requests_per_call(server: &ZooKeeperServer, mut call: impl AsyncFnMut()
 
 /// Creates the nodes of many registers in large transactions, without markers.
 async fn fill(server: &ZooKeeperServer, registers: &[KeyPath]) {
-    let client = observer(&server.endpoint()).await;
+    let client = raw_client(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let nodes: Vec<_> = registers.iter().map(node_of).collect();
     let parents: BTreeSet<_> = nodes.iter().map(|node| node.rsplit_once('/').unwrap().0).collect();
@@ -42,7 +42,7 @@ async fn fill(server: &ZooKeeperServer, registers: &[KeyPath]) {
 }
 
 #[tokio::test]
-async fn a_known_version_needs_a_single_transaction() {
+async fn a_conditional_write_with_a_cached_version_takes_one_request() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;
@@ -69,7 +69,7 @@ async fn a_known_version_needs_a_single_transaction() {
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_page_of_records_reads_few_shards() {
+async fn listing_a_page_of_once_records_reads_only_a_few_shards() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let proxy = Proxy::start(&server.endpoint()).await;
 
@@ -99,7 +99,7 @@ async fn a_page_of_records_reads_few_shards() {
 }
 
 #[tokio::test]
-async fn a_listing_above_a_megabyte_keeps_the_connection() {
+async fn a_listing_over_a_megabyte_does_not_drop_the_connection() {
     let server = server().await;
     let ns = namespace();
     let register = |number| KeyPath::new(&ns, KeyKind::Register, &format!("{number:04}{}", " ".repeat(250)));
@@ -116,12 +116,12 @@ async fn a_listing_above_a_megabyte_keeps_the_connection() {
 
 /// The server also deletes shards between the steps of a creation.
 #[tokio::test]
-async fn empty_shards_vanish() {
+async fn empty_shards_are_reaped() {
     let options = ServerOptions::default().container_check_interval(Duration::from_millis(10));
     let server = ZooKeeperServer::start(options).await;
     let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;
-    let client = observer(&server.endpoint()).await;
+    let client = raw_client(&server.endpoint()).await;
     for round in 0..ROUNDS {
         let record = KeyPath::new(&ns, KeyKind::Once, &(round % 3).to_string()).unwrap();
         let version = written(session.write(&record, write("v", Some(0))).await);

@@ -17,7 +17,7 @@ pub(crate) fn write(value: &'static str, if_version: Option<u64>) -> RegisterWri
 }
 
 #[tokio::test]
-async fn only_while_held() {
+async fn a_guarded_write_succeeds_only_while_the_lock_is_held() {
     let server = server().await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -82,7 +82,7 @@ async fn register_changes_are_reported() {
     assert!(stays_pending(&mut deleted).await);
 
     // Delete the register like `deleteall`.
-    let client = observer(&server.endpoint()).await;
+    let client = raw_client(&server.endpoint()).await;
     let node = node_of(&register);
     let [marker] = &client.list_children(&node).await.unwrap()[..] else { panic!("a single marker") };
     client.delete(&format!("{node}/{marker}"), None).await.unwrap();
@@ -137,11 +137,11 @@ async fn read_from_a_lagging_server_sees_confirmed_writes() {
 }
 
 #[tokio::test]
-async fn nodes_made_by_hand_can_be_written_and_deleted() {
+async fn manually_created_nodes_can_be_written_and_deleted() {
     let server = server().await;
     let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;
-    let client = observer(&server.endpoint()).await;
+    let client = raw_client(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let register = KeyPath::new(&ns, KeyKind::Once, "r").unwrap();
     let node = node_of(&register);
@@ -170,7 +170,7 @@ async fn foreign_nodes_are_not_listed() {
     let server = server().await;
     let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;
-    let client = observer(&server.endpoint()).await;
+    let client = raw_client(&server.endpoint()).await;
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
 
     for kind in [KeyKind::Register, KeyKind::Once] {
@@ -193,7 +193,7 @@ async fn foreign_nodes_are_not_listed() {
 
 /// After a restore, another write gets the marker and the data version of a forgotten write.
 #[tokio::test]
-async fn a_version_from_before_a_restore_is_refused() {
+async fn a_version_rolled_back_by_a_restore_is_rejected() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ns = namespace();
     let session = open(&server.endpoint(), &ns).await;

@@ -1,4 +1,4 @@
-//! The requests of an operation, in their order.
+//! Which requests each operation sends, and in what order.
 //!
 //! On a busy machine, a timer may trigger an extra request, such as a holder's watch. Each test
 //! therefore repeats its operation until it sees the expected requests, and fails only after the
@@ -24,11 +24,11 @@ use crate::fixture::*;
 use crate::request_log::Request::{AddWatch, BatchedRead, Delete, Exists, GetChildren, GetData, Transaction};
 use crate::request_log::{Request, RequestLog};
 
-/// Two coordinators. The requests of `node` are recorded.
+/// Two coordinators. The requests of `coordinator` are recorded.
 struct Scenario {
     ns: Namespace,
     log: Arc<RequestLog>,
-    node: Coordinator,
+    coordinator: Coordinator,
     other: Coordinator,
     names: AttemptIds,
 }
@@ -38,8 +38,9 @@ impl Scenario {
         let endpoint = server().await.endpoint();
         let ns = namespace();
         let log = Arc::new(RequestLog::start(endpoint.clone()).await);
-        let (node, other) = join!(coordinator([log.endpoint.clone()], &ns), coordinator([endpoint], &ns));
-        Self { ns, log, node, other, names: AttemptIds::new().unwrap() }
+        let (coordinator, other) =
+            join!(coordinator([log.endpoint.clone()], &ns), coordinator([endpoint], &ns));
+        Self { ns, log, coordinator, other, names: AttemptIds::new().unwrap() }
     }
 
     fn new_name(&self) -> String {
@@ -56,7 +57,7 @@ impl Scenario {
     /// Acquires and releases a mutex. Returns the requests until the grant.
     async fn lock(&self, name: &str) -> Vec<Request> {
         self.log.take();
-        let guard = self.node.mutex(name).lock().await.unwrap();
+        let guard = self.coordinator.mutex(name).lock().await.unwrap();
         let requests = self.log.take();
         guard.release().await.unwrap();
         requests
@@ -64,7 +65,7 @@ impl Scenario {
 
     /// Returns the requests of a cache miss with a new name, until its load.
     async fn miss(&self) -> Vec<Request> {
-        let flight = self.node.single_flight(self.new_name());
+        let flight = self.coordinator.single_flight(self.new_name());
         let log = self.log.clone();
         log.take();
 
@@ -72,7 +73,7 @@ impl Scenario {
         load.await.unwrap().unwrap()
     }
 
-    /// Returns the first request of `node` since the log was last taken.
+    /// Returns the first request of `coordinator` since the log was last taken.
     async fn wait_for_first_request(&self) -> Request {
         loop {
             if let Some(request) = self.log.take().first() {
@@ -82,7 +83,7 @@ impl Scenario {
         }
     }
 
-    /// Waits until `node` has sent this many more requests for node data.
+    /// Waits until `coordinator` has sent this many more requests for node data.
     async fn wait_for_reads(&self, count: usize) {
         let mut reads = 0;
         while reads < count {
@@ -106,7 +107,7 @@ async fn assert_eventually<T: PartialEq + std::fmt::Debug>(expected: T, operatio
 }
 
 #[tokio::test]
-async fn a_new_name_takes_two_round_trips_and_one_in_a_run() {
+async fn consecutive_new_locks_drop_from_two_round_trips_to_one() {
     let scenario = Scenario::start().await;
     let transactions = [2, 1, 2, 2, 1, 1, 2, 1].map(|count| vec![Transaction; count]);
     assert_eventually(transactions.to_vec(), async || {
@@ -124,7 +125,7 @@ async fn a_new_name_takes_two_round_trips_and_one_in_a_run() {
 }
 
 #[tokio::test]
-async fn a_cache_miss_takes_two_round_trips_and_one_in_a_run() {
+async fn consecutive_cache_misses_drop_from_two_round_trips_to_one() {
     let scenario = Scenario::start().await;
     let alone = vec![GetChildren, Transaction];
     assert_eventually([alone.clone(), alone, vec![Transaction]], async || {
@@ -136,21 +137,21 @@ async fn a_cache_miss_takes_two_round_trips_and_one_in_a_run() {
 }
 
 #[tokio::test]
-async fn a_wrong_guess_grants_no_busy_lock() {
+async fn mispredicting_a_missing_directory_does_not_grant_a_held_lock() {
     let scenario = Scenario::start().await;
     let held = scenario.other.mutex("busy").lock().await.unwrap();
     for _ in 0..3 {
         scenario.lock(&scenario.new_name()).await;
     }
 
-    assert!(is_busy(scenario.node.mutex("busy").try_lock().await));
+    assert!(is_busy(scenario.coordinator.mutex("busy").try_lock().await));
     assert!(held.is_held());
 }
 
 #[tokio::test]
-async fn a_run_of_new_names_needs_no_right_to_create_an_existing_directory() {
+async fn mispredicting_a_missing_directory_causes_no_permission_error() {
     let scenario = Scenario::start().await;
-    let operator = observer(&server().await.endpoint()).await;
+    let operator = raw_client(&server().await.endpoint()).await;
     let directory = format!("/{}", KeyPath::new(&scenario.ns, KeyKind::Semaphore, "provided").unwrap());
     operator.mkdir(&directory, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     let read_only = [Acl::new(Permission::READ, AuthId::anyone())];
@@ -160,16 +161,16 @@ async fn a_run_of_new_names_needs_no_right_to_create_an_existing_directory() {
         for _ in 0..3 {
             scenario.lock(&scenario.new_name()).await;
         }
-        let kind = scenario.node.semaphore(name, 1).acquire().await.err().map(|error| error.kind());
+        let kind = scenario.coordinator.semaphore(name, 1).acquire().await.err().map(|error| error.kind());
         assert_eq!(kind, (name == "missing").then_some(ErrorKind::PermissionDenied));
     }
 }
 
 #[tokio::test]
-async fn nothing_precedes_or_follows_a_release() {
+async fn a_release_sends_only_a_delete_request() {
     let scenario = Scenario::start().await;
     assert_eventually(vec![Delete], async || {
-        let guard = scenario.node.mutex("a").lock().await.unwrap();
+        let guard = scenario.coordinator.mutex("a").lock().await.unwrap();
         scenario.wait_for_reads(1).await;
 
         guard.release().await.unwrap();
@@ -181,9 +182,9 @@ async fn nothing_precedes_or_follows_a_release() {
 }
 
 #[tokio::test]
-async fn nothing_precedes_the_listing_for_a_grant() {
+async fn a_woken_reader_sends_only_a_list_request() {
     let scenario = Scenario::start().await;
-    let lock = scenario.node.rw_lock("a");
+    let lock = scenario.coordinator.rw_lock("a");
     assert_eventually(vec![GetChildren], async || {
         let writer = scenario.other.rw_lock("a").write().await.unwrap();
         scenario.log.take();
@@ -201,10 +202,10 @@ async fn nothing_precedes_the_listing_for_a_grant() {
 }
 
 #[tokio::test]
-async fn nothing_precedes_the_withdrawal_of_a_waiter() {
+async fn a_cancelled_waiter_sends_its_delete_request_first() {
     let scenario = Scenario::start().await;
     let _held = scenario.other.mutex("a").lock().await.unwrap();
-    let mutex = scenario.node.mutex("a");
+    let mutex = scenario.coordinator.mutex("a");
     assert_eventually(Delete, async || {
         scenario.log.take();
         tokio::select! {
@@ -217,11 +218,11 @@ async fn nothing_precedes_the_withdrawal_of_a_waiter() {
     .await;
 }
 
-/// Each acquisition has a handle of its own, but finds the observer of the last.
+/// Each acquisition has its own handle, but reuses the previous one's observer.
 #[tokio::test]
 async fn a_contended_permit_takes_two_writes_and_two_listings() {
     let scenario = Scenario::start().await;
-    let semaphore = scenario.node.semaphore("a", 1);
+    let semaphore = scenario.coordinator.semaphore("a", 1);
     assert_eventually(vec![Transaction, GetChildren, GetChildren, Delete], async || {
         let held = scenario.other.semaphore("a", 1).acquire().await.unwrap();
         scenario.log.take();
@@ -236,40 +237,40 @@ async fn a_contended_permit_takes_two_writes_and_two_listings() {
     .await;
 }
 
-/// Without events, the observer lacks the entry of a new waiter, and so wakes it without a reason.
+/// Without events, the observer misses a new waiter's entry and wakes it spuriously.
 #[tokio::test]
 async fn a_waiter_with_a_stale_view_does_not_keep_listing() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let proxy = Proxy::start_with_framing::<ZooKeeperFraming>(&endpoint).await;
     let log = RequestLog::start(proxy.endpoint()).await;
-    let (node, other) = join!(coordinator([log.endpoint.clone()], &ns), coordinator([endpoint], &ns));
+    let (coordinator, other) = join!(coordinator([log.endpoint.clone()], &ns), coordinator([endpoint], &ns));
     let _held = other.semaphore("a", 1).acquire().await.unwrap();
 
-    let semaphore = node.semaphore("a", 1);
-    let wait_in_vain = async || {
+    let semaphore = coordinator.semaphore("a", 1);
+    let assert_acquire_times_out = async || {
         let granted = timeout(Duration::from_secs(2), semaphore.acquire()).await;
         assert!(granted.is_err(), "{granted:?}");
     };
-    wait_in_vain().await;
+    assert_acquire_times_out().await;
     proxy.drop_notifications();
     log.take();
 
-    wait_in_vain().await;
+    assert_acquire_times_out().await;
     let requests = log.take();
     assert!(requests.len() < 20, "{} requests", requests.len());
 }
 
 #[tokio::test]
-async fn many_held_locks_are_polled_together() {
+async fn locks_beyond_the_watch_budget_are_polled_in_batches() {
     const LOCKS: usize = 2_000;
     const IDLE_SECONDS: usize = 3;
     let endpoint = server().await.endpoint();
     // The session has room for so many locks only with short paths.
     let ns = Namespace::parse(&namespace().as_str()[..16]).unwrap();
     let log = RequestLog::start(endpoint.clone()).await;
-    let node = coordinator([log.endpoint.clone()], &ns).await;
-    let mutexes: Vec<_> = (0..LOCKS).map(|number| node.mutex(number.to_string())).collect();
+    let holder = coordinator([log.endpoint.clone()], &ns).await;
+    let mutexes: Vec<_> = (0..LOCKS).map(|number| holder.mutex(number.to_string())).collect();
     let mut guards = try_join_all(mutexes.iter().map(|mutex| mutex.lock())).await.unwrap();
 
     assert_eventually(true, async || {
@@ -303,13 +304,13 @@ async fn many_held_locks_are_polled_together() {
 }
 
 #[tokio::test]
-async fn a_session_without_room_polls_no_large_value_and_returns_to_watches() {
-    let Scenario { log, node, other, .. } = Scenario::start().await;
+async fn polling_skips_large_values_and_stops_when_watches_free_up() {
+    let Scenario { log, coordinator, other, .. } = Scenario::start().await;
     let name = |number: usize| format!("{number:0200}");
     let acquire = async |number| other.semaphore(name(number), 1).acquire().await.unwrap();
     let mut permits = join_all((0..500).map(acquire)).await;
     let wait = |number| {
-        let semaphore = node.semaphore(name(number), 1);
+        let semaphore = coordinator.semaphore(name(number), 1);
         tokio::spawn(async move { semaphore.acquire().await })
     };
     let observe = async |expected: Request| {
@@ -324,7 +325,7 @@ async fn a_session_without_room_polls_no_large_value_and_returns_to_watches() {
     assert_eventually(false, async || observe(AddWatch).await).await;
     let last = wait(499);
 
-    let leadership = node.election(name(0)).value(vec![0; 100_000]).campaign().await.unwrap();
+    let leadership = coordinator.election(name(0)).value(vec![0; 100_000]).campaign().await.unwrap();
     assert_eventually(true, async || observe(Exists).await).await;
     drop(leadership);
 
@@ -340,7 +341,7 @@ async fn server_without_persistent_watches() -> ZooKeeperServer {
 }
 
 #[tokio::test]
-async fn a_watcher_needs_no_persistent_watch() {
+async fn election_watchers_work_without_persistent_watches() {
     let server = server_without_persistent_watches().await;
     let ns = namespace();
     let (leader, watcher) =
@@ -361,16 +362,20 @@ async fn a_watcher_needs_no_persistent_watch() {
 }
 
 #[tokio::test]
-async fn a_semaphore_needs_no_persistent_watch() {
+async fn semaphores_work_without_persistent_watches() {
     let server = server_without_persistent_watches().await;
     let ns = namespace();
     let (holder, waiter) =
         join!(coordinator([server.endpoint()], &ns), coordinator([server.endpoint()], &ns));
 
     // The reconciliation alone would need 10 s for each handoff.
-    let contend = async |node: &Coordinator| {
+    let contend = async |coordinator: &Coordinator| {
         for _ in 0..20 {
-            node.semaphore("a", 1).with(async |_| sleep(Duration::from_millis(50)).await).await.unwrap();
+            coordinator
+                .semaphore("a", 1)
+                .with(async |_| sleep(Duration::from_millis(50)).await)
+                .await
+                .unwrap();
         }
     };
     soon(async { join!(contend(&holder), contend(&waiter)) }).await;

@@ -15,7 +15,7 @@ use crate::fixture::*;
 async fn nearly_saturated(path: &KeyPath) -> ZooKeeperServer {
     let plain = PLAIN_SNAPSHOTS.iter().fold(ServerOptions::default(), |options, arg| options.arg(arg));
     let server = ZooKeeperServer::start(plain).await;
-    let outside = observer(&server.endpoint()).await;
+    let outside = raw_client(&server.endpoint()).await;
     outside.mkdir(&format!("/{path}"), &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     drop(outside);
     server.restart().await; // writes a snapshot at startup
@@ -27,7 +27,7 @@ async fn nearly_saturated(path: &KeyPath) -> ZooKeeperServer {
 
 /// Each listed node is deleted before the distant reader can read its zxid.
 #[tokio::test]
-async fn a_distant_reader_can_list_a_busy_queue() {
+async fn a_busy_queue_can_be_listed_over_a_slow_link() {
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
     let path = lock(&ns, "a");
@@ -54,7 +54,7 @@ async fn a_distant_reader_can_list_a_busy_queue() {
 }
 
 #[tokio::test]
-async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
+async fn queue_order_is_preserved_after_the_sequence_counter_saturates() {
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
     let path = lock(&ns, "a");
@@ -72,7 +72,7 @@ async fn the_queue_goes_on_in_order_when_the_counter_is_stuck() {
         expected.push(x);
     }
 
-    let children = observer(&server.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
+    let children = raw_client(&server.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
     let stuck = children.iter().filter(|child| child.ends_with(&i32::MAX.to_string())).count();
     assert!(stuck > 1, "the counter is not stuck: {children:?}");
 

@@ -53,7 +53,7 @@ async fn closing_removes_only_nodes_created_by_leasehold() {
 
 /// On the server, a single session owns the nodes of both coordinators and of the application.
 #[tokio::test]
-async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
+async fn coordinators_sharing_a_client_do_not_remove_each_others_entries() {
     const TTL: Duration = Duration::from_secs(15);
     let endpoint = server().await.endpoint();
     let ns = namespace();
@@ -62,10 +62,15 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
     let directory = |layout| format!("/app-{}/{layout}", ns.as_str());
     let mutexes_of_a_new_coordinator = async || {
         let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
-        let node = Coordinator::builder(backend).namespace(ns.clone()).connect().await.unwrap();
-        let foreign =
-            |layout| (node.at(layout, directory(layout)).mutex().unwrap(), node.admin().layout(layout));
-        [(node.mutex("a"), node.admin()), foreign(ClientLayout::Curator), foreign(ClientLayout::Kazoo)]
+        let coordinator = Coordinator::builder(backend).namespace(ns.clone()).connect().await.unwrap();
+        let foreign = |layout| {
+            (coordinator.at(layout, directory(layout)).mutex().unwrap(), coordinator.admin().layout(layout))
+        };
+        [
+            (coordinator.mutex("a"), coordinator.admin()),
+            foreign(ClientLayout::Curator),
+            foreign(ClientLayout::Kazoo),
+        ]
     };
 
     let first = mutexes_of_a_new_coordinator().await;
@@ -105,7 +110,7 @@ async fn coordinators_over_one_client_do_not_remove_each_others_entries() {
 }
 
 #[tokio::test]
-async fn a_tick_of_zero_is_refused() {
+async fn a_zero_tick_is_rejected() {
     let client = Client::connector().connect(&server().await.endpoint()).await.unwrap();
     let backend = ZooKeeperBackend::from_client(client).tick(Duration::ZERO);
     let opened = backend.open_session(options(&namespace())).await;
@@ -113,7 +118,7 @@ async fn a_tick_of_zero_is_refused() {
 }
 
 #[tokio::test]
-async fn access_is_that_of_the_clients_user() {
+async fn nodes_created_through_an_authenticated_client_are_private() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -144,13 +149,13 @@ async fn access_is_that_of_the_clients_user() {
 /// With the default tick of 2 s, the deadline must not lag by two ticks at the start.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_healthy_session_over_a_client_gets_no_early_warning() {
+async fn a_healthy_session_gets_no_expiry_warning() {
     let endpoint = server().await.endpoint();
     let holds = [6, 8].map(Duration::from_secs).map(async |ttl| {
         let client = Client::connector().with_session_timeout(ttl).connect(&endpoint).await.unwrap();
         let backend = ZooKeeperBackend::from_client(client);
-        let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
-        let guard = node.mutex("a").lock().await.unwrap();
+        let coordinator = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
+        let guard = coordinator.mutex("a").lock().await.unwrap();
         assert!(tokio::time::timeout(ttl, guard.expiring(ttl)).await.is_err(), "warned with TTL {ttl:?}");
     });
     futures::future::join_all(holds).await;
@@ -158,18 +163,18 @@ async fn a_healthy_session_over_a_client_gets_no_early_warning() {
 
 /// The client's task is cancelled when its runtime shuts down, so every request fails immediately.
 #[tokio::test]
-async fn a_client_without_its_runtime_does_not_block_the_driver() {
+async fn shutting_down_the_client_runtime_does_not_block_the_driver() {
     let endpoint = server().await.endpoint();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let client = runtime.spawn(async move { Client::connector().connect(&endpoint).await });
     let backend = ZooKeeperBackend::from_client(client.await.unwrap().unwrap()).tick(TICK);
-    let node = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
-    let guard = node.mutex("a").lock().await.unwrap();
-    let waiting = spawn_lock(node.mutex("a"));
-    until_queued(&node, "a", 2).await;
+    let coordinator = Coordinator::builder(backend).namespace(namespace()).connect().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
+    let waiting = spawn_lock(coordinator.mutex("a"));
+    until_queued(&coordinator, "a", 2).await;
     tokio::task::spawn_blocking(move || drop(runtime)).await.unwrap();
     soon(guard.lost()).await;
-    let _ = soon(node.shutdown(Duration::ZERO)).await;
+    let _ = soon(coordinator.shutdown(Duration::ZERO)).await;
     assert!(soon(waiting).await.unwrap().is_err());
     let memory = soon(leasehold::connect("memory://")).await.unwrap();
     soon(memory.mutex("a").with(async |_| ())).await.unwrap();
@@ -177,7 +182,7 @@ async fn a_client_without_its_runtime_does_not_block_the_driver() {
 
 /// Each session alone is within the budget. Together they would keep the client from reconnecting.
 #[tokio::test]
-async fn sessions_share_the_watch_budget_of_the_client() {
+async fn sessions_on_the_same_client_share_one_watch_budget() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -201,7 +206,7 @@ async fn sessions_share_the_watch_budget_of_the_client() {
     proxy.heal();
     let queue = sessions[0].queue(&lock(&ns, "other"));
     assert_eq!(soon(retry_transient(|| queue.entries())).await, []);
-    assert!(waits.try_join_next().is_none(), "all waits go on");
+    assert!(waits.try_join_next().is_none(), "all waiters are still waiting");
 }
 
 /// The application's session stays open, so an entry that we failed to delete would never expire.
@@ -211,7 +216,7 @@ async fn closing_retries_a_deletion_after_a_disconnection() {
     let proxy = Proxy::start(&endpoint).await;
     let ns = namespace();
     let path = lock(&ns, "a");
-    let client = observer(&proxy.endpoint()).await;
+    let client = raw_client(&proxy.endpoint()).await;
     let backend = ZooKeeperBackend::from_client(client.clone()).tick(TICK);
     let session = backend.open_session(options(&ns)).await.unwrap();
     enqueue(&*session.queue(&path), &AttemptIds::new().unwrap()).await;

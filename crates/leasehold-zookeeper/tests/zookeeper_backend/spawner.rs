@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use crate::fixture::*;
 
-/// A spawner that counts the tasks for which the client crate has searched a runtime itself.
+/// A spawner that counts the tasks for which the client crate auto-detected the runtime.
 #[derive(Default)]
 struct CountingSpawner {
     tasks: AtomicUsize,
@@ -22,9 +22,9 @@ impl Spawn for CountingSpawner {
     }
 }
 
-/// The search panics on `x86_64-pc-windows-gnu`.
+/// Auto-detection panics on `x86_64-pc-windows-gnu`.
 #[tokio::test]
-async fn the_client_never_searches_for_a_runtime() {
+async fn the_client_does_not_rely_on_runtime_auto_detection() {
     let endpoint = server().await.endpoint();
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint.clone()])).unwrap();
     let builder = Coordinator::builder(backend).namespace(namespace()).runtime(Handle::current());
@@ -38,5 +38,5 @@ async fn the_client_never_searches_for_a_runtime() {
 
     let connector = zookeeper_client::Client::connector().with_session_timeout(TTL);
     let _bare_client = connector.connect(&endpoint).await.unwrap();
-    assert_eq!(spawner.tasks.load(Ordering::SeqCst), 1, "the spawner sees a search");
+    assert_eq!(spawner.tasks.load(Ordering::SeqCst), 1, "a plain client uses auto-detection");
 }

@@ -9,7 +9,7 @@ use leasehold_core::backend::{AttemptIds, BackendErrorKind, EnqueueStatus, Withd
 use leasehold_core::{Coordinator, Error, ErrorKind};
 use leasehold_fixtures::network::Network;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperCluster, ZooKeeperServer};
-use leasehold_fixtures::{patient_builder, until};
+use leasehold_fixtures::{long_timeout_builder, until};
 use tokio::net::TcpListener;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -17,8 +17,8 @@ use crate::fixture::*;
 use crate::request_log::Request::Transaction;
 use crate::request_log::RequestLog;
 
-/// Returns options with which a leader serves for two minutes without its followers.
-fn patient_servers() -> ServerOptions {
+/// Returns options that let a leader keep serving for two minutes without its followers.
+fn long_sync_limit_options() -> ServerOptions {
     ServerOptions::default().config_line("syncLimit=240")
 }
 
@@ -66,59 +66,59 @@ impl Change {
     }
 
     /// Makes the call. A comparison of the register expects `version`.
-    async fn call(self, node: &Coordinator, version: u64) -> Result<(), Error> {
+    async fn call(self, coordinator: &Coordinator, version: u64) -> Result<(), Error> {
         match self {
-            Self::Lift => node.barrier("lifted").lift().await,
-            Self::Set => node.barrier("set").set().await,
-            Self::CountDown => node.latch("open", 1).count_down().await.map(drop),
-            Self::Reset => node.latch("closed", 1).reset().await.map(drop),
-            Self::CompareNumber => node.counter("zero").compare_and_set(1, 2).await,
-            Self::Update => node.register("absent").update(|seen| Some(seen?.value)).await.map(drop),
-            Self::CompareAndSet => node.register("old").compare_and_set(version, "").await.map(drop),
-            Self::CompareAndDelete => node.register("absent").compare_and_delete(version).await,
-            Self::Delete => node.register("absent").delete().await.map(drop),
-            Self::DeleteCompletion => node.once("due").delete().await.map(drop),
+            Self::Lift => coordinator.barrier("lifted").lift().await,
+            Self::Set => coordinator.barrier("set").set().await,
+            Self::CountDown => coordinator.latch("open", 1).count_down().await.map(drop),
+            Self::Reset => coordinator.latch("closed", 1).reset().await.map(drop),
+            Self::CompareNumber => coordinator.counter("zero").compare_and_set(1, 2).await,
+            Self::Update => coordinator.register("absent").update(|seen| Some(seen?.value)).await.map(drop),
+            Self::CompareAndSet => coordinator.register("old").compare_and_set(version, "").await.map(drop),
+            Self::CompareAndDelete => coordinator.register("absent").compare_and_delete(version).await,
+            Self::Delete => coordinator.register("absent").delete().await.map(drop),
+            Self::DeleteCompletion => coordinator.once("due").delete().await.map(drop),
         }
     }
 }
 
 /// Returns the version of the last write.
-async fn prepare(node: &Coordinator) -> u64 {
-    node.barrier("set").set().await.unwrap();
-    node.latch("open", 1).count_down().await.unwrap();
-    node.register("old").write("old").await.unwrap()
+async fn prepare(coordinator: &Coordinator) -> u64 {
+    coordinator.barrier("set").set().await.unwrap();
+    coordinator.latch("open", 1).count_down().await.unwrap();
+    coordinator.register("old").write("old").await.unwrap()
 }
 
 /// Returns the new version of the register `old`.
-async fn invalidate(node: &Coordinator) -> u64 {
-    node.barrier("lifted").set().await.unwrap();
-    node.barrier("set").lift().await.unwrap();
-    node.latch("open", 1).reset().await.unwrap();
-    node.latch("closed", 1).count_down().await.unwrap();
-    node.counter("zero").add(1).await.unwrap();
-    node.register("absent").write("new").await.unwrap();
-    node.once("due").run(async |_| Ok::<_, Error>(())).await.unwrap().unwrap();
-    node.register("old").write("new").await.unwrap()
+async fn invalidate(coordinator: &Coordinator) -> u64 {
+    coordinator.barrier("lifted").set().await.unwrap();
+    coordinator.barrier("set").lift().await.unwrap();
+    coordinator.latch("open", 1).reset().await.unwrap();
+    coordinator.latch("closed", 1).count_down().await.unwrap();
+    coordinator.counter("zero").add(1).await.unwrap();
+    coordinator.register("absent").write("new").await.unwrap();
+    coordinator.once("due").run(async |_| Ok::<_, Error>(())).await.unwrap().unwrap();
+    coordinator.register("old").write("new").await.unwrap()
 }
 
 #[tokio::test]
-async fn a_skipped_change_sends_a_transaction_and_a_read_does_not() {
+async fn no_op_updates_send_a_transaction_but_reads_do_not() {
     let log = RequestLog::start(server().await.endpoint()).await;
-    let node = coordinator([log.endpoint.clone()], &namespace()).await;
-    let version = prepare(&node).await;
+    let coordinator = coordinator([log.endpoint.clone()], &namespace()).await;
+    let version = prepare(&coordinator).await;
 
     for change in Change::ALL {
         log.take();
-        let outcome = change.call(&node, version + 1).await;
+        let outcome = change.call(&coordinator, version + 1).await;
         assert_eq!(outcome.map_err(|error| error.kind()), change.outcome_if_skipped(), "{change:?}");
         assert!(log.take().contains(&Transaction), "{change:?}");
     }
 
-    assert!(node.barrier("set").is_set().await.unwrap());
-    node.barrier("lifted").wait().await.unwrap();
-    // An outdated version never returns.
+    assert!(coordinator.barrier("set").is_set().await.unwrap());
+    coordinator.barrier("lifted").wait().await.unwrap();
+    // An outdated version can never become current again.
     assert_eq!(
-        node.register("old").compare_and_set(version - 1, "").await.unwrap_err().kind(),
+        coordinator.register("old").compare_and_set(version - 1, "").await.unwrap_err().kind(),
         ErrorKind::Conflict
     );
     assert!(!log.take().contains(&Transaction));
@@ -126,14 +126,14 @@ async fn a_skipped_change_sends_a_transaction_and_a_read_does_not() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_deposed_leader_confirms_no_skipped_change() {
+async fn no_op_updates_fail_on_a_deposed_leader() {
     let network = Network::start(3);
-    let cluster = ZooKeeperCluster::start(patient_servers().network(&network)).await;
+    let cluster = ZooKeeperCluster::start(long_sync_limit_options().network(&network)).await;
     let leader = cluster.leader().await;
     let followers = [1, 2].map(|step| cluster.node((leader + step) % 3));
     let ns = namespace();
     let connect = async || {
-        let builder = patient_builder(backend(&cluster.node(leader).endpoint())).namespace(ns.clone());
+        let builder = long_timeout_builder(backend(&cluster.node(leader).endpoint())).namespace(ns.clone());
         builder.ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
     };
     // An unanswered transaction blocks its session, so each call gets a session of its own.
@@ -148,7 +148,7 @@ async fn a_deposed_leader_confirms_no_skipped_change() {
     let version = invalidate(&current).await;
     assert!(!stale[0].barrier("lifted").is_set().await.unwrap(), "the old leader serves a stale read");
 
-    let calls = Change::ALL.iter().zip(&stale).map(|(change, node)| change.call(node, version));
+    let calls = Change::ALL.iter().zip(&stale).map(|(change, coordinator)| change.call(coordinator, version));
     let outcomes = soon(join_all(calls)).await;
 
     let kinds = outcomes.into_iter().map(|outcome| outcome.map_err(|error| error.kind()));
@@ -159,8 +159,8 @@ async fn a_deposed_leader_confirms_no_skipped_change() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_lift_is_written_if_the_confirmed_read_shows_a_set_barrier() {
-    let cluster = ZooKeeperCluster::start(patient_servers()).await;
+async fn lifting_a_barrier_takes_effect_despite_a_stale_first_read() {
+    let cluster = ZooKeeperCluster::start(long_sync_limit_options()).await;
     let index = cluster.leader().await;
     let leader = cluster.node(index);
     let followers = [1, 2].map(|step| cluster.node((index + step) % 3));
@@ -190,7 +190,7 @@ async fn a_lift_is_written_if_the_confirmed_read_shows_a_set_barrier() {
 
 /// A `sync` isn't enough, as the next test shows on an ensemble.
 #[tokio::test]
-async fn a_transaction_precedes_the_search_for_an_unconfirmed_entry() {
+async fn looking_up_an_unconfirmed_entry_sends_a_transaction_first() {
     let log = RequestLog::start(server().await.endpoint()).await;
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
@@ -217,9 +217,9 @@ async fn a_transaction_precedes_the_search_for_an_unconfirmed_entry() {
 /// Step 5 of `src/queue/attempts.rs`, for a repeated enqueue and for a withdrawal.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_creation_that_a_sync_overtakes_is_found() {
+async fn an_entry_is_found_even_if_a_sync_overtakes_its_create_request() {
     let overtaking = "-Dzookeeper.forward_learner_requests_to_commit_processor_disabled=true";
-    let cluster = ZooKeeperCluster::start(patient_servers().arg(overtaking)).await;
+    let cluster = ZooKeeperCluster::start(long_sync_limit_options().arg(overtaking)).await;
     let index = cluster.leader().await;
     let [leader, near, far] = [0, 1, 2].map(|step| cluster.node((index + step) % 3));
     let ns = namespace();
@@ -270,7 +270,7 @@ async fn a_creation_that_a_sync_overtakes_is_found() {
         far.resume();
         soon(search).await;
 
-        let nodes = observer(&leader.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
+        let nodes = raw_client(&leader.endpoint()).await.list_children(&format!("/{path}")).await.unwrap();
         assert_eq!(nodes.len(), if withdraws { 1 } else { 2 }, "{nodes:?}");
         session.close().await;
     }

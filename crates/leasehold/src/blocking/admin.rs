@@ -5,9 +5,9 @@ use std::time::Duration;
 use leasehold_core::admin::{ContenderInfo, EntryId, Recipe, Released, Stored, WaitChain};
 use leasehold_core::schedule::{ScheduleInfo, Skipped};
 
-use super::twin;
+use super::macros;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Admin`](crate::admin::Admin).
     ///
     /// ```
@@ -33,84 +33,84 @@ impl Admin {
         self.inner.grace(grace).into()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the holders and waiters of `name` in queue order, or an empty list if there are
         /// none.
         contenders(recipe: Recipe, name: impl AsRef<str>) => Vec<ContenderInfo>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Explains what is blocking the waiters for `name`; see
         /// [`Admin::why`](crate::admin::Admin::why).
         why(recipe: Recipe, name: impl AsRef<str>) => WaitChain
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the sorted names of all `recipe` queues that have contenders and whose names
         /// start with `prefix`.
         names(recipe: Recipe, prefix: impl AsRef<str>) => Vec<String>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Asks the current holders to release the lock, and returns the number of holders.
         ask_to_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => usize
     }
 
-    twin::waits! {
+    macros::method! {
         /// Asks the owner of `entry` to release it. Returns `true` if the entry exists.
         ask_entry_to_release(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => bool
     }
 
-    twin::waits! {
+    macros::method! {
         /// Asks the current holders to release the lock, then forces the release if necessary; see
         /// [`Admin::force_release`](crate::admin::Admin::force_release).
         force_release(recipe: Recipe, name: impl AsRef<str>, requester: impl AsRef<str>) => Released
     }
 
-    twin::waits! {
+    macros::method! {
         /// Forces the release of an entry; see
         /// [`Admin::force_release_entry`](crate::admin::Admin::force_release_entry).
         force_release_entry(recipe: Recipe, name: impl AsRef<str>, entry: EntryId, requester: impl AsRef<str>) => Released
     }
 
-    twin::waits! {
+    macros::method! {
         /// Lists one kind of stored data, returning the names that start with `prefix` in sorted
         /// order.
         stored(stored: Stored, prefix: impl AsRef<str>) => Vec<String>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Describes the schedules whose names start with `prefix`.
         schedules(prefix: impl AsRef<str>) => Vec<ScheduleInfo>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Describes the schedule called `name`, if it exists.
         schedule(name: impl AsRef<str>) => Option<ScheduleInfo>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Requests a run of a schedule; see [`Admin::run_now`](crate::admin::Admin::run_now).
         run_now(name: impl AsRef<str>) => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Pauses a schedule. Fails with `NotFound` if there is no such schedule.
         pause(name: impl AsRef<str>) => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Resumes a paused schedule. Fails with `NotFound` if there is no such schedule.
         resume(name: impl AsRef<str>) => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Resumes a paused schedule, skipping its pending runs; see
         /// [`Admin::resume_skipping`](crate::admin::Admin::resume_skipping).
         resume_skipping(name: impl AsRef<str>) => Option<Skipped>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes the state of a schedule that no replica is running. Returns `false` if there was
         /// no state.
         delete_schedule(name: impl AsRef<str>) => bool

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::twin;
+use super::macros;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Barrier`](crate::barrier::Barrier).
     #[doc(alias = "DistributedBarrier")]
     Barrier of leasehold_core::barrier::Barrier
@@ -16,32 +16,32 @@ impl Barrier {
         self.inner.name()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Sets the barrier, so that subsequent calls to `wait` block.
         set() => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Lifts the barrier and wakes all waiters.
         lift() => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns `true` if the barrier is set.
         is_set() => bool
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the barrier is lifted.
         wait() => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the barrier is lifted. Fails with `TimedOut` if `timeout` expires first.
         wait_for(timeout: Duration) => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes a lifted barrier; see [`Barrier::delete`](crate::barrier::Barrier::delete).
         delete() => bool
     }

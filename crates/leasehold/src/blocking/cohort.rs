@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use leasehold_core::Held;
 
-use super::twin;
+use super::macros;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`CohortMutex`](crate::cohort::CohortMutex): a mutex that threads
     /// hand to each other without contacting the service.
     CohortMutex of leasehold_core::cohort::CohortMutex
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds a [`CohortMutex`].
     CohortMutexGuard of leasehold_core::cohort::CohortMutexGuard, Held
 }
@@ -23,22 +23,22 @@ impl CohortMutex {
         self.inner.name()
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires the lock, runs `work`, and releases the lock.
         with by lock, Held
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock, waiting as long as necessary.
         lock() -> CohortMutexGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock. Fails with `Busy` if any process is holding it or waiting for it.
         try_lock() -> CohortMutexGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> CohortMutexGuard
     }

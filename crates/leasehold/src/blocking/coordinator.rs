@@ -10,10 +10,10 @@ use leasehold_core::{CoordinatorBuilder, Error, Timetable};
 use super::wait::wait;
 use super::{
     Admin, Barrier, CountDownLatch, Counter, DoubleBarrier, Election, Group, Mutex, Once, Register, RwLock,
-    Schedule, Semaphore, SingleFlight, twin,
+    Schedule, Semaphore, SingleFlight, macros,
 };
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Coordinator`](crate::Coordinator).
     ///
     /// Clones share a session with each other and with the wrapped async coordinator.

@@ -1,8 +1,8 @@
 //! The blocking counter.
 
-use super::twin;
+use super::macros;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Counter`](crate::register::Counter).
     #[doc(alias = "DistributedAtomicLong")]
     Counter of leasehold_core::register::Counter
@@ -14,22 +14,22 @@ impl Counter {
         self.inner.name()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the current value.
         read() => i64
     }
 
-    twin::waits! {
+    macros::method! {
         /// Adds `amount` and returns the new value.
         add(amount: i64) => i64
     }
 
-    twin::waits! {
+    macros::method! {
         /// Sets the value to `new` if it equals `expected`, and fails with `Conflict` otherwise.
         compare_and_set(expected: i64, new: i64) => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes the counter, which resets it to 0. Returns `false` if no value was stored.
         delete() => bool
     }

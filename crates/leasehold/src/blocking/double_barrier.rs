@@ -5,10 +5,10 @@ use std::ops::Deref;
 
 use leasehold_core::{Error, Held};
 
-use super::twin;
+use super::macros;
 use super::wait::wait;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`DoubleBarrier`](crate::barrier::DoubleBarrier).
     ///
     /// ```
@@ -45,12 +45,12 @@ impl DoubleBarrier {
         self.inner.parties()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Enters the barrier and waits until all parties have arrived.
         enter() -> DoubleBarrierGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes the latest round; see
         /// [`DoubleBarrier::delete`](crate::barrier::DoubleBarrier::delete).
         delete() => bool

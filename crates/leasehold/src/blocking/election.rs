@@ -7,10 +7,10 @@ use std::time::Duration;
 use leasehold_core::election::Candidate;
 use leasehold_core::{BoxError, Error, Held, IntoValue};
 
-use super::twin;
+use super::macros;
 use super::work_loop::wait_for_loop;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Election`](crate::Election).
     ///
     /// ```
@@ -28,12 +28,12 @@ twin::handle! {
     Election
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard held by the leader of an [`Election`].
     Leadership, Held
 }
 
-twin::stream! {
+macros::stream! {
     /// An iterator over leader changes; see [`Election::watch`].
     LeaderStream in election of Option<Candidate>
 }
@@ -67,7 +67,7 @@ impl Election {
         self.inner.held()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until this coordinator is the leader, then returns a handle for observing its
         /// leadership.
         ///
@@ -75,28 +75,28 @@ impl Election {
         wait_until_leader() => Held
     }
 
-    twin::waits! {
+    macros::method! {
         /// Campaigns for leadership and waits until elected.
         campaign() -> Leadership
     }
 
-    twin::waits! {
+    macros::method! {
         /// Becomes the leader if there are no other candidates, and fails with `Busy` otherwise.
         try_campaign() -> Leadership
     }
 
-    twin::waits! {
+    macros::method! {
         /// Campaigns for leadership. Fails with `Busy` if another candidate is still the leader
         /// after `timeout`.
         try_campaign_for(timeout: Duration) -> Leadership
     }
 
-    twin::waits! {
+    macros::method! {
         /// Reads the current leader, returning `None` if there are no candidates.
         leader() => Option<Candidate>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns all candidates in order, starting with the leader.
         candidates() => Vec<Candidate>
     }
@@ -156,7 +156,7 @@ impl Election {
 }
 
 impl Leadership {
-    twin::waits! {
+    macros::method! {
         /// Publishes a new value without affecting the leadership or its fencing token.
         #[doc(alias = "Proclaim")]
         set_value(value: impl IntoValue) => ()

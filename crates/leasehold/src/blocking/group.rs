@@ -3,10 +3,10 @@
 use leasehold_core::group::{GroupEvent, Member, MemberId};
 use leasehold_core::{Error, Held, IntoValue};
 
-use super::twin;
+use super::macros;
 use super::wait::wait;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Group`](crate::group::Group).
     ///
     /// ```
@@ -26,17 +26,17 @@ twin::handle! {
     Group of leasehold_core::group::Group
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that represents membership of a [`Group`].
     Membership of leasehold_core::group::Membership, Held
 }
 
-twin::stream! {
+macros::stream! {
     /// An iterator that yields the member list after each change; see [`Group::watch`].
     MemberStream in group of Vec<Member>
 }
 
-twin::stream! {
+macros::stream! {
     /// An iterator over the events of a group; see [`Group::events`].
     GroupEventStream in group of GroupEvent
 }
@@ -47,18 +47,18 @@ impl Group {
         self.inner.name()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Joins the group and publishes `value`.
         join(value: impl IntoValue) -> Membership
     }
 
-    twin::waits! {
+    macros::method! {
         /// Joins the group and rejoins whenever the membership is lost; see
         /// [`Group::join_persistent`](crate::group::Group::join_persistent).
         join_persistent(value: impl IntoValue) -> PersistentMembership
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the members in join order.
         members() => Vec<Member>
     }
@@ -89,7 +89,7 @@ impl Membership {
         self.inner.id()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Publishes a new value without changing the order of the members.
         set_value(value: impl IntoValue) => ()
     }

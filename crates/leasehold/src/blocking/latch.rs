@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::twin;
+use super::macros;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`CountDownLatch`](crate::barrier::CountDownLatch).
     CountDownLatch of leasehold_core::barrier::CountDownLatch
 }
@@ -15,33 +15,33 @@ impl CountDownLatch {
         self.inner.name()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the remaining count.
         count() => u32
     }
 
-    twin::waits! {
+    macros::method! {
         /// Decrements the count and returns the remaining count.
         count_down() => u32
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the count reaches zero.
         wait() => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the count reaches zero. Fails with `TimedOut` if `timeout` expires first.
         wait_for(timeout: Duration) => ()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Begins a new round; see
         /// [`CountDownLatch::reset`](crate::barrier::CountDownLatch::reset).
         reset() => bool
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes a latch that has reached zero; see
         /// [`CountDownLatch::delete`](crate::barrier::CountDownLatch::delete).
         delete() => bool

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use leasehold_core::composite::CompositeHeld;
 
-use super::{Mutex, twin};
+use super::{Mutex, macros};
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`MultiLock`](crate::composite::MultiLock), which acquires all of
     /// its mutexes or none.
     #[derive(Default)]
@@ -15,7 +15,7 @@ twin::handle! {
     MultiLock of leasehold_core::composite::MultiLock
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds a [`MultiLock`] or [`QuorumLock`](super::QuorumLock).
     CompositeGuard of leasehold_core::composite::CompositeGuard, CompositeHeld
 }
@@ -32,22 +32,22 @@ impl MultiLock {
         self.inner.member(label, mutex.as_async().clone()).into()
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires all of the mutexes, runs `work`, and then releases the mutexes.
         with by lock, CompositeHeld
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires all of the mutexes, waiting as long as necessary.
         lock() -> CompositeGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires all of the mutexes. Fails with `Busy` if any of them has a holder or waiter.
         try_lock() -> CompositeGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires all of the mutexes. Fails with `Busy` if any of them is still busy after
         /// `timeout`.
         try_lock_for(timeout: Duration) -> CompositeGuard

@@ -5,15 +5,15 @@ use std::time::Duration;
 use leasehold_core::Held;
 use leasehold_core::cohort::CohortConfig;
 
-use super::{CohortMutex, twin};
+use super::{CohortMutex, macros};
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Mutex`](crate::Mutex): a FIFO lock for threads and processes.
     #[doc(alias = "InterProcessMutex")]
     Mutex
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds a [`Mutex`].
     MutexGuard, Held
 }
@@ -41,22 +41,22 @@ impl Mutex {
         self.inner.cohort(cohort).into()
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires the lock, runs `work`, and releases the lock.
         with by lock, Held
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock, waiting as long as necessary.
         lock() -> MutexGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock. Fails with `Busy` if there is a holder or waiter.
         try_lock() -> MutexGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> MutexGuard
     }

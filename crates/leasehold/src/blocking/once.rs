@@ -6,10 +6,10 @@ use std::time::Duration;
 use leasehold_core::once::{Completion, JobResult, Occurrence};
 use leasehold_core::{Error, Held};
 
-use super::twin;
+use super::macros;
 use super::wait::wait;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Once`](crate::Once).
     Once
 }
@@ -69,28 +69,28 @@ impl Once {
         wait(self.inner.try_run(|held| ready(work(held))))
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the recorded completion, if any.
         completion() => Option<Completion>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Lists the occurrences that have completed, are running, or have a damaged record.
         history() => Vec<Occurrence>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes the completion record so that the job can run again. Returns `false` if there
         /// was no record.
         delete() => bool
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the job is complete, without running it.
         wait() => Completion
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the job is complete. Fails with `TimedOut` if `timeout` expires first.
         wait_for(timeout: Duration) => Completion
     }

@@ -6,9 +6,9 @@ use leasehold_core::Error;
 use leasehold_core::backend::Capabilities;
 use leasehold_core::composite::CompositeHeld;
 
-use super::{CompositeGuard, Coordinator, twin};
+use super::{CompositeGuard, Coordinator, macros};
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`QuorumLock`](crate::composite::QuorumLock): a lock on a majority
     /// of independent services.
     QuorumLock of leasehold_core::composite::QuorumLock
@@ -56,23 +56,23 @@ impl QuorumLock {
         self.inner.capabilities()
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires the lock, runs `work`, and releases the lock.
         with by lock, CompositeHeld
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock, waiting as long as necessary.
         lock() -> CompositeGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock if it is free on a majority of the member services. Fails with `Busy`
         /// if it is busy on too many of them.
         try_lock() -> CompositeGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> CompositeGuard
     }

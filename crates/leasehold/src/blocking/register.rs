@@ -7,7 +7,7 @@ use bytes::Bytes;
 use leasehold_core::register::{Updated, VersionedValue};
 use leasehold_core::{Held, IntoValue};
 
-use super::twin;
+use super::macros;
 
 /// The blocking version of [`Register`](crate::Register).
 pub struct Register<T = Bytes> {
@@ -34,56 +34,56 @@ impl<T> Register<T> {
         self.inner.name()
     }
 
-    twin::waits! {
+    macros::method! {
         /// Returns the value and its version, or `None` if the register was never written or has
         /// been deleted.
         read() => Option<VersionedValue<T>>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Writes unconditionally and returns the new version.
         write(value: impl IntoValue<T>) => u64
     }
 
-    twin::waits! {
+    macros::method! {
         /// Writes `value` only if the lock that `held` refers to is still held.
         write_held(held: &Held, value: impl IntoValue<T>) => u64
     }
 
-    twin::waits! {
+    macros::method! {
         /// Writes `value` if the current version is `version`, and fails with `Conflict` otherwise.
         compare_and_set(version: u64, value: impl IntoValue<T>) => u64
     }
 
-    twin::waits! {
+    macros::method! {
         /// Writes `value` only if the current version is `version` and the lock that `held` refers
         /// to is still held.
         compare_and_set_held(held: &Held, version: u64, value: impl IntoValue<T>) => u64
     }
 
-    twin::waits! {
+    macros::method! {
         /// Replaces the value with the result of `compute`, retrying if there is a concurrent
         /// write.
         update(compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Like [`Register::update`], but fails with `Conflict` if concurrent writes are still
         /// forcing retries after `timeout`.
         update_for(timeout: Duration, compute: impl FnMut(Option<VersionedValue<T>>) -> Option<T>) => Updated<T>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Waits until the version differs from `version`, then returns the current value.
         changed(version: u64) => Option<VersionedValue<T>>
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes the register; see [`Register::delete`](crate::Register::delete).
         delete() => bool
     }
 
-    twin::waits! {
+    macros::method! {
         /// Deletes the register if its version is `version`, and fails with `Conflict` otherwise.
         compare_and_delete(version: u64) => ()
     }

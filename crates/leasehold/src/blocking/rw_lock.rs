@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use leasehold_core::{Error, Held};
 
-use super::twin;
+use super::macros;
 use super::wait::wait;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`RwLock`](crate::RwLock).
     #[doc(alias = "InterProcessReadWriteLock")]
     RwLock
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds an [`RwLock`] for reading.
     RwLockReadGuard, Held
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds an [`RwLock`] for writing.
     RwLockWriteGuard, Held
 }
@@ -29,43 +29,43 @@ impl RwLock {
         self.inner.name()
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires a read lock, runs `work` and releases the lock.
         with_read by read, Held
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires the write lock, runs `work` and releases the lock.
         with_write by write, Held
     }
 
-    twin::waits! {
+    macros::method! {
         /// Locks for reading, waiting as long as necessary.
         read() -> RwLockReadGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Locks for reading. Fails with `Busy` instead of waiting.
         try_read() -> RwLockReadGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Locks for reading. Fails with `Busy` if a writer is still ahead in the queue after
         /// `timeout`.
         try_read_for(timeout: Duration) -> RwLockReadGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Locks for writing, waiting as long as necessary.
         write() -> RwLockWriteGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Locks for writing. Fails with `Busy` instead of waiting.
         try_write() -> RwLockWriteGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Locks for writing. Fails with `Busy` if the lock is still busy after `timeout`.
         try_write_for(timeout: Duration) -> RwLockWriteGuard
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use leasehold_core::schedule::{Run, Skipped};
 use leasehold_core::{BoxError, Error, Timetable};
 
-use super::twin;
+use super::macros;
 use super::work_loop::wait_for_loop;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Schedule`](crate::Schedule).
     ///
     /// ```

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use leasehold_core::Held;
 
-use super::twin;
+use super::macros;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`Semaphore`](crate::Semaphore).
     #[doc(alias = "InterProcessSemaphoreV2")]
     Semaphore
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds one or more permits from a [`Semaphore`].
     SemaphorePermit, Held
 }
@@ -35,37 +35,37 @@ impl Semaphore {
         self.inner.limit()
     }
 
-    twin::with! {
+    macros::with! {
         /// Runs `work` while holding a permit, then releases the permit.
         with by acquire, Held
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires a permit, waiting as long as necessary.
         acquire() -> SemaphorePermit
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires `count` permits, waiting as long as necessary.
         acquire_many(count: u32) -> SemaphorePermit
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires a permit. Fails with `Busy` if none is free or there is a waiter.
         try_acquire() -> SemaphorePermit
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires `count` permits. Fails with `Busy` if too few are free or there is a waiter.
         try_acquire_many(count: u32) -> SemaphorePermit
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires a permit. Fails with `Busy` if none is available within `timeout`.
         try_acquire_for(timeout: Duration) -> SemaphorePermit
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires `count` permits. Fails with `Busy` if they are not available within `timeout`.
         try_acquire_many_for(count: u32, timeout: Duration) -> SemaphorePermit
     }

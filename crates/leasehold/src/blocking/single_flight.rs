@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use leasehold_core::{Error, Held};
 
-use super::twin;
+use super::macros;
 use super::wait::wait;
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`SingleFlight`](crate::SingleFlight).
     SingleFlight
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use leasehold_core::Error;
 use leasehold_redis::{SingleKeyClientBuilder, SingleKeyHeld};
 
-use super::{twin, wait};
+use super::{macros, wait};
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`SingleKeyClient`](crate::redis::SingleKeyClient), for locks shared
     /// with redis-py.
     ///
@@ -45,7 +45,7 @@ impl SingleKeyClient {
     }
 }
 
-twin::handle! {
+macros::handle! {
     /// The blocking version of [`SingleKeyLock`](crate::redis::SingleKeyLock), with the same
     /// guarantees and limits.
     SingleKeyLock of leasehold_redis::SingleKeyLock
@@ -70,28 +70,28 @@ impl SingleKeyLock {
         self.inner.key()
     }
 
-    twin::with! {
+    macros::with! {
         /// Acquires the lock, runs `work`, and releases the lock.
         with by lock, SingleKeyHeld
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock, waiting as long as necessary.
         lock() -> SingleKeyGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock if it is free, and fails with `Busy` otherwise.
         try_lock() -> SingleKeyGuard
     }
 
-    twin::waits! {
+    macros::method! {
         /// Acquires the lock. Fails with `Busy` if the lock is still busy after `timeout`.
         try_lock_for(timeout: Duration) -> SingleKeyGuard
     }
 }
 
-twin::guard! {
+macros::guard! {
     /// A guard that holds a [`SingleKeyLock`].
     SingleKeyGuard of leasehold_redis::SingleKeyGuard, SingleKeyHeld
 }

@@ -64,7 +64,7 @@ pub fn wait<F: Future>(future: F) -> F::Output {
 ///
 /// # fn main() -> Result<(), leasehold::Error> {
 /// let coordinator = blocking::connect("memory://")?;
-/// let barrier = coordinator.double_barrier("handover", 2);
+/// let barrier = coordinator.double_barrier("handoff", 2);
 /// let entered = wait_for(barrier.as_async().enter(), Duration::from_millis(10));
 /// assert!(entered.is_none(), "the second party has not arrived");
 /// # Ok(()) }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wake_up_is_not_lost_to_a_park_inside_of_the_future() {
+    fn wake_up_is_not_lost_if_the_future_parks_the_thread() {
         for timeout in [None, Some(Duration::MAX), Some(Duration::from_secs(60))] {
             let mut polls = 0;
             let future = poll_fn(|context| {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn wake_ups_of_other_threads_arrive() {
+    fn future_can_be_woken_from_another_thread() {
         for round in 0..1000 {
             let (sender, receiver) = oneshot::channel();
             let sending = thread::spawn(move || sender.send(round));

@@ -21,19 +21,23 @@ async fn append(log: &mut String, text: &str) {
 }
 
 #[tokio::test]
-async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
-    let node = leasehold::connect("memory://closures").await?;
+async fn fn_once_closures_can_borrow_mutably() -> Result<(), Error> {
+    let coordinator = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
         let mut log = String::new();
         let text = String::from("x");
 
-        node.mutex("a").with(async |held| append(&mut log, held.name()).await).await?;
-        node.mutex("a").cohort(CohortConfig::default()).with(async |_| append(&mut log, &text).await).await?;
-        node.rw_lock("a").with_read(async |_| append(&mut log, &text).await).await?;
-        node.rw_lock("a").with_write(async |_| append(&mut log, &text).await).await?;
-        node.semaphore("a", 1).with(async |_| append(&mut log, &text).await).await?;
+        coordinator.mutex("a").with(async |held| append(&mut log, held.name()).await).await?;
+        coordinator
+            .mutex("a")
+            .cohort(CohortConfig::default())
+            .with(async |_| append(&mut log, &text).await)
+            .await?;
+        coordinator.rw_lock("a").with_read(async |_| append(&mut log, &text).await).await?;
+        coordinator.rw_lock("a").with_write(async |_| append(&mut log, &text).await).await?;
+        coordinator.semaphore("a", 1).with(async |_| append(&mut log, &text).await).await?;
 
-        let once = node.once("a");
+        let once = coordinator.once("a");
         once.run(async |_| {
             append(&mut log, &text).await;
             Ok::<_, Error>("done")
@@ -47,8 +51,8 @@ async fn closures_that_run_once_borrow_mutably() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), Error> {
-    let node = leasehold::connect("memory://closures").await?;
+async fn once_and_update_closures_can_move_or_mutate_captures() -> Result<(), Error> {
+    let coordinator = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
         let mut log = String::new();
         let mut calls = 0;
@@ -57,13 +61,13 @@ async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), 
             append(&mut log, "moved").await;
             Ok::<_, Error>(log)
         };
-        assert_eq!(node.once("moved").run(moved).await??.result(), "moved");
+        assert_eq!(coordinator.once("moved").run(moved).await??.result(), "moved");
 
         let counted = |_| {
             calls += 1;
             Some("value".into())
         };
-        let _updated = node.register("a").update(counted).await?;
+        let _updated = coordinator.register("a").update(counted).await?;
         assert_eq!(calls, 1);
         Ok(())
     });
@@ -71,7 +75,7 @@ async fn closures_of_once_and_update_move_or_change_their_state() -> Result<(), 
 }
 
 #[tokio::test]
-async fn the_work_of_a_partition_moves_an_arc() -> Result<(), Error> {
+async fn partition_closure_can_capture_an_arc() -> Result<(), Error> {
     #[async_trait::async_trait]
     trait Service {
         async fn run(self: Arc<Self>, partition: &Partition) -> Result<(), Error>;
@@ -84,9 +88,9 @@ async fn the_work_of_a_partition_moves_an_arc() -> Result<(), Error> {
         }
     }
 
-    let node = leasehold::connect("memory://closures").await?;
+    let coordinator = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
-        let partition = node.group("b").partition(["item"])?;
+        let partition = coordinator.group("b").partition(["item"])?;
         let done = Arc::<Done>::default();
         let moved = done.clone();
         partition.run(done.0.notified(), async move |item| moved.work(&item).await).await?;
@@ -124,7 +128,7 @@ async fn election() -> Result<(MemoryService, Election), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
+async fn lead_keeps_borrowed_state_across_terms() -> Result<(), Error> {
     let (service, election) = election().await?;
 
     #[async_trait::async_trait]
@@ -153,7 +157,7 @@ async fn borrowed_state_of_lead_survives_a_loss() -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn moved_state_of_lead_survives_a_loss_in_a_task() -> Result<(), Error> {
+async fn spawned_lead_keeps_moved_state_across_terms() -> Result<(), Error> {
     let (service, election) = election().await?;
     let service = Arc::new(service);
     let terms = Arc::new(Mutex::new(0));
@@ -174,7 +178,7 @@ async fn moved_state_of_lead_survives_a_loss_in_a_task() -> Result<(), Error> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
+async fn spawned_lead_accepts_common_closure_forms() -> Result<(), Error> {
     type Log = dyn Fn(&str) -> io::Result<()> + Send + Sync;
     struct State {
         name: &'static str,
@@ -222,16 +226,16 @@ async fn the_work_of_lead_in_a_task_has_several_forms() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Result<(), Error> {
+async fn single_flight_closures_can_move_captures_and_propagate_errors() -> Result<(), Error> {
     async fn handler(
-        node: &leasehold::Coordinator,
+        coordinator: &leasehold::Coordinator,
         cache: Arc<Mutex<String>>,
         key: &str,
     ) -> Result<u32, Error> {
-        let flight = node.single_flight(key);
+        let flight = coordinator.single_flight(key);
         let mut log = String::new();
         let same_cache = cache.clone();
-        let counter = node.counter(key);
+        let counter = coordinator.counter(key);
 
         let lookup = async move || Ok::<_, Error>(same_cache.lock().await.parse().ok());
         let load = async move |held: leasehold::Held| {
@@ -245,24 +249,29 @@ async fn the_closures_of_a_single_flight_move_and_use_the_question_mark() -> Res
         again.await?
     }
 
-    let node = leasehold::connect("memory://closures").await?;
-    let task = tokio::spawn(async move { handler(&node, Arc::default(), "c").await });
+    let coordinator = leasehold::connect("memory://closures").await?;
+    let task = tokio::spawn(async move { handler(&coordinator, Arc::default(), "c").await });
     assert_eq!(task.await.unwrap()?, 7);
     Ok(())
 }
 
 #[tokio::test]
-async fn closures_of_guards_borrow_and_move() -> Result<(), Error> {
-    let node = leasehold::connect("memory://closures").await?;
+async fn guard_closures_can_borrow_or_move() -> Result<(), Error> {
+    let coordinator = leasehold::connect("memory://closures").await?;
     let task = tokio::spawn(async move {
         let mut log = String::new();
         let text = String::from("x");
-        let mutex = node.mutex("c");
+        let mutex = coordinator.mutex("c");
         let multi = MultiLock::new().member("a", mutex.clone());
         mutex.lock().await?.with(async |held| append(&mut log, held.name()).await).await?;
         mutex.lock().await?.share().with(async |_| append(&mut log, &text).await).await?;
         multi.lock().await?.with(async |_| append(&mut log, &text).await).await?;
-        node.double_barrier("c", 1).enter().await?.with(async |_| append(&mut log, &text).await).await?;
+        coordinator
+            .double_barrier("c", 1)
+            .enter()
+            .await?
+            .with(async |_| append(&mut log, &text).await)
+            .await?;
         assert_eq!(mutex.lock().await?.with(async move |_| log + &text).await?, "cxxxx");
         Ok(())
     });
@@ -270,15 +279,15 @@ async fn closures_of_guards_borrow_and_move() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn work_need_not_be_send_without_the_traits() -> Result<(), Error> {
-    let node = leasehold::connect("memory://closures").await?;
+async fn inherent_methods_accept_non_send_work() -> Result<(), Error> {
+    let coordinator = leasehold::connect("memory://closures").await?;
     let local = Rc::new(7);
-    assert_eq!(node.mutex("d").lock().await?.with(async |_| local.clone()).await?, local);
+    assert_eq!(coordinator.mutex("d").lock().await?.with(async |_| local.clone()).await?, local);
     Ok(())
 }
 
 #[tokio::test]
-async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
+async fn generic_code_needs_no_extra_bounds() -> Result<(), Error> {
     async fn through_lock<L: Lock>(lock: &L) -> Result<String, Error> {
         let lock = lock.clone();
         let task = tokio::spawn(async move {
@@ -294,10 +303,10 @@ async fn generic_code_needs_no_further_bounds() -> Result<(), Error> {
         tokio::spawn(guard.with(async |held| held.name().to_owned())).await.unwrap()
     }
 
-    let node = leasehold::connect("memory://closures").await?;
-    assert_eq!(through_lock(&node.rw_lock("e")).await?, "xx");
-    assert_eq!(through_lock(&MultiLock::new().member("a", node.mutex("e"))).await?, "xx");
-    assert_eq!(through_guard(node.semaphore("e", 2).acquire().await?).await?, "e");
+    let coordinator = leasehold::connect("memory://closures").await?;
+    assert_eq!(through_lock(&coordinator.rw_lock("e")).await?, "xx");
+    assert_eq!(through_lock(&MultiLock::new().member("a", coordinator.mutex("e"))).await?, "xx");
+    assert_eq!(through_guard(coordinator.semaphore("e", 2).acquire().await?).await?, "e");
     Ok(())
 }
 
@@ -332,7 +341,7 @@ async fn a_generic_function_with_borrowing_work_can_be_spawned() -> Result<(), E
 }
 
 #[tokio::test]
-async fn the_futures_of_a_hold_can_be_the_work() -> Result<(), Error> {
+async fn closure_can_return_a_future_created_from_its_argument() -> Result<(), Error> {
     async fn generic<L: Lock>(lock: &L) -> bool {
         lock.with(|held| held.lost()).await.is_err()
     }

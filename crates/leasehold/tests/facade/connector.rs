@@ -76,7 +76,7 @@ fn unknown_scheme_error_lists_custom_schemes() {
 }
 
 #[test]
-fn a_scheme_is_taken_once() {
+fn registering_a_scheme_twice_fails() {
     let twice = connector_with(&CustomScheme::named(&["mine", "my+own"]))
         .scheme(CustomScheme::named(&["other", "my+own"]));
     let error = twice.map(drop).unwrap_err();
@@ -114,14 +114,14 @@ fn invalid_url_error_names_option_and_backend() {
 
 #[cfg(not(feature = "etcd"))]
 #[tokio::test]
-async fn the_name_of_a_backend_that_was_not_compiled_in_is_free() {
+async fn custom_scheme_can_reuse_the_name_of_a_disabled_backend() {
     assert_eq!(fails(&Connector::new(), "etcd://host").kind(), ErrorKind::FeatureNotEnabled);
     connector_with(&CustomScheme::named(&["etcd"])).connect("etcd://host").await.unwrap();
 }
 
 #[cfg(feature = "blocking")]
 #[test]
-fn a_program_without_async_connects_too() {
+fn custom_scheme_works_with_the_blocking_api() {
     let connector = connector_with(&CustomScheme::named(&["mine"]));
     let coordinator =
         leasehold::blocking::Coordinator::connect(connector.builder("mine://host").unwrap()).unwrap();

@@ -6,10 +6,10 @@ mod blocking;
 mod closures;
 #[cfg(feature = "memory")]
 mod connector;
+#[cfg(all(feature = "cron", feature = "memory"))]
+mod daylight_saving;
 #[cfg(all(unix, feature = "blocking", feature = "memory", feature = "signal"))]
 mod signals;
-#[cfg(all(feature = "cron", feature = "memory"))]
-mod summer_time;
 #[cfg(feature = "memory")]
 mod text_values;
 #[cfg(all(feature = "blocking", feature = "memory", feature = "serde"))]

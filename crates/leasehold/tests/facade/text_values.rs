@@ -53,7 +53,7 @@ async fn text_may_be_borrowed_or_owned() {
 }
 
 #[test]
-fn further_types_are_stored_unchanged() {
+fn other_string_and_byte_types_are_stored_unchanged() {
     let values: [Bytes; 7] = [
         Arc::<str>::from("ab").into_value(),
         Box::<str>::from("ab").into_value(),

@@ -48,7 +48,7 @@ fn undecodable_value_is_corrupt_until_overwritten() {
 }
 
 #[test]
-fn unreadable_value_is_not_written() {
+fn value_that_cannot_be_decoded_is_not_written() {
     let ratio = register("ratio").json::<f64>();
     assert_eq!(ratio.write(f64::NAN).unwrap_err().kind(), ErrorKind::InvalidArgument);
     assert_eq!(ratio.update(|_| Some(f64::NAN)).unwrap_err().kind(), ErrorKind::InvalidArgument);
@@ -56,14 +56,14 @@ fn unreadable_value_is_not_written() {
 }
 
 #[test]
-fn a_float_keeps_all_digits() {
+fn floats_round_trip_exactly() {
     let exact = register("exact").json::<f64>();
     exact.write(51.248178375505404).unwrap();
     assert_eq!(exact.read().unwrap().unwrap().value, 51.248178375505404);
 }
 
 #[test]
-fn a_literal_gets_the_type_of_the_register() {
+fn literal_type_is_inferred_from_the_register() {
     let number = register("number").json::<u64>();
     let text = register("text").json::<String>();
     number.write(5).unwrap();

@@ -27,98 +27,98 @@ use leasehold::{
     SharedGuard,
 };
 
-fn plain<T: Clone + Send + Sync + 'static>() {}
-fn owned<T: Send + Sync + 'static>() {}
-fn send<T: Send>(_: &T) {}
-fn independent(_: impl Send + 'static) {}
-fn error<T: std::error::Error + Send + Sync + 'static>() {}
+fn assert_clone_send_sync<T: Clone + Send + Sync + 'static>() {}
+fn assert_send_sync<T: Send + Sync + 'static>() {}
+fn assert_send<T: Send>(_: &T) {}
+fn assert_send_static(_: impl Send + 'static) {}
+fn assert_error<T: std::error::Error + Send + Sync + 'static>() {}
 
 #[test]
-fn handles_are_plain_types() {
-    plain::<Coordinator>();
-    plain::<Mutex>();
-    plain::<CohortMutex>();
-    plain::<RwLock>();
-    plain::<Semaphore>();
-    plain::<MultiLock>();
-    plain::<QuorumLock>();
-    plain::<Election>();
-    plain::<Group>();
-    plain::<Partition>();
-    plain::<Register>();
-    plain::<Counter>();
-    plain::<Barrier>();
-    plain::<DoubleBarrier>();
-    plain::<CountDownLatch>();
-    plain::<Once>();
-    plain::<leasehold::Schedule>();
-    plain::<leasehold::Timetable>();
-    plain::<leasehold::schedule::Run>();
-    plain::<leasehold::SingleFlight>();
-    plain::<Admin>();
-    plain::<ForeignPath>();
-    plain::<ClientLayout>();
-    plain::<SharedGuard<MutexGuard>>();
-    plain::<SharedGuard<CohortMutexGuard>>();
-    plain::<SharedGuard<RwLockReadGuard>>();
-    plain::<SharedGuard<RwLockWriteGuard>>();
-    plain::<SharedGuard<SemaphorePermit>>();
-    plain::<SharedGuard<CompositeGuard>>();
-    plain::<SharedGuard<Leadership>>();
-    plain::<SharedGuard<Membership>>();
-    plain::<std::sync::Arc<FencedRegister<Vec<u8>>>>();
+fn handles_are_clone_send_sync_and_static() {
+    assert_clone_send_sync::<Coordinator>();
+    assert_clone_send_sync::<Mutex>();
+    assert_clone_send_sync::<CohortMutex>();
+    assert_clone_send_sync::<RwLock>();
+    assert_clone_send_sync::<Semaphore>();
+    assert_clone_send_sync::<MultiLock>();
+    assert_clone_send_sync::<QuorumLock>();
+    assert_clone_send_sync::<Election>();
+    assert_clone_send_sync::<Group>();
+    assert_clone_send_sync::<Partition>();
+    assert_clone_send_sync::<Register>();
+    assert_clone_send_sync::<Counter>();
+    assert_clone_send_sync::<Barrier>();
+    assert_clone_send_sync::<DoubleBarrier>();
+    assert_clone_send_sync::<CountDownLatch>();
+    assert_clone_send_sync::<Once>();
+    assert_clone_send_sync::<leasehold::Schedule>();
+    assert_clone_send_sync::<leasehold::Timetable>();
+    assert_clone_send_sync::<leasehold::schedule::Run>();
+    assert_clone_send_sync::<leasehold::SingleFlight>();
+    assert_clone_send_sync::<Admin>();
+    assert_clone_send_sync::<ForeignPath>();
+    assert_clone_send_sync::<ClientLayout>();
+    assert_clone_send_sync::<SharedGuard<MutexGuard>>();
+    assert_clone_send_sync::<SharedGuard<CohortMutexGuard>>();
+    assert_clone_send_sync::<SharedGuard<RwLockReadGuard>>();
+    assert_clone_send_sync::<SharedGuard<RwLockWriteGuard>>();
+    assert_clone_send_sync::<SharedGuard<SemaphorePermit>>();
+    assert_clone_send_sync::<SharedGuard<CompositeGuard>>();
+    assert_clone_send_sync::<SharedGuard<Leadership>>();
+    assert_clone_send_sync::<SharedGuard<Membership>>();
+    assert_clone_send_sync::<std::sync::Arc<FencedRegister<Vec<u8>>>>();
 }
 
 #[test]
-fn values_are_plain_types() {
-    plain::<Held>();
-    plain::<CompositeHeld>();
-    plain::<CompositeMember>();
-    plain::<OwnedItem>();
-    plain::<FencingToken>();
-    plain::<Candidate>();
-    plain::<Member>();
-    plain::<MemberId>();
-    plain::<GroupEvent>();
-    plain::<Completion>();
-    plain::<VersionedValue>();
-    plain::<Updated>();
-    plain::<Status>();
-    plain::<SessionState>();
-    plain::<Capabilities>();
-    plain::<Namespace>();
-    plain::<HolderInfo>();
-    plain::<Mode>();
-    plain::<Recipe>();
-    plain::<ContenderInfo>();
-    plain::<EntryDetails>();
-    plain::<EntryId>();
-    plain::<ContenderState>();
-    plain::<Released>();
-    plain::<LossReason>();
-    plain::<ErrorKind>();
-    plain::<Fence>();
-    plain::<CohortConfig>();
+fn values_are_clone_send_sync_and_static() {
+    assert_clone_send_sync::<Held>();
+    assert_clone_send_sync::<CompositeHeld>();
+    assert_clone_send_sync::<CompositeMember>();
+    assert_clone_send_sync::<OwnedItem>();
+    assert_clone_send_sync::<FencingToken>();
+    assert_clone_send_sync::<Candidate>();
+    assert_clone_send_sync::<Member>();
+    assert_clone_send_sync::<MemberId>();
+    assert_clone_send_sync::<GroupEvent>();
+    assert_clone_send_sync::<Completion>();
+    assert_clone_send_sync::<VersionedValue>();
+    assert_clone_send_sync::<Updated>();
+    assert_clone_send_sync::<Status>();
+    assert_clone_send_sync::<SessionState>();
+    assert_clone_send_sync::<Capabilities>();
+    assert_clone_send_sync::<Namespace>();
+    assert_clone_send_sync::<HolderInfo>();
+    assert_clone_send_sync::<Mode>();
+    assert_clone_send_sync::<Recipe>();
+    assert_clone_send_sync::<ContenderInfo>();
+    assert_clone_send_sync::<EntryDetails>();
+    assert_clone_send_sync::<EntryId>();
+    assert_clone_send_sync::<ContenderState>();
+    assert_clone_send_sync::<Released>();
+    assert_clone_send_sync::<LossReason>();
+    assert_clone_send_sync::<ErrorKind>();
+    assert_clone_send_sync::<Fence>();
+    assert_clone_send_sync::<CohortConfig>();
 }
 
 /// Guards and streams can be stored anywhere and moved between tasks.
 #[test]
-fn guards_and_streams_are_owned() {
-    owned::<MutexGuard>();
-    owned::<CohortMutexGuard>();
-    owned::<RwLockReadGuard>();
-    owned::<RwLockWriteGuard>();
-    owned::<SemaphorePermit>();
-    owned::<CompositeGuard>();
-    owned::<Leadership>();
-    owned::<Membership>();
-    owned::<DoubleBarrierGuard>();
-    owned::<PersistentMembership>();
-    owned::<LeaderStream>();
-    owned::<MemberStream>();
-    owned::<QueueStream>();
-    owned::<GroupEventStream>();
-    owned::<CoordinatorBuilder>();
+fn guards_and_streams_are_send_sync_and_static() {
+    assert_send_sync::<MutexGuard>();
+    assert_send_sync::<CohortMutexGuard>();
+    assert_send_sync::<RwLockReadGuard>();
+    assert_send_sync::<RwLockWriteGuard>();
+    assert_send_sync::<SemaphorePermit>();
+    assert_send_sync::<CompositeGuard>();
+    assert_send_sync::<Leadership>();
+    assert_send_sync::<Membership>();
+    assert_send_sync::<DoubleBarrierGuard>();
+    assert_send_sync::<PersistentMembership>();
+    assert_send_sync::<LeaderStream>();
+    assert_send_sync::<MemberStream>();
+    assert_send_sync::<QueueStream>();
+    assert_send_sync::<GroupEventStream>();
+    assert_send_sync::<CoordinatorBuilder>();
 }
 
 #[cfg(feature = "blocking")]
@@ -126,79 +126,79 @@ fn guards_and_streams_are_owned() {
 fn blocking_types_have_the_same_bounds() {
     use leasehold::blocking;
 
-    plain::<blocking::Coordinator>();
-    plain::<blocking::Mutex>();
-    plain::<blocking::CohortMutex>();
-    plain::<blocking::RwLock>();
-    plain::<blocking::Semaphore>();
-    plain::<blocking::MultiLock>();
-    plain::<blocking::QuorumLock>();
-    plain::<blocking::Election>();
-    plain::<blocking::Group>();
-    plain::<blocking::Register>();
-    plain::<blocking::Counter>();
-    plain::<blocking::Barrier>();
-    plain::<blocking::DoubleBarrier>();
-    plain::<blocking::CountDownLatch>();
-    plain::<blocking::Once>();
-    plain::<blocking::Schedule>();
-    plain::<blocking::SingleFlight>();
-    plain::<blocking::Admin>();
+    assert_clone_send_sync::<blocking::Coordinator>();
+    assert_clone_send_sync::<blocking::Mutex>();
+    assert_clone_send_sync::<blocking::CohortMutex>();
+    assert_clone_send_sync::<blocking::RwLock>();
+    assert_clone_send_sync::<blocking::Semaphore>();
+    assert_clone_send_sync::<blocking::MultiLock>();
+    assert_clone_send_sync::<blocking::QuorumLock>();
+    assert_clone_send_sync::<blocking::Election>();
+    assert_clone_send_sync::<blocking::Group>();
+    assert_clone_send_sync::<blocking::Register>();
+    assert_clone_send_sync::<blocking::Counter>();
+    assert_clone_send_sync::<blocking::Barrier>();
+    assert_clone_send_sync::<blocking::DoubleBarrier>();
+    assert_clone_send_sync::<blocking::CountDownLatch>();
+    assert_clone_send_sync::<blocking::Once>();
+    assert_clone_send_sync::<blocking::Schedule>();
+    assert_clone_send_sync::<blocking::SingleFlight>();
+    assert_clone_send_sync::<blocking::Admin>();
 
-    owned::<blocking::MutexGuard>();
-    owned::<blocking::CohortMutexGuard>();
-    owned::<blocking::RwLockReadGuard>();
-    owned::<blocking::RwLockWriteGuard>();
-    owned::<blocking::SemaphorePermit>();
-    owned::<blocking::CompositeGuard>();
-    owned::<blocking::Leadership>();
-    owned::<blocking::Membership>();
-    owned::<blocking::DoubleBarrierGuard>();
-    owned::<blocking::PersistentMembership>();
-    owned::<blocking::LeaderStream>();
-    owned::<blocking::MemberStream>();
-    owned::<blocking::GroupEventStream>();
+    assert_send_sync::<blocking::MutexGuard>();
+    assert_send_sync::<blocking::CohortMutexGuard>();
+    assert_send_sync::<blocking::RwLockReadGuard>();
+    assert_send_sync::<blocking::RwLockWriteGuard>();
+    assert_send_sync::<blocking::SemaphorePermit>();
+    assert_send_sync::<blocking::CompositeGuard>();
+    assert_send_sync::<blocking::Leadership>();
+    assert_send_sync::<blocking::Membership>();
+    assert_send_sync::<blocking::DoubleBarrierGuard>();
+    assert_send_sync::<blocking::PersistentMembership>();
+    assert_send_sync::<blocking::LeaderStream>();
+    assert_send_sync::<blocking::MemberStream>();
+    assert_send_sync::<blocking::GroupEventStream>();
 }
 
 #[test]
 fn error_types_implement_error() {
-    error::<Error>();
-    error::<NameError>();
-    error::<ParseFenceError>();
-    error::<StaleToken>();
-    error::<ParseTokenError>();
-    error::<ParseEntryIdError>();
-    error::<ParseModeError>();
-    error::<leasehold::config::ParseDurationError>();
+    assert_error::<Error>();
+    assert_error::<NameError>();
+    assert_error::<ParseFenceError>();
+    assert_error::<StaleToken>();
+    assert_error::<ParseTokenError>();
+    assert_error::<ParseEntryIdError>();
+    assert_error::<ParseModeError>();
+    assert_error::<leasehold::config::ParseDurationError>();
 }
 
 #[allow(dead_code)]
 fn futures_are_send(coordinator: &Coordinator, mutex: &Mutex, guard: MutexGuard) {
-    send(&leasehold::connect("memory://"));
-    send(&mutex.lock());
-    send(&mutex.try_lock());
-    send(&mutex.try_lock_for(Duration::ZERO));
-    send(&mutex.with(|held| async move { held.fencing_token() }));
-    send(&coordinator.shutdown(Duration::ZERO));
-    send(&coordinator.admin().contenders(Recipe::Mutex, "name"));
-    send(&coordinator.admin().ask_to_release(Recipe::Mutex, "name", "who"));
-    send(&coordinator.admin().names(Recipe::Mutex, ""));
-    send(&coordinator.admin().force_release(Recipe::Mutex, "name", "who"));
-    send(&guard.run_ignoring_stop(async {}));
-    independent(guard.lost());
-    independent(guard.held().lost());
-    send(&guard);
-    independent(guard.release());
+    assert_send(&leasehold::connect("memory://"));
+    assert_send(&mutex.lock());
+    assert_send(&mutex.try_lock());
+    assert_send(&mutex.try_lock_for(Duration::ZERO));
+    assert_send(&mutex.with(|held| async move { held.fencing_token() }));
+    assert_send(&coordinator.shutdown(Duration::ZERO));
+    assert_send(&coordinator.admin().contenders(Recipe::Mutex, "name"));
+    assert_send(&coordinator.admin().ask_to_release(Recipe::Mutex, "name", "who"));
+    assert_send(&coordinator.admin().names(Recipe::Mutex, ""));
+    assert_send(&coordinator.admin().force_release(Recipe::Mutex, "name", "who"));
+    assert_send(&guard.run_ignoring_stop(async {}));
+    assert_send_static(guard.lost());
+    assert_send_static(guard.held().lost());
+    assert_send(&guard);
+    assert_send_static(guard.release());
 }
 
 #[allow(dead_code)]
 fn futures_of_a_cohort_are_send(mutex: &CohortMutex, guard: CohortMutexGuard) {
-    send(&mutex.lock());
-    send(&mutex.try_lock());
-    send(&mutex.try_lock_for(Duration::ZERO));
-    send(&mutex.with(|held| async move { held.fencing_token() }));
-    independent(guard.lost());
-    independent(guard.release());
+    assert_send(&mutex.lock());
+    assert_send(&mutex.try_lock());
+    assert_send(&mutex.try_lock_for(Duration::ZERO));
+    assert_send(&mutex.with(|held| async move { held.fencing_token() }));
+    assert_send_static(guard.lost());
+    assert_send_static(guard.release());
 }
 
 #[allow(dead_code)]
@@ -207,117 +207,117 @@ fn futures_of_a_multi_lock_are_send(
     guard: CompositeGuard,
     shared: SharedGuard<MutexGuard>,
 ) {
-    send(&multi.lock());
-    send(&multi.try_lock());
-    send(&multi.try_lock_for(Duration::ZERO));
-    send(&multi.with(|held| async move { held.members() }));
-    send(&guard.run_ignoring_stop(async {}));
-    independent(guard.lost());
-    independent(guard.release());
-    independent(shared.release());
+    assert_send(&multi.lock());
+    assert_send(&multi.try_lock());
+    assert_send(&multi.try_lock_for(Duration::ZERO));
+    assert_send(&multi.with(|held| async move { held.members() }));
+    assert_send(&guard.run_ignoring_stop(async {}));
+    assert_send_static(guard.lost());
+    assert_send_static(guard.release());
+    assert_send_static(shared.release());
 }
 
 #[allow(dead_code)]
 fn futures_of_a_quorum_are_send(quorum: &QuorumLock, guard: CompositeGuard) {
-    send(&quorum.lock());
-    send(&quorum.try_lock());
-    send(&quorum.try_lock_for(Duration::ZERO));
-    send(&quorum.with(|held| async move { held.remaining() }));
-    send(&guard.run_ignoring_stop(async {}));
-    independent(guard.lost());
-    independent(guard.release());
+    assert_send(&quorum.lock());
+    assert_send(&quorum.try_lock());
+    assert_send(&quorum.try_lock_for(Duration::ZERO));
+    assert_send(&quorum.with(|held| async move { held.remaining() }));
+    assert_send(&guard.run_ignoring_stop(async {}));
+    assert_send_static(guard.lost());
+    assert_send_static(guard.release());
 }
 
 #[allow(dead_code)]
 fn futures_on_registers_are_send(held: &Held, register: &Register, counter: &Counter) {
-    send(&register.read());
-    send(&register.write("x"));
-    send(&register.write_held(held, "x"));
-    send(&register.compare_and_set(0, "x"));
-    send(&register.compare_and_set_held(held, 0, "x"));
-    send(&register.update(|_| None));
-    send(&register.update_for(Duration::ZERO, |_| None));
-    send(&register.delete());
-    send(&register.compare_and_delete(1));
-    send(&register.changed(0));
-    independent(register.watch().unwrap());
-    send(&counter.read());
-    send(&counter.add(1));
-    send(&counter.delete());
-    send(&counter.compare_and_set(0, 1));
+    assert_send(&register.read());
+    assert_send(&register.write("x"));
+    assert_send(&register.write_held(held, "x"));
+    assert_send(&register.compare_and_set(0, "x"));
+    assert_send(&register.compare_and_set_held(held, 0, "x"));
+    assert_send(&register.update(|_| None));
+    assert_send(&register.update_for(Duration::ZERO, |_| None));
+    assert_send(&register.delete());
+    assert_send(&register.compare_and_delete(1));
+    assert_send(&register.changed(0));
+    assert_send_static(register.watch().unwrap());
+    assert_send(&counter.read());
+    assert_send(&counter.add(1));
+    assert_send(&counter.delete());
+    assert_send(&counter.compare_and_set(0, 1));
 }
 
 #[allow(dead_code)]
 fn futures_of_schedules_are_send(schedule: &leasehold::Schedule, admin: &Admin, borrowed: &str) {
-    send(&schedule.run(std::future::pending::<()>(), async |run| {
+    assert_send(&schedule.run(std::future::pending::<()>(), async |run| {
         Ok(run.unless_stopped(async { borrowed }).await.map(drop)?)
     }));
-    send(&admin.schedules(""));
-    send(&admin.schedule("job"));
-    send(&admin.run_now("job"));
-    send(&admin.pause("job"));
-    send(&admin.resume("job"));
-    send(&admin.resume_skipping("job"));
-    send(&admin.delete_schedule("job"));
+    assert_send(&admin.schedules(""));
+    assert_send(&admin.schedule("job"));
+    assert_send(&admin.run_now("job"));
+    assert_send(&admin.pause("job"));
+    assert_send(&admin.resume("job"));
+    assert_send(&admin.resume_skipping("job"));
+    assert_send(&admin.delete_schedule("job"));
 }
 
 #[allow(dead_code)]
 fn futures_of_barriers_are_send(barrier: &Barrier, latch: &CountDownLatch, once: &Once) {
-    send(&barrier.set());
-    send(&barrier.lift());
-    send(&barrier.delete());
-    send(&barrier.is_set());
-    send(&barrier.wait());
-    send(&barrier.wait_for(Duration::ZERO));
+    assert_send(&barrier.set());
+    assert_send(&barrier.lift());
+    assert_send(&barrier.delete());
+    assert_send(&barrier.is_set());
+    assert_send(&barrier.wait());
+    assert_send(&barrier.wait_for(Duration::ZERO));
 
-    send(&latch.count());
-    send(&latch.count_down());
-    send(&latch.wait());
-    send(&latch.wait_for(Duration::ZERO));
-    send(&latch.reset());
-    send(&latch.delete());
+    assert_send(&latch.count());
+    assert_send(&latch.count_down());
+    assert_send(&latch.wait());
+    assert_send(&latch.wait_for(Duration::ZERO));
+    assert_send(&latch.reset());
+    assert_send(&latch.delete());
 
-    send(&once.run(|_held| async { Ok::<_, Error>("x") }));
-    send(&once.try_run(|_held| async { Ok::<_, Error>("x") }));
-    send(&once.completion());
-    send(&once.history());
-    send(&once.delete());
-    send(&once.wait());
-    send(&once.wait_for(Duration::ZERO));
+    assert_send(&once.run(|_held| async { Ok::<_, Error>("x") }));
+    assert_send(&once.try_run(|_held| async { Ok::<_, Error>("x") }));
+    assert_send(&once.completion());
+    assert_send(&once.history());
+    assert_send(&once.delete());
+    assert_send(&once.wait());
+    assert_send(&once.wait_for(Duration::ZERO));
 }
 
 #[allow(dead_code)]
 fn futures_of_locks_are_send(lock: &RwLock, writer: RwLockWriteGuard, semaphore: &Semaphore) {
-    send(&lock.read());
-    send(&lock.try_read());
-    send(&lock.try_read_for(Duration::ZERO));
-    send(&lock.with_read(|held| async move { held.fencing_token() }));
-    send(&lock.write());
-    send(&lock.try_write());
-    send(&lock.try_write_for(Duration::ZERO));
-    send(&lock.with_write(|held| async move { held.fencing_token() }));
-    independent(writer.downgrade());
-    send(&semaphore.acquire());
-    send(&semaphore.acquire_many(2));
-    send(&semaphore.try_acquire());
-    send(&semaphore.try_acquire_many(2));
-    send(&semaphore.try_acquire_for(Duration::ZERO));
-    send(&semaphore.try_acquire_many_for(2, Duration::ZERO));
-    send(&semaphore.with(|held| async move { held.fencing_token() }));
+    assert_send(&lock.read());
+    assert_send(&lock.try_read());
+    assert_send(&lock.try_read_for(Duration::ZERO));
+    assert_send(&lock.with_read(|held| async move { held.fencing_token() }));
+    assert_send(&lock.write());
+    assert_send(&lock.try_write());
+    assert_send(&lock.try_write_for(Duration::ZERO));
+    assert_send(&lock.with_write(|held| async move { held.fencing_token() }));
+    assert_send_static(writer.downgrade());
+    assert_send(&semaphore.acquire());
+    assert_send(&semaphore.acquire_many(2));
+    assert_send(&semaphore.try_acquire());
+    assert_send(&semaphore.try_acquire_many(2));
+    assert_send(&semaphore.try_acquire_for(Duration::ZERO));
+    assert_send(&semaphore.try_acquire_many_for(2, Duration::ZERO));
+    assert_send(&semaphore.with(|held| async move { held.fencing_token() }));
 }
 
 #[allow(dead_code)]
 fn futures_of_elections_are_send(election: &Election, leadership: Leadership, mut stream: LeaderStream) {
-    send(&election.campaign());
-    send(&election.try_campaign());
-    send(&election.try_campaign_for(Duration::ZERO));
-    send(&election.leader());
-    send(&election.candidates());
-    send(&election.lead(async {}, async |held| Ok(held.check_stop()?)));
-    send(&election.wait_until_leader());
-    send(&leadership.set_value("x"));
-    independent(leadership.release());
-    send(&stream.next());
+    assert_send(&election.campaign());
+    assert_send(&election.try_campaign());
+    assert_send(&election.try_campaign_for(Duration::ZERO));
+    assert_send(&election.leader());
+    assert_send(&election.candidates());
+    assert_send(&election.lead(async {}, async |held| Ok(held.check_stop()?)));
+    assert_send(&election.wait_until_leader());
+    assert_send(&leadership.set_value("x"));
+    assert_send_static(leadership.release());
+    assert_send(&stream.next());
 }
 
 #[allow(dead_code)]
@@ -328,25 +328,27 @@ fn futures_of_groups_are_send(
     partition: &Partition,
     (mut states, mut events): (MemberStream, GroupEventStream),
 ) {
-    send(&group.join("x"));
-    send(&group.join_persistent("x"));
-    send(&async {
+    assert_send(&group.join("x"));
+    assert_send(&group.join_persistent("x"));
+    assert_send(&async {
         let membership = group.join_persistent("x").await?;
         membership.with(async |membership| (membership.id(), group.members().await)).await
     });
-    send(&group.members());
-    send(&membership.set_value("x"));
-    independent(membership.release());
-    independent(persistent.ended());
-    independent(persistent.release());
-    send(&partition.run(async {}, |item| async move { Ok(item.held().run_ignoring_stop(async {}).await?) }));
-    send(&states.next());
-    send(&events.next());
+    assert_send(&group.members());
+    assert_send(&membership.set_value("x"));
+    assert_send_static(membership.release());
+    assert_send_static(persistent.ended());
+    assert_send_static(persistent.release());
+    assert_send(
+        &partition.run(async {}, |item| async move { Ok(item.held().run_ignoring_stop(async {}).await?) }),
+    );
+    assert_send(&states.next());
+    assert_send(&events.next());
 }
 
 #[allow(dead_code)]
 fn futures_of_double_barriers_are_send(barrier: &DoubleBarrier, guard: DoubleBarrierGuard) {
-    send(&barrier.enter());
-    send(&barrier.delete());
-    independent(guard.leave());
+    assert_send(&barrier.enter());
+    assert_send(&barrier.delete());
+    assert_send_static(guard.leave());
 }

@@ -18,7 +18,7 @@ fn unknown_scheme_error_lists_the_known_schemes() {
 }
 
 #[test]
-fn a_backend_that_was_not_compiled_in_names_its_feature() {
+fn disabled_backend_error_names_the_cargo_feature() {
     for (url, feature, enabled) in [
         ("etcd://localhost", "etcd", cfg!(feature = "etcd")),
         ("zookeeper://localhost", "zookeeper", cfg!(feature = "zookeeper")),
@@ -116,7 +116,7 @@ fn invalid_tls_options_are_refused_for_every_network_scheme() {
 
 #[cfg(feature = "redis")]
 #[test]
-fn password_file_and_env_are_read_with_the_url() {
+fn password_file_and_env_are_read_when_the_url_is_parsed() {
     for (options, named) in [
         ("password_file=/nowhere/password", "/nowhere/password"),
         ("password_env=LEASEHOLD_NO_SUCH_VARIABLE", "LEASEHOLD_NO_SUCH_VARIABLE"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::LossReason;
 use leasehold::observability::{Alert, Alerts};
 
-use crate::test_service::{TTL, TestService, run_until_idle};
+use crate::fixture::{TTL, TestService, run_until_idle};
 
 /// Returns a hook that records all alerts.
 pub(crate) fn recording_alerts() -> (Alerts, Arc<Mutex<Vec<Alert>>>) {
@@ -24,8 +24,8 @@ async fn long_hold_raises_one_alert() {
     let test_service = TestService::new();
     let (alerts, recorded) = recording_alerts();
     let alerts = alerts.held_longer_than(Duration::from_secs(60));
-    let node = test_service.node_with(test_service.service.backend(), alerts).await;
-    let mutex = node.mutex("a");
+    let coordinator = test_service.coordinator_with(test_service.service.backend(), alerts).await;
+    let mutex = coordinator.mutex("a");
     mutex.with(async |_held| tokio::time::sleep(Duration::from_secs(59)).await).await.unwrap();
     assert!(recorded.lock().unwrap().is_empty(), "a short hold raises no alert");
 
@@ -46,12 +46,12 @@ async fn long_hold_raises_one_alert() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn suspect_and_lost() {
+async fn disconnect_raises_session_suspect_then_session_lost() {
     let test_service = TestService::new();
     let (alerts, recorded) = recording_alerts();
     let backend = test_service.service.backend();
-    let node = test_service.node_with(backend.clone(), alerts).await;
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = test_service.coordinator_with(backend.clone(), alerts).await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     backend.cut();
     guard.lost().await;
     run_until_idle().await;
@@ -68,10 +68,10 @@ async fn suspect_and_lost() {
 async fn panicking_hook_does_not_affect_locks() {
     let test_service = TestService::new();
     let alerts = Alerts::new(|_| panic!("on purpose")).held_longer_than(Duration::from_secs(1));
-    let node = test_service.node_with(test_service.service.backend(), alerts).await;
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = test_service.coordinator_with(test_service.service.backend(), alerts).await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(raised(&test_service, "held_long"), 1.0);
     guard.release().await.unwrap();
-    node.mutex("a").lock().await.unwrap().release().await.unwrap();
+    coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
 }

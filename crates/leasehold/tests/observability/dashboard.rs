@@ -1,7 +1,7 @@
-//! Tests that the dashboard of `examples/deploy` is right at rest.
+//! Tests that the dashboard of `examples/deploy` works on an idle system.
 
+use crate::fixture::{TestService, run_until_idle};
 use crate::recording::RecordedMetrics;
-use crate::test_service::{TestService, run_until_idle};
 
 const DASHBOARD: &str = include_str!("../../../../examples/deploy/dashboard.json");
 
@@ -18,10 +18,10 @@ pub(crate) fn check(metrics: &RecordedMetrics) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_panel_has_data_after_a_single_free_lock() {
+async fn every_panel_has_data_after_one_uncontended_lock() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    node.mutex("a").with(async |_held| ()).await.unwrap();
+    let coordinator = test_service.coordinator().await;
+    coordinator.mutex("a").with(async |_held| ()).await.unwrap();
     run_until_idle().await;
 
     let series = test_service.metrics.series();
@@ -38,13 +38,13 @@ async fn a_series_is_zero_before_its_first_event_and_survives_a_new_session() {
     let test_service = TestService::new();
     let metrics = test_service.metrics;
     let losses = r#"leasehold_losses_total{backend="memory",kind="locks",reason="session_ended"}"#;
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     assert!(metrics.series().iter().any(|series| series == losses));
     assert_eq!(metrics.value(losses), 0.0);
 
-    let guard = node.mutex("a").lock().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     test_service.service.expire_sessions();
     guard.lost().await;
-    node.mutex("a").with(async |_held| ()).await.unwrap();
+    coordinator.mutex("a").with(async |_held| ()).await.unwrap();
     assert_eq!(metrics.value(losses), 1.0);
 }

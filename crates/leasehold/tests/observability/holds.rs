@@ -7,7 +7,7 @@ use leasehold::memory::{Fault, Operation};
 use leasehold_testkit::is_busy;
 use tracing::{Instrument, Level};
 
-use crate::test_service::{TestService, run_until_idle};
+use crate::fixture::{TestService, run_until_idle};
 
 const LABELS: &str = r#"backend="memory",kind="locks""#;
 
@@ -16,10 +16,10 @@ fn acquisitions(outcome: &str) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn granted_and_released() {
+async fn grant_and_release_are_traced_and_counted() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = test_service.coordinator().await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     let token = guard.fencing_token().to_string();
     let granted = test_service.trace.event("granted");
     assert_eq!(granted.level, Level::DEBUG);
@@ -47,10 +47,10 @@ async fn granted_and_released() {
 #[tokio::test(start_paused = true)]
 async fn wait_time_is_traced_and_measured() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let first = node.mutex("a").lock().await.unwrap();
+    let coordinator = test_service.coordinator().await;
+    let first = coordinator.mutex("a").lock().await.unwrap();
     let second = tokio::spawn({
-        let mutex = node.mutex("a");
+        let mutex = coordinator.mutex("a");
         async move { mutex.lock().await }
     });
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -67,7 +67,7 @@ async fn wait_time_is_traced_and_measured() {
 #[tokio::test(start_paused = true)]
 async fn wait_time_counts_from_the_call_even_if_the_driver_starts_late() {
     let test_service = TestService::new();
-    let mutex = test_service.node().await.mutex("a");
+    let mutex = test_service.coordinator().await.mutex("a");
 
     let delay = tokio::time::advance(Duration::from_secs(2));
     let (locked, ()) = tokio::join!(biased; mutex.try_lock_for(Duration::from_secs(3)), delay);
@@ -78,19 +78,19 @@ async fn wait_time_counts_from_the_call_even_if_the_driver_starts_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn busy_timed_out_and_cancelled() {
+async fn busy_timed_out_and_cancelled_calls_are_traced_and_counted() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let guard = node.mutex("a").lock().await.unwrap();
-    assert!(is_busy(node.mutex("a").try_lock().await));
+    let coordinator = test_service.coordinator().await;
+    let guard = coordinator.mutex("a").lock().await.unwrap();
+    assert!(is_busy(coordinator.mutex("a").try_lock().await));
     assert_eq!(test_service.trace.event("busy").fields["lock"], "a");
     assert_eq!(test_service.metrics.value(&acquisitions("contended")), 1.0);
 
-    assert!(is_busy(node.mutex("a").try_lock_for(Duration::from_secs(2)).await));
+    assert!(is_busy(coordinator.mutex("a").try_lock_for(Duration::from_secs(2)).await));
     assert!((2.0..2.1).contains(&test_service.trace.event("timed out").seconds("waited")));
     assert_eq!(test_service.metrics.value(&acquisitions("timed_out")), 1.0);
 
-    let mutex = node.mutex("a");
+    let mutex = coordinator.mutex("a");
     assert!(tokio::time::timeout(Duration::from_secs(1), mutex.lock()).await.is_err());
     run_until_idle().await;
     assert!((1.0..1.1).contains(&test_service.trace.event("cancelled").seconds("waited")));
@@ -101,12 +101,12 @@ async fn busy_timed_out_and_cancelled() {
 #[tokio::test(start_paused = true)]
 async fn failed_acquisition_is_traced_and_counted() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     test_service.service.on_call(|call| match call.operation {
         Operation::Enqueue => Fault::Deny,
         _ => Fault::None,
     });
-    let error = node.mutex("a").lock().await.unwrap_err();
+    let error = coordinator.mutex("a").lock().await.unwrap_err();
     let failed = test_service.trace.event("failed");
     assert_eq!(failed.level, Level::WARN);
     assert_eq!(failed.fields["error"], error.to_string());
@@ -117,59 +117,59 @@ async fn failed_acquisition_is_traced_and_counted() {
 #[tokio::test(start_paused = true)]
 async fn losses_are_traced_and_counted_by_reason() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     let lost = |reason: &str| {
         let series = format!("leasehold_losses_total{{{LABELS},reason=\"{reason}\"}}");
         let events = test_service.trace.events("lost");
-        let told = events.iter().filter(|event| event.fields["reason"] == reason).count();
+        let logged = events.iter().filter(|event| event.fields["reason"] == reason).count();
         assert!(events.iter().all(|event| event.level == Level::WARN && !event.fields["token"].is_empty()));
-        (told, test_service.metrics.value(&series))
+        (logged, test_service.metrics.value(&series))
     };
 
-    let guard = node.mutex("a").lock().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     test_service.remove_entries("a");
     guard.lost().await;
     assert_eq!(lost("entry_removed"), (1, 1.0));
 
-    let guard = node.mutex("a").lock().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let admin = node.admin().grace(Duration::ZERO);
+    let admin = coordinator.admin().grace(Duration::ZERO);
     admin.force_release(Recipe::Mutex, "a", "an administrator").await.unwrap();
     guard.lost().await;
     assert_eq!(lost("force_released"), (1, 1.0));
 
-    let guard = node.mutex("a").max_hold(Duration::from_secs(1)).lock().await.unwrap();
+    let guard = coordinator.mutex("a").max_hold(Duration::from_secs(1)).lock().await.unwrap();
     guard.lost().await;
     assert_eq!(lost("max_hold_passed"), (1, 1.0));
 
-    let guard = node.mutex("a").lock().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     for session in test_service.service.sessions() {
         assert!(test_service.service.expire_session(&session));
     }
     guard.lost().await;
     assert_eq!(lost("session_ended"), (1, 1.0));
 
-    let guard = node.mutex("a").lock().await.unwrap();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
     test_service.service.pause();
     guard.lost().await;
     assert_eq!(lost("deadline_passed"), (1, 1.0));
     test_service.service.resume();
     run_until_idle().await;
 
-    let guard = node.mutex("a").lock().await.unwrap();
-    node.shutdown(Duration::ZERO).await.unwrap_err();
+    let guard = coordinator.mutex("a").lock().await.unwrap();
+    coordinator.shutdown(Duration::ZERO).await.unwrap_err();
     guard.lost().await;
     assert_eq!(lost("shut_down"), (1, 1.0));
     assert_eq!(test_service.trace.events("lost").len(), 6);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_metrics_count_all_handles() {
+async fn metrics_aggregate_across_handles() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let one = node.mutex("a");
-    let other = node.mutex("a");
+    let coordinator = test_service.coordinator().await;
+    let one = coordinator.mutex("a");
+    let other = coordinator.mutex("a");
     for _ in 0..3 {
         let guard = one.lock().await.unwrap();
         assert!(is_busy(other.try_lock().await));
@@ -181,10 +181,10 @@ async fn the_metrics_count_all_handles() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn spans_last_from_the_call_to_the_end_of_the_entry() {
+async fn spans_stay_open_until_the_lock_is_released() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let mutex = node.mutex("a");
+    let coordinator = test_service.coordinator().await;
+    let mutex = coordinator.mutex("a");
     let caller = tracing::info_span!(target: "application", "work");
     let guard = mutex.lock().instrument(caller).await.unwrap();
     run_until_idle().await;
@@ -203,16 +203,16 @@ async fn spans_last_from_the_call_to_the_end_of_the_entry() {
 
 /// A withdrawal counts as pending until the service confirms it.
 #[tokio::test(start_paused = true)]
-async fn withdrawals_pending() {
+async fn gauge_counts_unconfirmed_withdrawals() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     let pending = || test_service.metrics.value(r#"leasehold_withdrawals_pending{backend="memory"}"#);
     test_service.service.on_call(|call| match call.operation {
         Operation::Withdraw => Fault::Refuse,
         _ => Fault::None,
     });
-    drop(node.mutex("a").lock().await.unwrap());
-    drop(node.mutex("b").lock().await.unwrap());
+    drop(coordinator.mutex("a").lock().await.unwrap());
+    drop(coordinator.mutex("b").lock().await.unwrap());
     run_until_idle().await;
     assert_eq!(pending(), 2.0);
     test_service.service.clear_on_call();
@@ -221,21 +221,21 @@ async fn withdrawals_pending() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_removal_of_records_is_a_warning() {
+async fn failed_record_cleanup_logs_a_warning() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     test_service
         .service
         .on_call(|call| if call.operation == Operation::Registers { Fault::Refuse } else { Fault::None });
-    node.once("billing").run(async |_| Ok::<_, ()>("")).await.unwrap().unwrap();
+    coordinator.once("billing").run(async |_| Ok::<_, ()>("")).await.unwrap().unwrap();
     let failed = test_service.trace.event("cleanup failed");
     assert_eq!((failed.level, &*failed.fields["error_kind"]), (Level::WARN, "unavailable"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_loop_is_a_single_warning() {
+async fn stalled_loop_logs_a_single_warning() {
     let test_service = TestService::new();
-    let election = test_service.node().await.election("boss");
+    let election = test_service.coordinator().await.election("boss");
     test_service
         .service
         .on_call(|call| if call.operation == Operation::Enqueue { Fault::Deny } else { Fault::None });

@@ -10,7 +10,7 @@ use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::test_service::{TestService, run_until_idle};
+use crate::fixture::{TestService, run_until_idle};
 
 const WARNING: &str = "waiting long";
 const SECOND: Duration = Duration::from_secs(1);
@@ -21,16 +21,16 @@ fn gauges(test_service: &TestService) -> [f64; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_waiters_share_reports_that_name_the_holder_at_growing_intervals() {
+async fn warnings_name_the_holder_and_back_off_exponentially() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     let holder = HolderInfo::new("web-1", 7).with_purpose("import");
-    let remote = node.to_builder().holder(holder).connect().await.unwrap();
+    let remote = coordinator.to_builder().holder(holder).connect().await.unwrap();
     let guard = remote.mutex("a").lock().await.unwrap();
 
     let mut tasks = JoinSet::new();
     for _ in 0..100 {
-        let mutex = node.mutex("a");
+        let mutex = coordinator.mutex("a");
         tasks.spawn(async move { mutex.with(async |_| ()).await.unwrap() });
         sleep(SECOND).await;
     }
@@ -50,31 +50,31 @@ async fn many_waiters_share_reports_that_name_the_holder_at_growing_intervals() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_time_out_in_turn_share_the_schedule() {
-    for limit in [SECOND * 10 + SECOND / 10, SECOND * 15] {
+async fn overlapping_waiters_share_the_warning_backoff() {
+    for timeout in [SECOND * 10 + SECOND / 10, SECOND * 15] {
         let test_service = TestService::new();
-        let node = test_service.node().await;
-        let _guard = node.mutex("a").lock().await.unwrap();
+        let coordinator = test_service.coordinator().await;
+        let _guard = coordinator.mutex("a").lock().await.unwrap();
         for _ in 0..100 {
-            let mutex = node.mutex("a");
-            tokio::spawn(async move { mutex.try_lock_for(limit).await });
+            let mutex = coordinator.mutex("a");
+            tokio::spawn(async move { mutex.try_lock_for(timeout).await });
             sleep(SECOND).await;
         }
         sleep(SECOND * 60).await;
         let reports = test_service.trace.events(WARNING);
         assert!(reports.len() >= 4 && reports.len() <= 20 && reports[0].fields["own_process"] == "true");
-        assert_eq!(reports.len() == 4, limit == SECOND * 15, "overlapping waiters keep the schedule");
+        assert_eq!(reports.len() == 4, timeout == SECOND * 15, "overlapping waiters keep the schedule");
         assert_eq!(gauges(&test_service), [0.0, 0.0]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
+async fn short_waits_and_standby_candidates_do_not_trigger_warnings() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let remote = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
+    let remote = test_service.coordinator().await;
 
-    let session = node.status().borrow().session.clone();
+    let session = coordinator.status().borrow().session.clone();
     let reads = Arc::new(AtomicU64::new(0));
     let counted = reads.clone();
     test_service.service.on_call(move |call| {
@@ -87,32 +87,32 @@ async fn a_short_wait_costs_no_further_read_and_a_candidate_no_warning() {
 
     let _guard = remote.mutex("a").lock().await.unwrap();
     let _leadership = remote.election("b").campaign().await.unwrap();
-    assert!(is_busy(node.mutex("a").try_lock_for(SECOND * 9).await));
-    assert_eq!(reads.load(Ordering::Relaxed), 2, "only the comparisons, three times per TTL");
+    assert!(is_busy(coordinator.mutex("a").try_lock_for(SECOND * 9).await));
+    assert_eq!(reads.load(Ordering::Relaxed), 2, "only reconciliation reads, three times per TTL");
 
-    assert!(is_busy(node.election("b").try_campaign_for(SECOND * 15).await));
+    assert!(is_busy(coordinator.election("b").try_campaign_for(SECOND * 15).await));
     assert_eq!(test_service.trace.event("standing by").fields["lock"], "b");
     assert!(test_service.trace.events(WARNING).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_waiter_of_a_single_flight_is_reported_like_any_waiter() {
+async fn single_flight_waiter_triggers_the_long_wait_warning() {
     let test_service = TestService::new();
-    let _guard = test_service.node().await.mutex("a").lock().await.unwrap();
-    let flight = test_service.node().await.single_flight("a");
+    let _guard = test_service.coordinator().await.mutex("a").lock().await.unwrap();
+    let flight = test_service.coordinator().await.single_flight("a");
     let wait = flight.try_get_or_load_for(SECOND * 11, async || Ok::<_, ()>(None), async |_| Ok(()));
     assert!(is_busy(wait.await));
     assert_eq!(test_service.trace.event(WARNING).seconds("waited").round(), 10.0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_gauge_and_the_events_include_the_wait_in_the_process() {
+async fn gauge_and_events_include_locally_queued_waiters() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let _guard = node.mutex("a").lock().await.unwrap();
+    let coordinator = test_service.coordinator().await;
+    let _guard = coordinator.mutex("a").lock().await.unwrap();
     let mut tasks = JoinSet::new();
     for _ in 0..300 {
-        let mutex = node.mutex("a");
+        let mutex = coordinator.mutex("a");
         tasks.spawn(async move { assert!(is_busy(mutex.try_lock_for(SECOND).await)) });
     }
 

@@ -4,15 +4,15 @@
 
 mod alerts;
 mod dashboard;
+mod fixture;
 mod holds;
 mod long_waits;
 mod names;
-mod parents;
+mod parent_spans;
 mod partitions;
 mod recipes;
 mod recording;
 mod reentrancy;
 mod schedules;
 mod sessions;
-mod test_service;
 mod work;

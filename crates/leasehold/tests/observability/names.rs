@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::fixture::{TestService, run_until_idle};
 use crate::recording::Trace;
-use crate::test_service::{TestService, run_until_idle};
 
 const TABLE: &str = include_str!("../../../leasehold-core/src/observability/names.md");
 
@@ -63,15 +63,15 @@ fn every_metric_is_described_and_documented() {
 
 /// A candidate's value is in its entry, and nowhere else.
 #[tokio::test(start_paused = true)]
-async fn no_field_and_no_label_has_the_value_of_an_entry() {
+async fn entry_values_do_not_leak_into_traces_or_metrics() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let election = node.election("boss").value("the value of an entry");
+    let coordinator = test_service.coordinator().await;
+    let election = coordinator.election("boss").value("the value of an entry");
     let leadership = election.campaign().await.unwrap();
     leadership.set_value("another value").await.unwrap();
     run_until_idle().await;
     leadership.release().await.unwrap();
-    node.shutdown(Duration::from_secs(1)).await.unwrap();
+    coordinator.shutdown(Duration::from_secs(1)).await.unwrap();
     let seen = format!("{} {:?}", test_service.trace.everything(), test_service.metrics.series());
     assert!(seen.contains("boss") && seen.contains("elections"), "{seen}");
     assert!(!seen.contains("value of an entry") && !seen.contains("another value"), "{seen}");

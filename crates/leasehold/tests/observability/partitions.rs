@@ -10,26 +10,26 @@ use leasehold_core::backend::{KeyKind, KeyPath, LockBackend, SessionOptions, Upd
 use tokio::time::sleep;
 
 use crate::alerts::recording_alerts;
-use crate::test_service::{TTL, TestService, run_until_idle};
+use crate::fixture::{TTL, TestService, run_until_idle};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[tokio::test(start_paused = true)]
-async fn an_offer_is_reported_once_and_ends_with_the_run() {
+async fn offered_items_are_reported_once_and_cleared_on_exit() {
     let test_service = TestService::new();
     let (alerts, recorded) = recording_alerts();
-    let node = test_service.node_with(test_service.service.backend(), alerts).await;
+    let coordinator = test_service.coordinator_with(test_service.service.backend(), alerts).await;
     let gauge = || test_service.metrics.value(r#"leasehold_offering_members{backend="memory"}"#);
 
-    let look = async {
+    let check = async {
         sleep(MINUTE).await;
-        assert_eq!((gauge(), node.status().borrow().offering_members), (1.0, 1));
-        assert!(node.status().borrow().is_healthy());
+        assert_eq!((gauge(), coordinator.status().borrow().offering_members), (1.0, 1));
+        assert!(coordinator.status().borrow().is_healthy());
     };
-    let partition = node.group("sync").partition(["a"]).unwrap();
-    partition.run(look, async |_| Err("broken".into())).await.unwrap();
+    let partition = coordinator.group("sync").partition(["a"]).unwrap();
+    partition.run(check, async |_| Err("broken".into())).await.unwrap();
 
-    assert_eq!((gauge(), node.status().borrow().offering_members), (0.0, 0));
+    assert_eq!((gauge(), coordinator.status().borrow().offering_members), (0.0, 0));
     assert_eq!(test_service.trace.event("items offered").fields["lock"], "sync");
     assert!(matches!(recorded.lock().unwrap()[..], [Alert::ItemsOffered { .. }]));
 }
@@ -38,25 +38,25 @@ async fn an_offer_is_reported_once_and_ends_with_the_run() {
 async fn items_that_stay_unclaimed_are_reported_once() {
     let test_service = TestService::new();
     let (alerts, recorded) = recording_alerts();
-    let node = test_service.node_with(test_service.service.backend(), alerts).await;
+    let coordinator = test_service.coordinator_with(test_service.service.backend(), alerts).await;
     let gauge = || test_service.metrics.value(r#"leasehold_unclaimed_items{backend="memory"}"#);
     test_service.service.on_call(|call| match call.operation {
         Operation::UpdateEntry => Fault::Refuse,
         _ => Fault::None,
     });
 
-    let look = async {
+    let check = async {
         sleep(Duration::from_secs(14)).await;
         assert_eq!(gauge(), 0.0);
 
         sleep(MINUTE).await;
-        assert_eq!((gauge(), node.status().borrow().unclaimed_items), (2.0, 2));
-        assert!(node.status().borrow().is_healthy());
+        assert_eq!((gauge(), coordinator.status().borrow().unclaimed_items), (2.0, 2));
+        assert!(coordinator.status().borrow().is_healthy());
     };
-    let partition = node.group("sync").partition(["a", "b"]).unwrap();
-    partition.run(look, |_| pending()).await.unwrap();
+    let partition = coordinator.group("sync").partition(["a", "b"]).unwrap();
+    partition.run(check, |_| pending()).await.unwrap();
 
-    assert_eq!((gauge(), node.status().borrow().unclaimed_items), (0.0, 0));
+    assert_eq!((gauge(), coordinator.status().borrow().unclaimed_items), (0.0, 0));
     assert_eq!(test_service.trace.event("items unclaimed").fields["count"], "2");
     assert!(matches!(recorded.lock().unwrap()[..], [Alert::ItemsUnclaimed { count: 2, .. }]));
 }
@@ -64,7 +64,7 @@ async fn items_that_stay_unclaimed_are_reported_once() {
 #[tokio::test(start_paused = true)]
 async fn unreadable_claims_cause_one_warning_per_member() {
     let test_service = TestService::new();
-    let group = test_service.node().await.group("sync");
+    let group = test_service.coordinator().await.group("sync");
     let damaged = group.join("").await.unwrap();
 
     let path = KeyPath::new(&Namespace::default(), KeyKind::Group, "sync").unwrap();

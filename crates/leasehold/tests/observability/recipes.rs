@@ -12,7 +12,7 @@ use leasehold_testkit::is_busy;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
-use crate::test_service::{TestService, run_until_idle};
+use crate::fixture::{TestService, run_until_idle};
 
 /// The metrics of a kind of recipe.
 struct Counts {
@@ -23,8 +23,8 @@ struct Counts {
 impl Counts {
     async fn start(kind: &str) -> (Self, Coordinator) {
         let test_service = TestService::new();
-        let node = test_service.node().await;
-        (Self { test_service, labels: format!(r#"backend="memory",kind="{kind}""#) }, node)
+        let coordinator = test_service.coordinator().await;
+        (Self { test_service, labels: format!(r#"backend="memory",kind="{kind}""#) }, coordinator)
     }
 
     fn acquisitions(&self, outcome: &str) -> u64 {
@@ -51,8 +51,8 @@ impl Counts {
         (sum as u64, count)
     }
 
-    fn expire(&self, node: &Coordinator) {
-        let session = node.status().borrow().session.clone().unwrap();
+    fn expire(&self, coordinator: &Coordinator) {
+        let session = coordinator.status().borrow().session.clone().unwrap();
         assert!(self.test_service.service.expire_session(&session));
     }
 }
@@ -62,9 +62,9 @@ fn secs(seconds: u64) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waits_holds_and_their_ends_are_counted() {
-    let (counts, node) = Counts::start("locks").await;
-    let mutex = node.mutex("one");
+async fn mutex_records_wait_time_hold_time_and_outcomes() {
+    let (counts, coordinator) = Counts::start("locks").await;
+    let mutex = coordinator.mutex("one");
     let guard = mutex.clone().min_hold(secs(30)).lock().await.unwrap();
     assert!(is_busy(mutex.try_lock_for(Duration::ZERO).await));
     sleep(secs(10)).await;
@@ -75,15 +75,16 @@ async fn waits_holds_and_their_ends_are_counted() {
     sleep(secs(100)).await;
     guard.release().await.unwrap_err();
     assert_eq!(counts.histogram("hold"), (17, 2), "a hold ends once, with its loss");
-    node.shutdown(secs(1)).await.unwrap();
+    coordinator.shutdown(secs(1)).await.unwrap();
     mutex.lock().await.unwrap_err();
     assert_eq!((counts.holds(), counts.refusals()), ([2, 2, 1], [1, 0, 0, 1]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_cohort_counts_entries_not_turns() {
-    let (counts, node) = Counts::start("locks").await;
-    let mutex = node.mutex("one").cohort(CohortConfig::new().max_turns(3).linger(Duration::from_millis(5)));
+    let (counts, coordinator) = Counts::start("locks").await;
+    let mutex =
+        coordinator.mutex("one").cohort(CohortConfig::new().max_turns(3).linger(Duration::from_millis(5)));
     for _ in 0..7 {
         drop(mutex.lock().await.unwrap());
     }
@@ -93,8 +94,8 @@ async fn a_cohort_counts_entries_not_turns() {
 
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_counts_acquisitions_not_permits() {
-    let (counts, node) = Counts::start("semaphores").await;
-    let semaphore = node.semaphore("one", 3);
+    let (counts, coordinator) = Counts::start("semaphores").await;
+    let semaphore = coordinator.semaphore("one", 3);
     let two = semaphore.acquire_many(2).await.unwrap();
     let one = semaphore.acquire().await.unwrap();
     assert_eq!(counts.holds(), [2, 0, 0]);
@@ -103,7 +104,7 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
     assert!(timeout(secs(2), semaphore.acquire()).await.is_err());
     semaphore.acquire_many(4).await.unwrap_err();
     two.release().await.unwrap();
-    counts.expire(&node);
+    counts.expire(&coordinator);
     one.lost().await;
     assert_eq!((counts.holds(), counts.histogram("hold")), ([2, 2, 1], (10, 2)));
     assert_eq!(counts.refusals(), [1, 1, 1, 0], "locally rejected calls are not counted");
@@ -128,9 +129,9 @@ async fn curators_semaphore_counts_acquisitions_not_steps() {
 
 #[tokio::test(start_paused = true)]
 async fn an_election_counts_candidacies() {
-    let (counts, node) = Counts::start("elections").await;
-    let election = counts.test_service.node().await.election("one").value("a");
-    let rival = node.election("one").value("b");
+    let (counts, coordinator) = Counts::start("elections").await;
+    let election = counts.test_service.coordinator().await.election("one").value("a");
+    let rival = coordinator.election("one").value("b");
     let leadership = election.campaign().await.unwrap();
     assert!(is_busy(rival.try_campaign().await));
     assert!(is_busy(rival.try_campaign_for(secs(3)).await));
@@ -138,7 +139,7 @@ async fn an_election_counts_candidacies() {
     leadership.release().await.unwrap();
     assert_eq!(counts.histogram("hold"), (7, 1));
     let lost = rival.campaign().await.unwrap();
-    counts.expire(&node);
+    counts.expire(&coordinator);
     lost.lost().await;
     rival.lead(sleep(secs(30)), async |held| held.unless_stopped(pending()).await?).await.unwrap();
     assert_eq!((counts.holds(), counts.refusals()), ([3, 3, 1], [1, 1, 0, 0]));
@@ -146,14 +147,14 @@ async fn an_election_counts_candidacies() {
 
 #[tokio::test(start_paused = true)]
 async fn a_group_counts_memberships() {
-    let (counts, node) = Counts::start("groups").await;
-    let group = node.group("one");
+    let (counts, coordinator) = Counts::start("groups").await;
+    let group = coordinator.group("one");
     let membership = group.join("a").await.unwrap();
     let staying = group.join_persistent("b").await.unwrap();
     membership.release().await.unwrap();
     assert_eq!(counts.holds(), [2, 1, 0]);
     let first = staying.id();
-    counts.expire(&node);
+    counts.expire(&coordinator);
     while staying.id().is_none() || staying.id() == first {
         run_until_idle().await;
     }
@@ -164,9 +165,9 @@ async fn a_group_counts_memberships() {
 
 #[tokio::test(start_paused = true)]
 async fn once_counts_queue_entries() {
-    let (counts, node) = Counts::start("once-runs").await;
-    let one = node.once("one");
-    let other = counts.test_service.node().await.once("one");
+    let (counts, coordinator) = Counts::start("once-runs").await;
+    let one = coordinator.once("one");
+    let other = counts.test_service.coordinator().await.once("one");
     let work = |_held| async {
         sleep(secs(5)).await;
         Ok::<_, ()>("done")

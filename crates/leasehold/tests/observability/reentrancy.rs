@@ -51,8 +51,9 @@ fn a_subscriber_can_read_a_multi_lock_while_its_loss_is_reported() {
             let _default = tracing::subscriber::set_default(HoldReader(hold.clone(), sender));
             Builder::new_current_thread().enable_all().start_paused(true).build().unwrap().block_on(async {
                 let builder = Coordinator::builder(MemoryService::with_tokio_time().backend());
-                let node = builder.runtime(Handle::current()).connect().await.unwrap();
-                let lock = MultiLock::new().member("a", node.mutex("x")).member("b", node.mutex("y"));
+                let coordinator = builder.runtime(Handle::current()).connect().await.unwrap();
+                let lock =
+                    MultiLock::new().member("a", coordinator.mutex("x")).member("b", coordinator.mutex("y"));
                 let guard = lock.lock().await.unwrap();
                 hold.set(guard.held()).unwrap();
 

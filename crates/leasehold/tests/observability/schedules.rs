@@ -9,7 +9,7 @@ use leasehold_testkit::PollSwitch;
 use tokio::time::sleep;
 use tracing::Level;
 
-use crate::test_service::TestService;
+use crate::fixture::TestService;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,7 @@ fn occurrences(test_service: &TestService) -> [f64; 3] {
 #[tokio::test(start_paused = true)]
 async fn only_the_last_failed_attempt_fails_the_occurrence() {
     let test_service = TestService::new();
-    let schedule = test_service.node().await.schedule("report", hourly()).attempts(2);
+    let schedule = test_service.coordinator().await.schedule("report", hourly()).attempts(2);
     schedule.run(sleep(70 * MINUTE), async |_| Err("disk full".into())).await.unwrap();
 
     let failed = test_service.trace.event("occurrence failed");
@@ -46,7 +46,7 @@ async fn a_long_run_makes_the_schedule_late_and_skips_an_occurrence() {
     let test_service = TestService::new();
     let late =
         || test_service.metrics.value(r#"leasehold_late_schedules{backend="memory",schedule="report"}"#);
-    let schedule = test_service.node().await.schedule("report", hourly());
+    let schedule = test_service.coordinator().await.schedule("report", hourly());
     let work = async |run: Run| {
         if run.due() == std::time::UNIX_EPOCH + 60 * MINUTE {
             sleep(130 * MINUTE).await;
@@ -77,14 +77,14 @@ async fn a_long_run_makes_the_schedule_late_and_skips_an_occurrence() {
 #[tokio::test(start_paused = true)]
 async fn a_run_that_is_paused_or_skipped_is_not_late() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let schedule = node.schedule("report", hourly());
+    let coordinator = test_service.coordinator().await;
+    let schedule = coordinator.schedule("report", hourly());
     tokio::spawn(async move { schedule.run(pending::<()>(), async |_| pending().await).await });
 
     sleep(90 * MINUTE).await;
-    node.admin().pause("report").await.unwrap();
+    coordinator.admin().pause("report").await.unwrap();
     sleep(60 * MINUTE).await;
-    node.admin().resume_skipping("report").await.unwrap();
+    coordinator.admin().resume_skipping("report").await.unwrap();
 
     sleep(60 * MINUTE).await;
     assert_eq!(test_service.trace.event("schedule late").fields["due"], "1970-01-01T03:00:00.000Z");
@@ -92,7 +92,7 @@ async fn a_run_that_is_paused_or_skipped_is_not_late() {
 
 /// Starts a replica of a job that always succeeds.
 async fn start_replica(test_service: &TestService, timetable: Timetable) -> PollSwitch {
-    let schedule = test_service.node().await.schedule("report", timetable);
+    let schedule = test_service.coordinator().await.schedule("report", timetable);
     let polls = PollSwitch::default();
     tokio::spawn(polls.clone().run(async move { schedule.run(pending::<()>(), async |_| Ok(())).await }));
 
@@ -102,7 +102,7 @@ async fn start_replica(test_service: &TestService, timetable: Timetable) -> Poll
 
 #[cfg(feature = "cron")]
 #[tokio::test(start_paused = true)]
-async fn the_start_names_the_next_due_time_and_a_field_of_seconds() {
+async fn startup_logs_the_next_due_time_and_flags_a_seconds_field() {
     let test_service = TestService::new();
     start_replica(&test_service, Timetable::cron("30 2 * * * *", "UTC").unwrap()).await;
 
@@ -130,7 +130,7 @@ async fn a_replica_warns_once_whenever_its_timetable_is_not_in_force() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_next_leader_warns_of_a_lost_state_even_if_it_was_a_standby() {
+async fn next_leader_warns_about_lost_state_even_if_it_was_on_standby() {
     for has_standby in [false, true] {
         let test_service = TestService::new();
         let leader = start_replica(&test_service, hourly()).await;

@@ -11,7 +11,7 @@ use leasehold_core::backend::{Clock, Session, SessionOptions};
 use tokio::runtime::Handle;
 use tracing::Level;
 
-use crate::test_service::{TTL, TestService, run_until_idle};
+use crate::fixture::{TTL, TestService, run_until_idle};
 
 fn changes(test_service: &TestService, change: &str) -> f64 {
     test_service
@@ -20,24 +20,24 @@ fn changes(test_service: &TestService, change: &str) -> f64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn opened_and_closed() {
+async fn session_open_and_close_are_traced_and_counted() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     run_until_idle().await;
-    let id = node.status().borrow().session.clone().unwrap();
+    let id = coordinator.status().borrow().session.clone().unwrap();
     let opened = test_service.trace.event("session opened");
     assert_eq!(opened.level, Level::INFO);
     assert_eq!((&opened.fields["session"], opened.seconds("ttl")), (&id, TTL.as_secs_f64()));
-    node.shutdown(Duration::from_secs(1)).await.unwrap();
+    coordinator.shutdown(Duration::from_secs(1)).await.unwrap();
     assert_eq!(test_service.trace.event("session closed").fields["session"], id);
     assert_eq!((changes(&test_service, "opened"), changes(&test_service, "closed")), (1.0, 1.0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn suspect_and_recovered_by_a_late_renewal() {
+async fn recovery_after_a_late_renewal_is_traced_and_counted() {
     let test_service = TestService::new();
     let backend = test_service.service.backend();
-    let _node = test_service.connect(backend.clone()).await;
+    let _coordinator = test_service.connect(backend.clone()).await;
 
     // Some time after a renewal.
     tokio::time::sleep(TTL * 3 + Duration::from_secs(1)).await;
@@ -66,7 +66,7 @@ async fn suspect_and_recovered_by_a_late_renewal() {
 #[tokio::test(start_paused = true)]
 async fn lost_session_is_reopened() {
     let test_service = TestService::new();
-    let _node = test_service.node().await;
+    let _coordinator = test_service.coordinator().await;
     run_until_idle().await;
     let [session] = &test_service.service.sessions()[..] else { panic!("one session") };
     assert!(test_service.service.expire_session(session));
@@ -117,8 +117,8 @@ impl LockBackend for LimitedTtl {
         self.0.clock()
     }
 
-    async fn server_reports(&self, limit: Duration) -> Result<Vec<ServerReport>, BackendError> {
-        self.0.server_reports(limit).await
+    async fn server_reports(&self, timeout: Duration) -> Result<Vec<ServerReport>, BackendError> {
+        self.0.server_reports(timeout).await
     }
 
     async fn open_read_only(&self, options: SessionOptions) -> Result<Arc<dyn Session>, BackendError> {

@@ -9,9 +9,9 @@ use leasehold::Held;
 use tokio::time::sleep;
 use tracing::{Instrument, Level};
 
-use crate::test_service::TestService;
+use crate::fixture::TestService;
 
-/// Shorter than the first pause, so the work runs once.
+/// Shorter than the first restart backoff, so the work runs once.
 const SINGLE_RUN: Duration = Duration::from_millis(50);
 
 fn failures(test_service: &TestService, kind: &str, cause: &str) -> f64 {
@@ -35,11 +35,11 @@ impl std::error::Error for CopyError {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_is_reported_with_its_causes_and_leaves_the_node_healthy() {
+async fn error_is_logged_with_its_causes_and_does_not_affect_health() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
+    let coordinator = test_service.coordinator().await;
     let work = async |_| Err(CopyError(io::Error::other("disk full")))?;
-    node.election("boss").lead(sleep(SINGLE_RUN), work).await.unwrap();
+    coordinator.election("boss").lead(sleep(SINGLE_RUN), work).await.unwrap();
 
     let event = test_service.trace.event("work failed");
     let fields = ["lock", "kind", "cause", "error"].map(|field| &*event.fields[field]);
@@ -48,13 +48,13 @@ async fn an_error_is_reported_with_its_causes_and_leaves_the_node_healthy() {
         (Level::WARN, ["boss", "elections", "error", "cannot copy: disk full"])
     );
     assert_eq!(failures(&test_service, "elections", "error"), 1.0);
-    assert!(node.status().borrow().is_healthy());
+    assert!(coordinator.status().borrow().is_healthy());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_of_an_item_is_reported_inside_the_span_of_the_run() {
+async fn item_panic_is_reported_and_item_spans_keep_their_parent() {
     let test_service = TestService::new();
-    let partition = test_service.node().await.group("sync").partition(["a"]).unwrap();
+    let partition = test_service.coordinator().await.group("sync").partition(["a"]).unwrap();
     let run = partition.run(sleep(SINGLE_RUN), async |_| resume_unwind(Box::new("a bug")));
     run.instrument(tracing::info_span!(target: "application", "work")).await.unwrap();
 
@@ -66,9 +66,9 @@ async fn a_panic_of_an_item_is_reported_inside_the_span_of_the_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_return_without_a_stop_is_a_warning_and_a_stop_is_not() {
+async fn early_return_logs_a_warning_but_a_requested_stop_does_not() {
     let test_service = TestService::new();
-    let election = test_service.node().await.election("boss");
+    let election = test_service.coordinator().await.election("boss");
     election.lead(sleep(SINGLE_RUN), async |_| Ok(())).await.unwrap();
     assert_eq!(test_service.trace.event("work returned without a stop").level, Level::WARN);
 
@@ -83,9 +83,9 @@ async fn a_return_without_a_stop_is_a_warning_and_a_stop_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_ignores_its_stop_is_a_loss() {
+async fn ignoring_a_stop_request_is_logged_as_a_lost_lock() {
     let test_service = TestService::new();
-    let election = test_service.node().await.election("boss");
+    let election = test_service.coordinator().await.election("boss");
     election.lead(sleep(SINGLE_RUN), |_| pending()).await.unwrap();
 
     let event = test_service.trace.event("lost");
@@ -93,10 +93,10 @@ async fn work_that_ignores_its_stop_is_a_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_reports_its_failure_and_a_completion_after_a_stop() {
+async fn job_failure_and_completion_during_shutdown_are_logged() {
     let test_service = TestService::new();
-    let node = test_service.node().await;
-    let job = node.once("report");
+    let coordinator = test_service.coordinator().await;
+    let job = coordinator.once("report");
     job.run(async |_| Err::<(), _>("disk full")).await.unwrap().unwrap_err();
     assert_eq!(test_service.trace.event("work failed").fields["lock"], "report/");
     assert_eq!(failures(&test_service, "once-runs", "error"), 1.0);
@@ -107,7 +107,7 @@ async fn a_job_reports_its_failure_and_a_completion_after_a_stop() {
     });
     let shutdown = async {
         sleep(SINGLE_RUN).await;
-        node.shutdown(SINGLE_RUN * 2).await.unwrap();
+        coordinator.shutdown(SINGLE_RUN * 2).await.unwrap();
     };
     assert!(tokio::join!(run, shutdown).0.unwrap().unwrap().ran_here());
     assert_eq!(test_service.trace.event("job done after a stop").level, Level::WARN);

@@ -47,7 +47,7 @@ impl Switch {
         self.1.notify_all();
     }
 
-    fn obey(&self) {
+    fn apply(&self) {
         let behaviour = *self.1.wait_while(self.0.lock().unwrap(), |now| *now == Behaviour::Block).unwrap();
         if behaviour == Behaviour::Panic {
             // Prints nothing, unlike `panic!`.
@@ -72,14 +72,14 @@ pub(crate) fn install() -> impl Sized {
     turn
 }
 
-/// Returns a hook recording in [`ALERTS`]. Its destructor also obeys [`HOOK`].
+/// Returns a hook recording in [`ALERTS`]. Its destructor is also controlled by [`HOOK`].
 pub(crate) fn alerts() -> Alerts {
     struct Captured;
 
     impl Drop for Captured {
         fn drop(&mut self) {
             if !thread::panicking() {
-                HOOK.obey();
+                HOOK.apply();
             }
         }
     }
@@ -87,7 +87,7 @@ pub(crate) fn alerts() -> Alerts {
     let captured = Arc::new(Captured);
     Alerts::new(move |alert| {
         let _ = &captured;
-        HOOK.obey();
+        HOOK.apply();
         ALERTS.lock().unwrap().push(alert);
     })
 }
@@ -95,7 +95,7 @@ pub(crate) fn alerts() -> Alerts {
 struct Application;
 
 fn trace() -> &'static Trace {
-    LOG.obey();
+    LOG.apply();
     &TRACE
 }
 
@@ -126,7 +126,7 @@ impl Subscriber for Application {
 
     fn exit(&self, id: &Id) {
         TRACE.exit(id);
-        LOG.obey();
+        LOG.apply();
     }
 
     fn current_span(&self) -> Current {
@@ -152,17 +152,17 @@ impl Recorder for Application {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, metadata: &Metadata<'_>) -> Counter {
-        RECORDER.obey();
+        RECORDER.apply();
         METRICS.register_counter(key, metadata)
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        RECORDER.obey();
+        RECORDER.apply();
         METRICS.register_gauge(key, metadata)
     }
 
     fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {
-        RECORDER.obey();
+        RECORDER.apply();
         METRICS.register_histogram(key, metadata)
     }
 }

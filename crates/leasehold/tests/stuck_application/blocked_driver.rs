@@ -37,23 +37,23 @@ async fn connect_with_short_ttl() -> Coordinator {
 }
 
 #[test]
-fn holders_are_told_while_the_driver_thread_is_blocked() {
+fn holders_are_notified_while_the_driver_thread_is_blocked() {
     run(async || {
-        let node = connect_with_short_ttl().await;
-        let session = node.status().borrow().session.clone().unwrap();
+        let coordinator = connect_with_short_ttl().await;
+        let session = coordinator.status().borrow().session.clone().unwrap();
         let lasting = connect(&MemoryService::new()).await;
-        let members = [("a", node.clone()), ("b", connect_with_short_ttl().await), ("c", lasting)];
+        let members = [("a", coordinator.clone()), ("b", connect_with_short_ttl().await), ("c", lasting)];
         let quorum_lock = QuorumLock::new(members, "quorum").unwrap();
 
         let mut holders = WaitingHolders::default();
-        holders.add(node.mutex("mutex").lock().await.unwrap()).await;
+        holders.add(coordinator.mutex("mutex").lock().await.unwrap()).await;
         holders.add(quorum_lock.lock().await.unwrap()).await;
         ALERTS.lock().unwrap().clear();
 
         let _blocked = block(&driver_runtime().unwrap()).await;
 
-        holders.wait_until_told().await;
-        node.status().wait_for(|status| !status.is_healthy()).await.unwrap();
+        holders.wait_until_notified().await;
+        coordinator.status().wait_for(|status| !status.is_healthy()).await.unwrap();
         until(|| TRACE.events("session lost").iter().any(|event| event.fields["session"] == session)).await;
         until(|| ALERTS.lock().unwrap().iter().any(|alert| matches!(alert, Alert::SessionLost { .. }))).await;
     });
@@ -62,7 +62,7 @@ fn holders_are_told_while_the_driver_thread_is_blocked() {
 #[test]
 fn a_leader_and_a_partition_stop_while_the_driver_thread_is_blocked() {
     run(async || {
-        let node = connect_with_short_ttl().await;
+        let coordinator = connect_with_short_ttl().await;
         let shutdown = CancellationToken::new();
         let (begin, mut begun) = unbounded_channel();
         let work = async move |held: Held| {
@@ -70,9 +70,9 @@ fn a_leader_and_a_partition_stop_while_the_driver_thread_is_blocked() {
             Ok(held.unless_stopped(pending()).await?)
         };
 
-        let election = node.election("leader");
+        let election = coordinator.election("leader");
         let leading = election.lead(shutdown.cancelled(), work.clone());
-        let partition = node.group("partition").partition(["item"]).unwrap();
+        let partition = coordinator.group("partition").partition(["item"]).unwrap();
         let owning = partition.run(shutdown.cancelled(), async move |item| work(Held::clone(&item)).await);
         let block_and_stop = async {
             begun.recv().await;
@@ -94,8 +94,9 @@ fn a_blocked_log_does_not_block_the_timer_thread() {
     run(async || {
         let runtime = start_current_thread_runtime();
         let on_runtime = builder(&MemoryService::new()).ttl(TTL).runtime(runtime.clone());
-        let node = on_runtime.alerts(alerts()).connect().await.unwrap();
-        let guards = [node.mutex("a").lock().await.unwrap(), node.mutex("b").lock().await.unwrap()];
+        let coordinator = on_runtime.alerts(alerts()).connect().await.unwrap();
+        let guards =
+            [coordinator.mutex("a").lock().await.unwrap(), coordinator.mutex("b").lock().await.unwrap()];
 
         let _blocked = block(&runtime).await;
         LOG.set(Behaviour::Block);
@@ -127,14 +128,14 @@ fn acquisitions_and_releases_do_not_wake_the_timer_thread() {
     const ROUNDS: u64 = 2_000;
 
     run(async || {
-        let node = connect(&MemoryService::new()).await;
-        let both = MultiLock::new().member("a", node.mutex("a")).member("b", node.mutex("b"));
-        node.mutex("a").with(async |_| {}).await.unwrap();
+        let coordinator = connect(&MemoryService::new()).await;
+        let both = MultiLock::new().member("a", coordinator.mutex("a")).member("b", coordinator.mutex("b"));
+        coordinator.mutex("a").with(async |_| {}).await.unwrap();
         let before = timer_wake_ups();
         let begun = std::time::Instant::now();
 
         for _ in 0..ROUNDS {
-            node.mutex("a").with(async |held| held.check_stop()).await.unwrap().unwrap();
+            coordinator.mutex("a").with(async |held| held.check_stop()).await.unwrap().unwrap();
             both.with(async |_| {}).await.unwrap();
         }
 

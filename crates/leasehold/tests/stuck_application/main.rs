@@ -91,18 +91,18 @@ async fn locks_stay_safe(behaviour: Behaviour, runtime: Option<Handle>) {
         Fault::None
     });
     let alerts = alerts().held_longer_than(Duration::ZERO);
-    let mut of_node = builder(&service).alerts(alerts);
+    let mut configured = builder(&service).alerts(alerts);
     if let Some(runtime) = runtime {
-        of_node = of_node.runtime(runtime);
+        configured = configured.runtime(runtime);
     }
-    let node = of_node.connect().await.unwrap();
-    let early = node.mutex("early").lock().await.unwrap();
+    let coordinator = configured.connect().await.unwrap();
+    let early = coordinator.mutex("early").lock().await.unwrap();
     until(|| !TRACE.spans("hold").iter().all(|span| span.closed)).await;
     set_all(behaviour);
 
-    let rival = node.to_builder().connect().await.unwrap();
-    let broken = node.mutex("a").lock().await.unwrap();
-    let kept = node.mutex("b").lock().await.unwrap();
+    let rival = coordinator.to_builder().connect().await.unwrap();
+    let broken = coordinator.mutex("a").lock().await.unwrap();
+    let kept = coordinator.mutex("b").lock().await.unwrap();
     let token = broken.cancellation_token();
     rival.admin().grace(Duration::ZERO).force_release(Recipe::Mutex, "a", "an administrator").await.unwrap();
     token.cancelled().await;
@@ -111,17 +111,17 @@ async fn locks_stay_safe(behaviour: Behaviour, runtime: Option<Handle>) {
 
     drop(early);
     rival.mutex("early").lock().await.unwrap().release().await.unwrap();
-    drop(node.mutex("c").cohort(CohortConfig::default()).lock().await.unwrap());
+    drop(coordinator.mutex("c").cohort(CohortConfig::default()).lock().await.unwrap());
 
     // This coordinator can lose its session on a busy machine, but then renews the next session.
-    let hasty = node.to_builder().ttl(Duration::from_secs(1)).connect_lazy().unwrap();
+    let short_lived = coordinator.to_builder().ttl(Duration::from_secs(1)).connect_lazy().unwrap();
     until(|| renewals.load(Ordering::Relaxed) >= 3).await;
-    drop(hasty);
+    drop(short_lived);
 
     service.expire_sessions();
     assert_eq!(kept.lost().await, LossReason::SessionEnded);
-    node.mutex("b").lock().await.unwrap().release().await.unwrap();
-    node.shutdown(LONG).await.unwrap();
+    coordinator.mutex("b").lock().await.unwrap().release().await.unwrap();
+    coordinator.shutdown(LONG).await.unwrap();
     rival.shutdown(LONG).await.unwrap();
 
     // The driver drops the last reference to this hook.
@@ -139,7 +139,7 @@ fn locks_stay_safe_while_the_application_blocks() {
 /// If a report were made inline and blocked, a holder would miss its notifications while other
 /// threads kept renewing its session.
 #[test]
-fn locks_on_a_runtime_with_several_threads_stay_safe_while_the_application_blocks() {
+fn locks_stay_safe_on_a_multi_thread_runtime_while_the_app_blocks() {
     let runtime = Builder::new_multi_thread().worker_threads(4).enable_time().build().unwrap();
     let handle = Box::leak(Box::new(runtime)).handle().clone();
     run(async || locks_stay_safe(Behaviour::Block, Some(handle)).await);
@@ -151,31 +151,31 @@ fn locks_stay_safe_while_the_application_panics() {
 }
 
 #[test]
-fn kept_status_does_not_block_the_coordinator() {
+fn borrowed_status_does_not_block_the_coordinator() {
     run(async || {
         let service = MemoryService::new();
-        let node = connect(&service).await;
-        let guard = node.mutex("a").lock().await.unwrap();
-        let status = node.status();
+        let coordinator = connect(&service).await;
+        let guard = coordinator.mutex("a").lock().await.unwrap();
+        let status = coordinator.status();
         let kept = status.borrow();
         service.expire_sessions();
         guard.lost().await;
-        node.mutex("a").lock().await.unwrap().release().await.unwrap();
+        coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
         assert_eq!(kept.state, SessionState::Live);
         assert_ne!(kept.session, status.borrow().session);
     });
 }
 
 #[test]
-fn blocked_log_delays_no_alert_and_no_metric() {
+fn blocked_log_does_not_delay_alerts_or_metrics() {
     run(async || {
         let service = MemoryService::new();
         let builder = builder(&service);
-        let node = builder.alerts(alerts().held_longer_than(Duration::ZERO)).connect().await.unwrap();
+        let coordinator = builder.alerts(alerts().held_longer_than(Duration::ZERO)).connect().await.unwrap();
         let raised = || METRICS.value(r#"leasehold_alerts_total{backend="memory",alert="held_long"}"#);
         let before = raised();
         LOG.set(Behaviour::Block);
-        let _guard = node.mutex("alerted").lock().await.unwrap();
+        let _guard = coordinator.mutex("alerted").lock().await.unwrap();
         let is_ours = |alert: &Alert| matches!(alert, Alert::HeldLong { name, .. } if &**name == "alerted");
         until(|| ALERTS.lock().unwrap().iter().any(is_ours) && raised() > before).await;
     });
@@ -197,19 +197,20 @@ fn coordinator_on_another_runtime_does_not_block_the_driver() {
 }
 
 #[test]
-fn drops_are_counted_and_leave_gauges_counters_and_spans_consistent() {
+fn dropped_reports_are_counted_and_keep_metrics_and_spans_consistent() {
     run(async || {
         const LABELS: &str = r#"backend="memory",kind="rw-locks""#;
         let counted = |queue| METRICS.value(&format!("leasehold_dropped_reports_total{{queue=\"{queue}\"}}"));
-        let node = connect(&MemoryService::new()).await;
-        let early = node.rw_lock("early").write().await.unwrap();
+        let coordinator = connect(&MemoryService::new()).await;
+        let early = coordinator.rw_lock("early").write().await.unwrap();
         set_all(Behaviour::Block);
         // Each cycle has two samples, so both queues overflow.
         let cycles = 8_300;
         for _ in 0..cycles {
-            node.rw_lock("a").write().await.unwrap().release().await.unwrap();
+            coordinator.rw_lock("a").write().await.unwrap().release().await.unwrap();
         }
-        let late = [node.rw_lock("b").read().await.unwrap(), node.rw_lock("b").read().await.unwrap()];
+        let late =
+            [coordinator.rw_lock("b").read().await.unwrap(), coordinator.rw_lock("b").read().await.unwrap()];
         early.release().await.unwrap();
         assert!(dropped_reports() > 0);
 
@@ -220,7 +221,7 @@ fn drops_are_counted_and_leave_gauges_counters_and_spans_consistent() {
             METRICS.value(&format!("leasehold_acquisitions_total{{{LABELS},outcome=\"acquired\"}}"));
         assert_eq!(acquired, f64::from(cycles + 3));
         drop(late);
-        node.shutdown(LONG).await.unwrap();
+        coordinator.shutdown(LONG).await.unwrap();
         wait_for_reports().await;
         assert_eq!(METRICS.value(&format!("leasehold_holds{{{LABELS}}}")), 0.0);
         assert!(TRACE.all_spans().iter().all(|span| span.closed || span.fields["kind"] != "rw-locks"));
@@ -238,11 +239,11 @@ fn drops_are_counted_and_leave_gauges_counters_and_spans_consistent() {
 }
 
 #[test]
-fn the_queued_acquisition_of_a_single_flight_keeps_its_parent_span() {
+fn single_flight_acquisition_keeps_its_parent_span() {
     run(async || {
-        let node = connect(&MemoryService::new()).await;
+        let coordinator = connect(&MemoryService::new()).await;
         CURRENT.set(Some(tracing::info_span!(target: "application", "request")));
-        let flight = node.single_flight("loaded");
+        let flight = coordinator.single_flight("loaded");
         flight.get_or_load(async || Ok(None), async |_| Ok::<_, ()>(())).await.unwrap().unwrap();
         CURRENT.take();
         until(|| TRACE.spans("request")[0].closed).await;
@@ -252,16 +253,16 @@ fn the_queued_acquisition_of_a_single_flight_keeps_its_parent_span() {
 }
 
 #[test]
-fn shutdown_waits_for_the_reports_which_keep_their_parent_spans() {
+fn shutdown_waits_for_pending_reports_and_preserves_span_parents() {
     run(async || {
-        let node = connect(&MemoryService::new()).await;
+        let coordinator = connect(&MemoryService::new()).await;
         CURRENT.set(Some(tracing::info_span!(target: "application", "work")));
-        let guard = node.mutex("flushed").lock().await.unwrap();
+        let guard = coordinator.mutex("flushed").lock().await.unwrap();
         CURRENT.take();
         LOG.set(Behaviour::Block);
         guard.release().await.unwrap();
         let start = std::time::Instant::now();
-        node.shutdown(LONG).await.unwrap();
+        coordinator.shutdown(LONG).await.unwrap();
         assert!(start.elapsed() >= Duration::from_secs(1));
 
         LOG.set(Behaviour::Work);

@@ -1,4 +1,4 @@
-//! Attacks on the argument of the places: more waiting tasks than a queue has places.
+//! Tests with more waiting tasks than a queue has places.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,10 +19,10 @@ const TASKS: usize = 3 * PLACES;
 type Waiter = JoinHandle<Result<FencingToken, Error>>;
 
 /// Starts tasks that take the mutex `one` in turn, a millisecond apart.
-async fn spawn_waiters(node: &Coordinator, count: usize, timeout: Duration) -> Vec<Waiter> {
+async fn spawn_waiters(coordinator: &Coordinator, count: usize, timeout: Duration) -> Vec<Waiter> {
     let mut waiters = Vec::new();
     for _ in 0..count {
-        let mutex = node.mutex("one");
+        let mutex = coordinator.mutex("one");
         waiters.push(tokio::spawn(async move {
             mutex.try_lock_for(timeout).await?.with(async |held| held.fencing_token()).await
         }));
@@ -43,10 +43,10 @@ async fn assert_all_fail(waiters: Vec<Waiter>, kind: ErrorKind) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_backlog_is_served_in_order_and_lets_another_process_in() {
-    let (service, [node, other]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let mut waiters = spawn_waiters(&node, TASKS, Duration::MAX).await;
+async fn backlog_is_served_in_order_without_starving_other_processes() {
+    let (service, [coordinator, other]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let mut waiters = spawn_waiters(&coordinator, TASKS, Duration::MAX).await;
     assert_eq!(entries(&service), 1 + PLACES);
 
     let latecomer = spawn_waiters(&other, 1, Duration::MAX).await.remove(0);
@@ -57,12 +57,12 @@ async fn a_backlog_is_served_in_order_and_lets_another_process_in() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_keeps_its_place_in_the_next_session() {
-    let (service, [node, holder]) = service_with_nodes().await;
+async fn waiter_keeps_its_place_after_session_expiry() {
+    let (service, [coordinator, holder]) = setup().await;
     let guard = holder.mutex("one").lock().await.unwrap();
-    let waiters = spawn_waiters(&node, TASKS, Duration::MAX).await;
+    let waiters = spawn_waiters(&coordinator, TASKS, Duration::MAX).await;
 
-    service.expire_session(session_of(&node).unwrap());
+    service.expire_session(session_of(&coordinator).unwrap());
     sleep(TTL).await;
     assert_eq!(entries(&service), 1 + PLACES);
     drop(guard);
@@ -73,11 +73,11 @@ async fn a_waiter_keeps_its_place_in_the_next_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_waiter_frees_its_place_only_after_its_withdrawal() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let cancelled = spawn_waiters(&node, PLACES, Duration::MAX).await;
-    let remaining = spawn_waiters(&node, PLACES, Duration::MAX).await;
+async fn cancelled_waiter_frees_its_place_only_after_withdrawing() {
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let cancelled = spawn_waiters(&coordinator, PLACES, Duration::MAX).await;
+    let remaining = spawn_waiters(&coordinator, PLACES, Duration::MAX).await;
 
     inject(&service, Operation::Withdraw, Fault::Refuse);
     cancelled.iter().for_each(Waiter::abort);
@@ -90,11 +90,11 @@ async fn a_cancelled_waiter_frees_its_place_only_after_its_withdrawal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_local_wait_sends_nothing_and_loses_no_place() {
-    let (service, [node]) = service_with_nodes().await;
-    let _guard = node.mutex("one").lock().await.unwrap();
-    let cancelled = spawn_waiters(&node, TASKS, Duration::MAX).await;
-    let _remaining = spawn_waiters(&node, TASKS, Duration::MAX).await;
+async fn cancelled_local_waiter_sends_nothing_and_does_not_leak_its_place() {
+    let (service, [coordinator]) = setup().await;
+    let _guard = coordinator.mutex("one").lock().await.unwrap();
+    let cancelled = spawn_waiters(&coordinator, TASKS, Duration::MAX).await;
+    let _remaining = spawn_waiters(&coordinator, TASKS, Duration::MAX).await;
     let enqueues = inject(&service, Operation::Enqueue, Fault::None);
 
     cancelled.iter().rev().for_each(Waiter::abort);
@@ -105,32 +105,32 @@ async fn a_cancelled_local_wait_sends_nothing_and_loses_no_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_ends_the_local_waits() {
-    let (service, [node, holder]) = service_with_nodes().await;
+async fn shutdown_fails_local_waiters_with_closed() {
+    let (service, [coordinator, holder]) = setup().await;
     let _guard = holder.mutex("one").lock().await.unwrap();
-    let waiters = spawn_waiters(&node, TASKS, Duration::MAX).await;
+    let waiters = spawn_waiters(&coordinator, TASKS, Duration::MAX).await;
 
-    node.shutdown(secs(1)).await.unwrap();
+    coordinator.shutdown(secs(1)).await.unwrap();
 
     assert_all_fail(waiters, ErrorKind::Closed).await;
     assert_eq!(entries(&service), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_local_timeout_is_busy_while_an_entry_waits_and_unavailable_without_a_session() {
-    let (service, [holder]) = service_with_nodes().await;
+async fn local_timeout_distinguishes_contention_from_an_outage() {
+    let (service, [holder]) = setup().await;
     let backend = service.backend();
-    let node = builder_for(backend.clone()).connect().await.unwrap();
-    let mutex = node.mutex("one");
+    let coordinator = builder_for(backend.clone()).connect().await.unwrap();
+    let mutex = coordinator.mutex("one");
     let _guard = holder.mutex("one").lock().await.unwrap();
-    let _waiters = spawn_waiters(&node, PLACES, Duration::MAX).await;
+    let _waiters = spawn_waiters(&coordinator, PLACES, Duration::MAX).await;
 
     let start = Instant::now();
     assert!(is_busy(mutex.try_lock_for(secs(1)).await));
     assert_about(start.elapsed(), secs(1));
     assert!(is_busy(mutex.cohort(CohortConfig::new()).try_lock_for(secs(1)).await));
 
-    let before_the_outage = spawn_waiters(&node, 1, 2 * TTL).await;
+    let before_the_outage = spawn_waiters(&coordinator, 1, 2 * TTL).await;
     backend.cut();
     assert_all_fail(before_the_outage, ErrorKind::Busy).await;
 
@@ -138,34 +138,34 @@ async fn a_local_timeout_is_busy_while_an_entry_waits_and_unavailable_without_a_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_local_timeout_behind_unanswered_enqueues_is_unavailable() {
-    let (service, [node]) = service_with_nodes().await;
+async fn local_timeout_returns_unavailable_if_enqueues_hang() {
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::LoseRequest);
 
-    let waiters = spawn_waiters(&node, TASKS, secs(1)).await;
+    let waiters = spawn_waiters(&coordinator, TASKS, secs(1)).await;
 
     assert_all_fail(waiters, ErrorKind::Unavailable).await;
 }
 
 /// The later tasks get their places too late for the reply to their enqueues.
 #[tokio::test(start_paused = true)]
-async fn a_backlog_with_equal_timeouts_sees_no_outage() {
-    let (service, [node]) = service_with_nodes().await;
-    let _guard = node.mutex("one").lock().await.unwrap();
+async fn backlog_with_equal_timeouts_returns_busy_not_unavailable() {
+    let (service, [coordinator]) = setup().await;
+    let _guard = coordinator.mutex("one").lock().await.unwrap();
     inject(&service, Operation::Enqueue, Fault::Delay(millis(300)));
 
-    let waiters = spawn_waiters(&node, TASKS, secs(5)).await;
+    let waiters = spawn_waiters(&coordinator, TASKS, secs(5)).await;
 
     assert_all_fail(waiters, ErrorKind::Busy).await;
 }
 
 /// Makes 100 calls per second while another process keeps the queue 2 s long, which leaves enough
 /// places for at most 64 grants per second. `call` returns `true` if it got the lock.
-async fn assert_progress_in_an_overload<F>(call: impl Fn(Mutex) -> F)
+async fn assert_progress_under_overload<F>(call: impl Fn(Mutex) -> F)
 where
     F: Future<Output = bool> + Send + 'static,
 {
-    let (_service, [node, other]) = service_with_nodes().await;
+    let (_service, [coordinator, other]) = setup().await;
     let mut rivals = JoinSet::<()>::new();
     for _ in 0..20 {
         let mutex = other.mutex("one");
@@ -177,16 +177,16 @@ where
     }
 
     let mut calls = Vec::new();
-    let mut patient = Vec::new();
+    let mut untimed_waiters = Vec::new();
     for index in 0..4_000 {
-        calls.push(tokio::spawn(call(node.mutex("one"))));
+        calls.push(tokio::spawn(call(coordinator.mutex("one"))));
         if index == 2_000 {
-            patient = spawn_waiters(&node, 10, Duration::MAX).await;
+            untimed_waiters = spawn_waiters(&coordinator, 10, Duration::MAX).await;
         }
         sleep(millis(10)).await;
     }
 
-    assert!(patient.iter().all(Waiter::is_finished), "a call without a timeout starves");
+    assert!(untimed_waiters.iter().all(Waiter::is_finished), "a call without a timeout starves");
     for outcomes in try_join_all(calls).await.unwrap().chunks(1_000) {
         let grants = outcomes.iter().filter(|is_granted| **is_granted).count();
         assert!(grants >= 250, "{grants} of 1,000 calls");
@@ -194,24 +194,24 @@ where
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lasting_backlog_of_calls_with_timeouts_does_not_starve() {
-    assert_progress_in_an_overload(async |mutex| !is_busy(mutex.try_lock_for(secs(5)).await)).await;
+async fn sustained_overload_with_timeouts_still_makes_progress() {
+    assert_progress_under_overload(async |mutex| !is_busy(mutex.try_lock_for(secs(5)).await)).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lasting_backlog_of_calls_that_are_dropped_does_not_starve() {
-    assert_progress_in_an_overload(async |mutex| {
+async fn sustained_overload_with_cancellations_still_makes_progress() {
+    assert_progress_under_overload(async |mutex| {
         timeout(secs(5), mutex.lock()).await.map(Result::unwrap).is_ok()
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn occasional_cancellations_keep_the_order() {
-    let (_service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let cancelled = spawn_waiters(&node, 2 * PLACES, Duration::MAX).await;
-    let remaining = spawn_waiters(&node, TASKS, Duration::MAX).await;
+async fn occasional_cancellations_preserve_fifo_order() {
+    let (_service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let cancelled = spawn_waiters(&coordinator, 2 * PLACES, Duration::MAX).await;
+    let remaining = spawn_waiters(&coordinator, TASKS, Duration::MAX).await;
 
     for waiter in cancelled {
         waiter.abort();
@@ -223,13 +223,13 @@ async fn occasional_cancellations_keep_the_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn holders_tries_and_members_need_no_place() {
+async fn waiter_limit_exempts_holders_try_acquire_and_group_members() {
     const CALLS: u32 = 1_000;
-    let (service, [node]) = service_with_nodes().await;
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::Delay(millis(10)));
-    let semaphore = node.semaphore("one", CALLS);
-    let rw_lock = node.rw_lock("one");
-    let group = node.group("one");
+    let semaphore = coordinator.semaphore("one", CALLS);
+    let rw_lock = coordinator.rw_lock("one");
+    let group = coordinator.group("one");
 
     let permits = soon(join_all((0..CALLS).map(|_| semaphore.try_acquire()))).await;
     let readers = soon(join_all((0..TASKS).map(|_| rw_lock.read()))).await;

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::fixture::*;
 
 /// Returns a coordinator on this runtime and the poll counter of its tasks.
-async fn counted(service: &MemoryService) -> (Coordinator, Arc<AtomicU64>) {
+async fn connect_counting_polls(service: &MemoryService) -> (Coordinator, Arc<AtomicU64>) {
     let polls = Arc::new(AtomicU64::new(0));
     let counting = polls.clone();
     let gate = PollHook::new(move |_| {
@@ -34,9 +34,9 @@ async fn counted(service: &MemoryService) -> (Coordinator, Arc<AtomicU64>) {
 async fn idle_waiters_and_holders_are_not_polled() {
     const WAITERS: u64 = 100;
     let service = MemoryService::with_tokio_time();
-    let (node, polls) = counted(&service).await;
-    let held = node.mutex("one").lock().await.unwrap();
-    let waiters: Vec<_> = (0..WAITERS).map(|_| spawn_lock(node.mutex("one"))).collect();
+    let (coordinator, polls) = connect_counting_polls(&service).await;
+    let held = coordinator.mutex("one").lock().await.unwrap();
+    let waiters: Vec<_> = (0..WAITERS).map(|_| spawn_lock(coordinator.mutex("one"))).collect();
     // Let the waiters start watching their own entries.
     sleep(secs(1)).await;
     let before = polls.load(Ordering::Relaxed);
@@ -51,9 +51,9 @@ async fn idle_waiters_and_holders_are_not_polled() {
 
 /// Tokio's cooperative budget (128 steps per poll) may run out at any step of locking or releasing.
 #[tokio::test(start_paused = true)]
-async fn free_lock_waits_for_no_timer_at_any_budget() {
-    let (_service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one");
+async fn uncontended_lock_never_sleeps_when_the_coop_budget_runs_out() {
+    let (_service, [coordinator]) = setup().await;
+    let mutex = coordinator.mutex("one");
     let start = Instant::now();
     for spent in 0..256 {
         yield_now().await;
@@ -67,22 +67,22 @@ async fn free_lock_waits_for_no_timer_at_any_budget() {
 
 /// Returns the calls of a coordinator while all its tasks watch the same three things: during an
 /// idle minute, and for a change of each.
-async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
-    fn follow(stream: impl Stream<Item: Send> + Send + 'static) {
+async fn count_watcher_requests(tasks: usize) -> [u64; 2] {
+    fn drain(stream: impl Stream<Item: Send> + Send + 'static) {
         tokio::spawn(stream.for_each(async |_| ()));
     }
 
-    let (service, [node, other]) = service_with_nodes().await;
+    let (service, [coordinator, other]) = setup().await;
     let leader = other.election("a").campaign().await.unwrap();
     let member = other.group("a").join("").await.unwrap();
     for _ in 0..tasks {
-        follow(node.register("a").watch().unwrap());
-        follow(node.group("a").watch().unwrap());
-        follow(node.election("a").watch().unwrap());
+        drain(coordinator.register("a").watch().unwrap());
+        drain(coordinator.group("a").watch().unwrap());
+        drain(coordinator.election("a").watch().unwrap());
     }
     sleep(secs(1)).await;
 
-    let calls = disturb(&service, &node, |_| Fault::None);
+    let calls = inject_for(&service, &coordinator, |_| Fault::None);
     sleep(secs(60)).await;
     let idle = calls.swap(0, Ordering::SeqCst);
 
@@ -94,19 +94,19 @@ async fn calls_of_watchers(tasks: usize) -> [u64; 2] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hundred_watchers_make_the_calls_of_one() {
-    let one = calls_of_watchers(1).await;
-    let hundred = calls_of_watchers(100).await;
+async fn request_count_does_not_grow_with_the_number_of_watchers() {
+    let one = count_watcher_requests(1).await;
+    let hundred = count_watcher_requests(100).await;
     // The order of simultaneous wake-ups can add a call.
     assert!(one[1] >= 3 && hundred[0] < 2 * one[0] && hundred[1] < 2 * one[1], "{hundred:?} for {one:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missed_value_of_a_member_heals_within_a_period_per_member() {
+async fn group_watch_recovers_missed_value_updates_in_bounded_time() {
     const MEMBERS: u32 = 9;
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let other = node(&service).await;
+    let other = connect(&service).await;
     let members = join_all((0..MEMBERS).map(async |_| other.group("a").join("old").await.unwrap())).await;
     let mut stream = builder_for(backend.clone()).connect().await.unwrap().group("a").watch().unwrap();
     stream.next().await.unwrap();
@@ -118,19 +118,19 @@ async fn a_missed_value_of_a_member_heals_within_a_period_per_member() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_additions_of_a_coordinator_do_not_conflict() {
-    let (service, [node]) = service_with_nodes().await;
+async fn concurrent_adds_from_one_coordinator_do_not_conflict() {
+    let (service, [coordinator]) = setup().await;
     // The creation of a register takes two writes.
-    node.counter("a").add(1).await.unwrap();
+    coordinator.counter("a").add(1).await.unwrap();
     let writes = inject(&service, Operation::Write, Fault::Delay(millis(300)));
-    let sums = join_all((0..200).map(async |_| node.counter("a").add(1).await.unwrap())).await;
+    let sums = join_all((0..200).map(async |_| coordinator.counter("a").add(1).await.unwrap())).await;
     assert_eq!((sums.into_iter().max(), writes.load(Ordering::SeqCst)), (Some(201), 200));
 }
 
 #[tokio::test(start_paused = true)]
-async fn updaters_that_hang_or_are_dropped_delay_the_others_once() {
-    let (_service, [node]) = service_with_nodes().await;
-    let counter = node.counter("a");
+async fn stalled_or_dropped_updaters_delay_others_only_once() {
+    let (_service, [coordinator]) = setup().await;
+    let counter = coordinator.counter("a");
     let start = Instant::now();
     let mut hanging: Vec<_> = (0..20).map(|_| Box::pin(counter.add(1))).collect();
     assert!(hanging.iter_mut().all(|addition| addition.now_or_never().is_none()));
@@ -141,11 +141,11 @@ async fn updaters_that_hang_or_are_dropped_delay_the_others_once() {
     assert_eq!(counter.read().await.unwrap(), 115);
 }
 
-/// The service needs 40 ms for each request, also for an abandoned one.
+/// The service needs 40 ms for each request, even an abandoned one.
 #[tokio::test(start_paused = true)]
-async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
-    let (service, [node]) = service_with_nodes().await;
-    let unrelated = node.mutex("unrelated").lock().await.unwrap();
+async fn burst_on_a_slow_service_causes_no_retries_or_lost_locks() {
+    let (service, [coordinator]) = setup().await;
+    let unrelated = coordinator.mutex("unrelated").lock().await.unwrap();
 
     let free_at = std::sync::Mutex::new(Instant::now());
     let enqueues = Arc::new(AtomicU64::new(0));
@@ -161,7 +161,8 @@ async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
         Fault::Delay(*free_at - Instant::now())
     });
 
-    let guards = join_all((0..600).map(async |index| node.mutex(format!("{index}")).lock().await.unwrap()));
+    let guards =
+        join_all((0..600).map(async |index| coordinator.mutex(format!("{index}")).lock().await.unwrap()));
     let guards = timeout(secs(30), guards).await.expect("the service is never idle");
     assert_eq!(enqueues.load(Ordering::SeqCst), 600);
     assert!(guards.iter().all(|guard| guard.is_held()));
@@ -172,27 +173,27 @@ async fn a_burst_on_a_slow_service_repeats_no_request_and_loses_no_lock() {
 
 /// Each read takes half a second, so reading all registers again takes longer than the TTL.
 #[tokio::test(start_paused = true)]
-async fn a_backlog_of_reads_does_not_hide_the_loss_of_a_lock() {
-    let (service, [node, other]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
+async fn read_backlog_does_not_delay_the_loss_notification() {
+    let (service, [coordinator, other]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
     for index in 0..1_000 {
-        tokio::spawn(node.register(format!("{index}")).watch().unwrap().for_each(async |_| ()));
+        tokio::spawn(coordinator.register(format!("{index}")).watch().unwrap().for_each(async |_| ()));
     }
     sleep(secs(1)).await;
-    let session = session_of(&node);
+    let session = session_of(&coordinator);
     service.on_call(move |call| match call.operation {
         Operation::Read if call.session == session => Fault::Delay(millis(500)),
         _ => Fault::None,
     });
     join_all((0..1_000).map(async |index| other.register(format!("{index}")).write("").await.unwrap())).await;
     other.admin().grace(millis(0)).force_release(Recipe::Mutex, "one", "operator").await.unwrap();
-    timeout(millis(100), guard.lost()).await.expect("the holder is told at once");
+    timeout(millis(100), guard.lost()).await.expect("the holder is notified immediately");
 }
 
-/// After the hiccup, the oldest wait always times out before a reply could arrive.
+/// After the latency spike, the oldest call always times out before a reply could arrive.
 #[tokio::test(start_paused = true)]
-async fn a_stream_of_timed_waits_recovers_from_a_hiccup() {
-    let (service, [node]) = service_with_nodes().await;
+async fn calls_with_timeouts_recover_after_a_latency_spike() {
+    let (service, [coordinator]) = setup().await;
     let healed_at = Instant::now() + millis(1_300);
     service.on_call(move |call| match call.operation {
         Operation::Read => Fault::Delay(healed_at.saturating_duration_since(Instant::now()) + millis(40)),
@@ -200,20 +201,20 @@ async fn a_stream_of_timed_waits_recovers_from_a_hiccup() {
     });
     let wait = async |index: u64| {
         sleep(millis(10 * index)).await;
-        node.barrier("a").wait_for(secs(1)).await
+        coordinator.barrier("a").wait_for(secs(1)).await
     };
     let outcomes = join_all((0..500).map(wait)).await;
     assert!(outcomes[100..].iter().all(Result::is_ok));
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_acquire_timeout_covers_the_wait_for_the_window_and_sends_nothing() {
-    let (service, [node]) = service_with_nodes().await;
+async fn throttled_acquire_times_out_without_sending_a_request() {
+    let (service, [coordinator]) = setup().await;
     let enqueues = inject(&service, Operation::Enqueue, Fault::Delay(secs(1)));
-    let burst: Vec<_> = (0..100).map(|index| spawn_lock(node.mutex(format!("{index}")))).collect();
+    let burst: Vec<_> = (0..100).map(|index| spawn_lock(coordinator.mutex(format!("{index}")))).collect();
     wait_until_idle().await;
     let start = Instant::now();
-    let error = node.mutex("one").try_lock_for(millis(300)).await.unwrap_err();
+    let error = coordinator.mutex("one").try_lock_for(millis(300)).await.unwrap_err();
     assert_eq!(error.kind(), leasehold::ErrorKind::Unavailable);
     assert_about(start.elapsed(), millis(300));
     assert!(join_all(burst).await.into_iter().all(|granted| granted.unwrap().is_ok()));
@@ -221,8 +222,8 @@ async fn an_acquire_timeout_covers_the_wait_for_the_window_and_sends_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lone_watch_reads_each_change_once() {
-    let (service, [writer, watcher]) = service_with_ttl(secs(3_600)).await;
+async fn single_watcher_reads_each_change_once() {
+    let (service, [writer, watcher]) = setup_with_ttl(secs(3_600)).await;
     let register = writer.register("one");
     let mut values = watcher.register("one").watch().unwrap();
     assert_eq!(values.next().await.unwrap().unwrap(), None);
@@ -245,8 +246,8 @@ async fn a_lone_watch_reads_each_change_once() {
 
 /// The stream keeps the view alive after another waiter has updated it and left.
 #[tokio::test(start_paused = true)]
-async fn an_idle_watch_skips_a_value_that_is_long_overwritten() {
-    let (_service, [writer, watcher]) = service_with_nodes().await;
+async fn idle_watcher_skips_overwritten_values() {
+    let (_service, [writer, watcher]) = setup().await;
     let mut values = watcher.register("one").watch().unwrap();
     assert_eq!(values.next().await.unwrap().unwrap(), None);
 

@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::fixture::*;
 
 /// The timeout of a run, in simulated time.
-const LIMIT: Duration = Duration::from_secs(36_000);
+const RUN_TIMEOUT: Duration = Duration::from_secs(36_000);
 
 /// Injects random faults, less often for a higher `rarity`. Session operations never fail.
 fn inject_randomly(service: &MemoryService, random: SeededRng, rarity: u64) {
@@ -50,31 +50,31 @@ struct History(Arc<Mutex<HashMap<u64, RoundRecord>>>);
 
 #[derive(Default)]
 struct RoundRecord {
-    let_in: u32,
+    admitted: u32,
     left: u32,
     /// The holds of all parties admitted to the round.
     inside: Vec<leasehold::Held>,
 }
 
 impl History {
-    fn let_in(&self, inside: &DoubleBarrierGuard, parties: u32) {
+    fn record_entry(&self, inside: &DoubleBarrierGuard, parties: u32) {
         let mut rounds = self.0.lock();
         for (round, record) in rounds.iter() {
             let others = record.inside.iter().filter(|held| held.is_held()).count();
             assert!(*round == inside.round() || others == 0, "round {round} is not over: {others} inside");
         }
         let round = rounds.entry(inside.round()).or_default();
-        round.let_in += 1;
+        round.admitted += 1;
         round.inside.push(inside.held());
-        assert!(round.let_in <= parties, "{} parties entered round {}", round.let_in, inside.round());
+        assert!(round.admitted <= parties, "{} parties entered round {}", round.admitted, inside.round());
     }
 
-    fn leaves(&self, round: u64) {
+    fn record_leave(&self, round: u64) {
         let mut rounds = self.0.lock();
         rounds.entry(round).or_default().left += 1;
     }
 
-    fn out(&self, round: u64, parties: u32) {
+    fn assert_all_left(&self, round: u64, parties: u32) {
         let rounds = self.0.lock();
         let left = rounds[&round].left;
         assert_eq!(left, parties, "a party finished round {round} when only {left} had left");
@@ -82,7 +82,7 @@ impl History {
 }
 
 async fn finish(parties: Vec<tokio::task::JoinHandle<()>>) {
-    timeout(LIMIT, futures::future::try_join_all(parties)).await.expect("no party hangs").unwrap();
+    timeout(RUN_TIMEOUT, futures::future::try_join_all(parties)).await.expect("no party hangs").unwrap();
 }
 
 async fn assert_no_leftovers(service: &MemoryService) {
@@ -95,18 +95,18 @@ async fn pass(barrier: DoubleBarrier, random: SeededRng, history: History, round
     for _ in 0..rounds {
         sleep(random.millis(20)).await;
         let inside = barrier.enter().await.expect("no party dies");
-        history.let_in(&inside, barrier.parties());
+        history.record_entry(&inside, barrier.parties());
         let round = inside.round();
         sleep(random.millis(20)).await;
-        history.leaves(round);
+        history.record_leave(round);
         inside.leave().await.expect("no party dies");
-        history.out(round, barrier.parties());
+        history.assert_all_left(round, barrier.parties());
     }
 }
 
 /// Unless a party dies, all parties pass every round despite failed requests and waits.
 #[tokio::test(start_paused = true)]
-async fn faults_alone_break_no_round() {
+async fn rounds_complete_despite_request_failures() {
     for seed in few_or_all(0..30, 0..150) {
         println!("seed {seed}");
         let random = SeededRng::new(seed);
@@ -115,7 +115,7 @@ async fn faults_alone_break_no_round() {
         let parties = 2 + random.below(3) as u32;
         let mut passing = Vec::new();
         for _ in 0..parties {
-            let barrier = node(&service).await.double_barrier("one", parties);
+            let barrier = connect(&service).await.double_barrier("one", parties);
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 5)));
         }
         inject_randomly(&service, random.clone(), 60);
@@ -126,21 +126,21 @@ async fn faults_alone_break_no_round() {
 
 /// With more than n parties waiting, each round admits exactly n.
 #[tokio::test(start_paused = true)]
-async fn a_crowd_passes_in_rounds_of_n() {
+async fn each_round_admits_exactly_n_parties() {
     for seed in few_or_all(1_000..1_020, 1_000..1_080) {
         println!("seed {seed}");
         let random = SeededRng::new(seed);
         let history = History::default();
-        let (service, nodes) = service_with_nodes::<2>().await;
+        let (service, coordinators) = setup::<2>().await;
         let parties = 2 + random.below(2) as u32;
         let rounds = 4;
         inject_randomly(&service, random.clone(), 80);
         let crowd = (0..parties * rounds).map(|party| {
-            let barrier = nodes[party as usize % 2].double_barrier("one", parties);
+            let barrier = coordinators[party as usize % 2].double_barrier("one", parties);
             tokio::spawn(pass(barrier, random.clone(), history.clone(), 1))
         });
         finish(crowd.collect()).await;
-        let passed = history.0.lock().values().filter(|round| round.let_in == parties).count();
+        let passed = history.0.lock().values().filter(|round| round.admitted == parties).count();
         assert_eq!(passed, rounds as usize);
     }
 }
@@ -148,12 +148,12 @@ async fn a_crowd_passes_in_rounds_of_n() {
 /// Tries 12 times to pass the barrier, with random cancellations and session losses.
 async fn run_party(
     service: MemoryService,
-    node: Coordinator,
+    coordinator: Coordinator,
     random: SeededRng,
     history: History,
     parties: u32,
 ) {
-    let barrier = node.double_barrier("one", parties);
+    let barrier = coordinator.double_barrier("one", parties);
     for _ in 0..12 {
         sleep(random.millis(200)).await;
 
@@ -163,7 +163,7 @@ async fn run_party(
         let entered = if random.below(5) == 0 {
             let expiry = async {
                 sleep(random.millis(300)).await;
-                expire(&service, &node);
+                expire(&service, &coordinator);
             };
             tokio::join!(entering, expiry).0
         } else {
@@ -182,7 +182,7 @@ async fn run_party(
             continue;
         }
 
-        history.let_in(&inside, parties);
+        history.record_entry(&inside, parties);
         sleep(random.millis(100)).await;
 
         let round = inside.round();
@@ -190,20 +190,20 @@ async fn run_party(
             0 => drop(inside),
             choice => {
                 if choice == 1 {
-                    expire(&service, &node);
+                    expire(&service, &coordinator);
                 }
 
-                history.leaves(round);
+                history.record_leave(round);
                 let leaving = inside.leave();
                 let left = if choice == 2 {
                     timeout(random.millis(500), leaving).await.ok()
                 } else {
-                    Some(timeout(LIMIT, leaving).await.expect("no party hangs"))
+                    Some(timeout(RUN_TIMEOUT, leaving).await.expect("no party hangs"))
                 };
 
                 match left {
                     None => {}
-                    Some(Ok(())) => history.out(round, parties),
+                    Some(Ok(())) => history.assert_all_left(round, parties),
                     Some(Err(error)) => {
                         assert!([ErrorKind::PeerLost, ErrorKind::Lost].contains(&error.kind()), "{error}");
                     }
@@ -213,8 +213,8 @@ async fn run_party(
     }
 }
 
-fn expire(service: &MemoryService, node: &Coordinator) {
-    if let Some(session) = session_of(node) {
+fn expire(service: &MemoryService, coordinator: &Coordinator) {
+    if let Some(session) = session_of(coordinator) {
         service.expire_session(&session);
     }
 }
@@ -230,22 +230,22 @@ async fn crash_at_any_step_breaks_only_its_own_round() {
         let service = MemoryService::with_tokio_time();
         let parties = 2 + random.below(2) as u32;
 
-        let mut muddling = Vec::new();
+        let mut unreliable = Vec::new();
         let crowd = parties + random.below(3) as u32;
         for _ in 0..crowd {
-            let node = node(&service).await;
-            let party = run_party(service.clone(), node, random.clone(), history.clone(), parties);
-            muddling.push(tokio::spawn(party));
+            let coordinator = connect(&service).await;
+            let party = run_party(service.clone(), coordinator, random.clone(), history.clone(), parties);
+            unreliable.push(tokio::spawn(party));
         }
 
         inject_randomly(&service, random.clone(), 120);
-        finish(muddling).await;
+        finish(unreliable).await;
         service.clear_on_call();
         assert_no_leftovers(&service).await;
 
         let mut passing = Vec::new();
         for _ in 0..parties {
-            let barrier = node(&service).await.double_barrier("one", parties);
+            let barrier = connect(&service).await.double_barrier("one", parties);
             passing.push(tokio::spawn(pass(barrier, random.clone(), history.clone(), 3)));
         }
         finish(passing).await;

@@ -22,7 +22,7 @@ fn is_opening(call: &Call) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn connect_fails_within_its_timeout_if_every_attempt_panics() {
-    let (service, []) = service_with_nodes().await;
+    let (service, []) = setup().await;
     let attempts = inject_at(&service, is_opening, |_| panic!("{PANIC_MESSAGE}"));
     let builder = builder_for(service.backend());
 
@@ -37,8 +37,8 @@ async fn connect_fails_within_its_timeout_if_every_attempt_panics() {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_while_reconnecting_is_reported_and_retried_with_backoff() {
-    let (service, [node]) = service_with_nodes().await;
-    let election = node.election("one");
+    let (service, [coordinator]) = setup().await;
+    let election = coordinator.election("one");
     let mut leading = pin!(election.lead(pending::<()>(), |_| pending()));
     assert!(timeout(TTL, &mut leading).await.is_err());
 
@@ -46,7 +46,7 @@ async fn a_panic_while_reconnecting_is_reported_and_retried_with_backoff() {
     service.expire_sessions();
     assert!(timeout(secs(60), &mut leading).await.is_err());
 
-    let status = node.status().borrow();
+    let status = coordinator.status().borrow();
     assert_eq!(status.state, SessionState::Connecting);
     assert!(status.last_error.as_ref().unwrap().contains(PANIC_MESSAGE), "{status:?}");
     assert!((10..60).contains(&attempts.load(SeqCst)), "{attempts:?} attempts");
@@ -57,10 +57,10 @@ async fn a_panic_while_reconnecting_is_reported_and_retried_with_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_while_closing_an_expired_session_does_not_prevent_the_next_one() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let expiring = session_of(&node);
+async fn panic_while_closing_a_session_does_not_prevent_reconnecting() {
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let expiring = session_of(&coordinator);
 
     service.on_call(move |call| match call.operation {
         Operation::Renew if call.session == expiring => Fault::Refuse,
@@ -69,18 +69,19 @@ async fn a_panic_while_closing_an_expired_session_does_not_prevent_the_next_one(
     });
     soon(guard.lost()).await;
 
-    soon(node.mutex("one").lock()).await.unwrap().release().await.unwrap();
+    soon(coordinator.mutex("one").lock()).await.unwrap().release().await.unwrap();
 }
 
 /// Runs in real time, because the loss is reported by the timer thread.
 #[tokio::test]
-async fn a_coordinator_whose_runtime_is_gone_is_closed_and_still_reports_its_lost_session() {
+async fn runtime_shutdown_closes_the_coordinator_and_reports_the_loss() {
     let service = MemoryService::new();
     let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
     let (sender, mut alerts) = mpsc::unbounded_channel();
     let builder = builder_for(service.backend()).ttl(secs(2)).runtime(runtime.handle().clone());
-    let node = builder.alerts(Alerts::new(move |alert| drop(sender.send(alert)))).connect().await.unwrap();
-    let mut status = node.status();
+    let coordinator =
+        builder.alerts(Alerts::new(move |alert| drop(sender.send(alert)))).connect().await.unwrap();
+    let mut status = coordinator.status();
 
     runtime.shutdown_background();
 

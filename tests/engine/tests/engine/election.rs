@@ -13,9 +13,9 @@ use crate::fixture::*;
 /// `leader` needs two reads. If the leader releases in between, the result is its successor or
 /// `None`.
 #[tokio::test(start_paused = true)]
-async fn leader_leaving_between_two_reads_is_no_error() {
+async fn leader_lookup_tolerates_a_concurrent_resignation() {
     for followed in [true, false] {
-        let (service, [leader, next, reader]) = service_with_nodes().await;
+        let (service, [leader, next, reader]) = setup().await;
         let leads = leader.election("one").value("first").campaign().await.unwrap();
         let standing = followed.then(|| {
             tokio::spawn(async move { next.election("one").value("second").campaign().await.unwrap() })
@@ -48,8 +48,8 @@ async fn leader_leaving_between_two_reads_is_no_error() {
 /// A new value in flight neither delays the release nor takes effect afterwards.
 #[tokio::test(start_paused = true)]
 async fn a_release_does_not_wait_for_set_value() {
-    let (service, [node, other]) = service_with_nodes().await;
-    let leads = node.election("one").value("first").campaign().await.unwrap();
+    let (service, [coordinator, other]) = setup().await;
+    let leads = coordinator.election("one").value("first").campaign().await.unwrap();
     inject(&service, Operation::UpdateEntry, Fault::DeliverLate(secs(1)));
     let hung = timeout(millis(100), leads.set_value("late")).await;
     assert!(hung.is_err(), "{hung:?}");

@@ -23,22 +23,22 @@ pub(crate) fn builder_for(backend: impl LockBackend) -> CoordinatorBuilder {
     Coordinator::builder(backend).ttl(TTL).request_timeout(REQUEST_TIMEOUT).runtime(Handle::current())
 }
 
-pub(crate) async fn node(service: &MemoryService) -> Coordinator {
+pub(crate) async fn connect(service: &MemoryService) -> Coordinator {
     builder_for(service.backend()).connect().await.unwrap()
 }
 
 /// Creates a service on the runtime's clock, and connects `N` coordinators.
-pub(crate) async fn service_with_nodes<const N: usize>() -> (MemoryService, [Coordinator; N]) {
-    service_with_ttl(TTL).await
+pub(crate) async fn setup<const N: usize>() -> (MemoryService, [Coordinator; N]) {
+    setup_with_ttl(TTL).await
 }
 
-pub(crate) async fn service_with_ttl<const N: usize>(ttl: Duration) -> (MemoryService, [Coordinator; N]) {
+pub(crate) async fn setup_with_ttl<const N: usize>(ttl: Duration) -> (MemoryService, [Coordinator; N]) {
     let service = MemoryService::with_tokio_time();
-    let mut nodes = Vec::new();
+    let mut coordinators = Vec::new();
     for _ in 0..N {
-        nodes.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
+        coordinators.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
     }
-    (service, nodes.try_into().unwrap())
+    (service, coordinators.try_into().unwrap())
 }
 
 /// Opens a session without a coordinator.
@@ -52,18 +52,19 @@ pub(crate) fn inject(service: &MemoryService, operation: Operation, fault: Fault
     inject_at(service, move |call| call.operation == operation, move |_| fault)
 }
 
-/// Like `inject`, but only the first call meets the fault.
+/// Like `inject`, but affects only the first call.
 pub(crate) fn inject_once(service: &MemoryService, operation: Operation, fault: Fault) -> Arc<AtomicU64> {
     inject_at(service, move |call| call.operation == operation, only_at(1, fault, || {}))
 }
 
-/// Injects `fault(n)` into the n-th call of `node`, and returns a counter. Skips periodic calls.
-pub(crate) fn disturb(
+/// Injects `fault(n)` into the n-th call of `coordinator`, and returns a counter. Skips periodic
+/// calls.
+pub(crate) fn inject_for(
     service: &MemoryService,
-    node: &Coordinator,
+    coordinator: &Coordinator,
     fault: impl Fn(u64) -> Fault + Send + Sync + 'static,
 ) -> Arc<AtomicU64> {
-    let session = session_of(node);
+    let session = session_of(coordinator);
     let is_periodic = |operation| matches!(operation, Operation::Renew | Operation::OwnEntries);
     inject_at(service, move |call| call.session == session && !is_periodic(call.operation), fault)
 }
@@ -92,8 +93,8 @@ pub(crate) fn inject_at(
     calls
 }
 
-pub(crate) fn session_of(node: &Coordinator) -> Option<String> {
-    node.status().borrow().session.clone()
+pub(crate) fn session_of(coordinator: &Coordinator) -> Option<String> {
+    coordinator.status().borrow().session.clone()
 }
 
 pub(crate) fn path(name: &str) -> KeyPath {

@@ -21,18 +21,18 @@ use crate::fixture::*;
 const PATH: &str = "/app/permits";
 
 /// Returns a coordinator over a memory backend that declares support for Curator's semaphore.
-async fn node(service: &MemoryService) -> Coordinator {
-    let mut promised = service.backend().capabilities();
-    promised.client_layouts = &[(ClientLayout::Curator, KeyKind::Semaphore)];
-    builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap()
+async fn connect(service: &MemoryService) -> Coordinator {
+    let mut capabilities = service.backend().capabilities();
+    capabilities.client_layouts = &[(ClientLayout::Curator, KeyKind::Semaphore)];
+    builder_for(HookedBackend::new(service.backend(), capabilities)).connect().await.unwrap()
 }
 
-fn semaphore(node: &Coordinator, limit: u32) -> Semaphore {
-    node.at(ClientLayout::Curator, PATH).semaphore(limit).unwrap()
+fn semaphore(coordinator: &Coordinator, limit: u32) -> Semaphore {
+    coordinator.at(ClientLayout::Curator, PATH).semaphore(limit).unwrap()
 }
 
-fn waiting(node: &Coordinator) -> JoinHandle<SemaphorePermit> {
-    let semaphore = semaphore(node, 1);
+fn waiting(coordinator: &Coordinator) -> JoinHandle<SemaphorePermit> {
+    let semaphore = semaphore(coordinator, 1);
     tokio::spawn(async move { semaphore.acquire().await.unwrap() })
 }
 
@@ -44,7 +44,7 @@ fn entries(service: &MemoryService, limit: u32) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limit_is_kept_and_reached_despite_cancellations() {
+async fn limit_is_reached_but_not_exceeded_despite_cancellations() {
     const LIMIT: u32 = 2;
     let service = MemoryService::with_tokio_time();
     let held = Arc::new(AtomicUsize::new(0));
@@ -53,9 +53,9 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
 
     let mut tasks = JoinSet::new();
     for session in 0..3 {
-        let node = node(&service).await;
+        let coordinator = connect(&service).await;
         for task in 0..5_u64 {
-            let semaphore = semaphore(&node, LIMIT);
+            let semaphore = semaphore(&coordinator, LIMIT);
             let held = held.clone();
             let most = most.clone();
             let granted = granted.clone();
@@ -97,9 +97,9 @@ async fn limit_is_kept_and_reached_despite_cancellations() {
 #[tokio::test(start_paused = true)]
 async fn cancellation_at_any_poll_leaves_no_entry() {
     let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
-    let node = node(&service).await;
-    let semaphore = semaphore(&node, 1);
+    let holder = connect(&service).await;
+    let coordinator = connect(&service).await;
+    let semaphore = semaphore(&coordinator, 1);
 
     // First with a free permit, then behind a temporary holder.
     let permit = drop_at_every_poll(
@@ -138,9 +138,9 @@ async fn cancellation_at_any_poll_leaves_no_entry() {
 #[tokio::test(start_paused = true)]
 async fn one_timeout_covers_both_steps() {
     let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
-    let first = node(&service).await;
-    let second = node(&service).await;
+    let holder = connect(&service).await;
+    let first = connect(&service).await;
+    let second = connect(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
 
     let max_wait = millis(1234);
@@ -159,7 +159,7 @@ async fn one_timeout_covers_both_steps() {
 
         let start = Instant::now();
         assert!(is_busy(semaphore.try_acquire().await));
-        assert!(start.elapsed() < millis(5), "a try does not wait");
+        assert!(start.elapsed() < millis(5), "`try_acquire` does not wait");
         assert_eq!(entries(&service, 1), (usize::from(in_line), 1));
 
         if let Some(waiting) = waiting {
@@ -174,11 +174,12 @@ async fn one_timeout_covers_both_steps() {
 #[tokio::test(start_paused = true)]
 async fn session_loss_in_either_step_requeues_at_the_end() {
     let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
-    let first = node(&service).await;
-    let second = node(&service).await;
+    let holder = connect(&service).await;
+    let first = connect(&service).await;
+    let second = connect(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
-    let expire = |node: &Coordinator| assert!(service.expire_session(session_of(node).unwrap()));
+    let expire =
+        |coordinator: &Coordinator| assert!(service.expire_session(session_of(coordinator).unwrap()));
 
     let mut one = waiting(&first);
     let mut two = waiting(&second);
@@ -206,17 +207,17 @@ async fn session_loss_in_either_step_requeues_at_the_end() {
 
 /// After any fault in any request, the permit is granted and no entry leaks.
 #[tokio::test(start_paused = true)]
-async fn every_request_may_go_wrong_once() {
+async fn acquire_survives_a_single_fault_in_any_request() {
     let faults = || [Fault::Refuse, Fault::LoseRequest, Fault::LoseReply, Fault::DeliverLate(millis(700))];
     for kind in 0..faults().len() {
         for at in 0..12 {
             let service = MemoryService::with_tokio_time();
-            let holder = node(&service).await;
-            let node = node(&service).await;
+            let holder = connect(&service).await;
+            let coordinator = connect(&service).await;
             let held = semaphore(&holder, 1).acquire().await.unwrap();
 
             let calls = Arc::new(AtomicUsize::new(0));
-            let session = session_of(&node).unwrap();
+            let session = session_of(&coordinator).unwrap();
             service.on_call({
                 let calls = calls.clone();
                 move |call| {
@@ -229,7 +230,7 @@ async fn every_request_may_go_wrong_once() {
                 }
             });
 
-            let waiting = waiting(&node);
+            let waiting = waiting(&coordinator);
             sleep(millis(5_000)).await;
             assert!(!waiting.is_finished());
 
@@ -247,13 +248,13 @@ async fn every_request_may_go_wrong_once() {
 #[tokio::test(start_paused = true)]
 async fn refusal_and_shutdown_are_reported_in_either_step() {
     let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
-    let first = node(&service).await;
-    let second = node(&service).await;
+    let holder = connect(&service).await;
+    let first = connect(&service).await;
+    let second = connect(&service).await;
     let held = semaphore(&holder, 1).acquire().await.unwrap();
 
-    let waiting = |node: &Coordinator| {
-        let semaphore = semaphore(node, 1);
+    let waiting = |coordinator: &Coordinator| {
+        let semaphore = semaphore(coordinator, 1);
         tokio::spawn(async move { semaphore.acquire().await.map(drop).unwrap_err() })
     };
     let one = waiting(&first);
@@ -271,7 +272,7 @@ async fn refusal_and_shutdown_are_reported_in_either_step() {
     assert_eq!(entries(&service, 1), (0, 1));
     drop(held);
 
-    let node = node(&service).await;
+    let coordinator = connect(&service).await;
     let enqueues = AtomicUsize::new(0);
     service.on_call(move |call| match call.operation {
         Operation::Enqueue if !enqueues.fetch_add(1, Ordering::SeqCst).is_multiple_of(3) => Fault::Deny,
@@ -280,7 +281,7 @@ async fn refusal_and_shutdown_are_reported_in_either_step() {
 
     // The second step is refused, and then the first.
     for _ in 0..2 {
-        let error = semaphore(&node, 1).acquire().await.map(drop).unwrap_err();
+        let error = semaphore(&coordinator, 1).acquire().await.map(drop).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::PermissionDenied, "{error:?}");
         wait_until_idle().await;
         assert_eq!(entries(&service, 1), (0, 0));

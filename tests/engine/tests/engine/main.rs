@@ -3,9 +3,10 @@
 
 mod backlog;
 mod costs;
+mod deadlocks;
 mod double_barrier;
 mod driver_failures;
-mod edges;
+mod edge_cases;
 mod election;
 mod fixture;
 mod gated_semaphore;
@@ -25,4 +26,3 @@ mod single_flight;
 mod single_flight_random;
 mod stalls;
 mod timing;
-mod why;

@@ -200,7 +200,7 @@ impl RawClient {
 
 /// A reads, pauses beyond its TTL, and writes. B reads during the pause, and writes before or after
 /// A.
-async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes_first: bool) -> Fixture {
+async fn pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes_first: bool) -> Fixture {
     let fixture = Fixture::new(seed, checks);
     let a = fixture.client("a").await;
     let b = fixture.client("b").await;
@@ -243,36 +243,36 @@ async fn a_pause_between_read_and_write(seed: u64, checks: FenceChecks, b_writes
 async fn with_all_safeguards_the_fence_protects_the_resource() {
     for seed in 0..RUNS {
         for b_writes_first in [false, true] {
-            let fixture = a_pause_between_read_and_write(seed, FenceChecks::Everything, b_writes_first).await;
+            let fixture = pause_between_read_and_write(seed, FenceChecks::Everything, b_writes_first).await;
             fixture.check_history(Checker::new().expect_stale_rejections(1)).assert_sound();
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_fence() {
+async fn checker_detects_missing_fencing() {
     for seed in 0..RUNS {
         for b_writes_first in [false, true] {
-            let fixture = a_pause_between_read_and_write(seed, FenceChecks::Nothing, b_writes_first).await;
+            let fixture = pause_between_read_and_write(seed, FenceChecks::Nothing, b_writes_first).await;
             fixture.assert_exactly(seed, &STALE_WRITE);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_a_fence_on_writes_only() {
+async fn checker_detects_unfenced_reads() {
     for seed in 0..RUNS {
-        let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, false).await;
+        let fixture = pause_between_read_and_write(seed, FenceChecks::WritesOnly, false).await;
         fixture.assert_exactly(seed, &STALE_WRITE);
         // This fence does reject a stale write after the new holder's write.
-        let fixture = a_pause_between_read_and_write(seed, FenceChecks::WritesOnly, true).await;
+        let fixture = pause_between_read_and_write(seed, FenceChecks::WritesOnly, true).await;
         fixture.check_history(Checker::new().expect_stale_rejections(1)).assert_sound();
     }
 }
 
 /// A counter stored in the queue's parent node restarts when the empty parent is deleted.
 #[tokio::test(start_paused = true)]
-async fn with_sequence_numbers_as_tokens() {
+async fn checker_detects_tokens_from_a_reset_sequence_counter() {
     for seed in 0..RUNS {
         let fixture = Fixture::new(seed, FenceChecks::Everything);
         let clients = [fixture.client("a").await, fixture.client("b").await];
@@ -304,7 +304,7 @@ async fn with_sequence_numbers_as_tokens() {
 }
 
 /// Queues A, B and C, then removes B's entry as an administrator would.
-async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fixture {
+async fn remove_middle_entry(seed: u64, rule: GrantCondition) -> Fixture {
     let fixture = Fixture::new(seed, FenceChecks::Everything);
     let a = fixture.client("a").await;
     let b = fixture.client("b").await;
@@ -318,25 +318,25 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
         mode: Mode::Exclusive,
     };
 
-    let mut tenures = Vec::new();
+    let mut holds = Vec::new();
     for client in [&a, &b, &c] {
         let hold = client.enqueue(client.invoke_acquire()).await;
         fixture.entry(&hold, hold.token.order(), created);
         fixture.sleep_randomly().await;
-        tenures.push(hold);
+        holds.push(hold);
     }
-    a.wait(&tenures[0], GrantCondition::First).await;
+    a.wait(&holds[0], GrantCondition::First).await;
 
     let waiting = async {
         if rule == GrantCondition::First {
             // Like the library, check the waiter's own entry. Without the entry, the library gives
             // up or enqueues again.
-            while b.read_queue(tenures[1].attempt).await.1 {
+            while b.read_queue(holds[1].attempt).await.1 {
                 sleep(Duration::from_millis(1)).await;
             }
-            b.recorder.fail(tenures[1].op, "Closed");
+            b.recorder.fail(holds[1].op, "Closed");
         } else {
-            b.wait(&tenures[1], rule).await;
+            b.wait(&holds[1], rule).await;
         }
     };
 
@@ -344,42 +344,42 @@ async fn an_entry_removed_from_the_midst(seed: u64, rule: GrantCondition) -> Fix
     let second = 100 + fixture.rng.below(100);
     let administration = async {
         sleep(Duration::from_millis(first)).await;
-        assert!(fixture.service.remove_entry(&fixture.path, tenures[1].attempt));
+        assert!(fixture.service.remove_entry(&fixture.path, holds[1].attempt));
         let removed = |lock, entry, _| EventKind::EntryRemoved { lock, entry, why: RemovalCause::Forced };
-        fixture.entry(&tenures[1], 0, removed);
+        fixture.entry(&holds[1], 0, removed);
         sleep(Duration::from_millis(second)).await;
 
         let withdrawn =
             |lock, entry, _| EventKind::EntryRemoved { lock, entry, why: RemovalCause::Withdrawn };
-        let op = a.recorder.invoke(Call::Release { hold: tenures[0].op });
-        fixture.entry(&tenures[0], 0, withdrawn);
-        a.session.queue(&a.path).withdraw(tenures[0].attempt, EnqueueStatus::Confirmed).await.unwrap();
+        let op = a.recorder.invoke(Call::Release { hold: holds[0].op });
+        fixture.entry(&holds[0], 0, withdrawn);
+        a.session.queue(&a.path).withdraw(holds[0].attempt, EnqueueStatus::Confirmed).await.unwrap();
         a.recorder.ok(op, Outcome::Done);
     };
 
     // C checks shortly after B, so that every run has the same order and the same violations.
-    let patient = async {
+    let last_waiter = async {
         sleep(Duration::from_millis(first + second + 5)).await;
-        c.wait(&tenures[2], GrantCondition::First).await;
+        c.wait(&holds[2], GrantCondition::First).await;
     };
 
-    tokio::join!(waiting, patient, administration);
+    tokio::join!(waiting, last_waiter, administration);
     fixture
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_a_grant_that_does_not_look_for_its_own_entry() {
+async fn checker_detects_a_grant_without_a_queue_entry() {
     for seed in 0..RUNS {
-        let fixture = an_entry_removed_from_the_midst(seed, GrantCondition::PredecessorGone).await;
+        let fixture = remove_middle_entry(seed, GrantCondition::PredecessorGone).await;
         fixture.assert_exactly(seed, &[ViolationKind::TwoHolders, ViolationKind::GrantedWithoutEntry]);
-        let fixture = an_entry_removed_from_the_midst(seed, GrantCondition::First).await;
+        let fixture = remove_middle_entry(seed, GrantCondition::First).await;
         fixture.check_history(Checker::new()).assert_sound();
     }
 }
 
 /// Entries created in the same transaction have the same order, so neither has a predecessor.
 #[tokio::test(start_paused = true)]
-async fn with_two_enqueues_in_one_transaction() {
+async fn checker_detects_two_holders_with_the_same_token() {
     for seed in 0..RUNS {
         let fixture = Fixture::new(seed, FenceChecks::Everything);
         let a = fixture.client("a").await;
@@ -415,9 +415,9 @@ async fn with_two_enqueues_in_one_transaction() {
 /// Simulates an isolated ZooKeeper follower, which replies to pings but does not relay them. A
 /// client that trusts pings keeps working while the service grants the lock to another client.
 #[tokio::test(start_paused = true)]
-async fn with_renewal_by_pings_that_are_not_relayed() {
+async fn checker_detects_split_brain_from_ping_based_renewal() {
     for seed in 0..RUNS {
-        for believes_pings in [true, false] {
+        for trusts_pings in [true, false] {
             let fixture = Fixture::new(seed, FenceChecks::Everything);
             let a = fixture.client("a").await;
             let b = fixture.client("b").await;
@@ -434,7 +434,7 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
             let pings = async {
                 for _ in 0..4 {
                     sleep(TTL / 3).await;
-                    if believes_pings {
+                    if trusts_pings {
                         a.recorder.record(live(until(TTL - GRACE)));
                     }
                 }
@@ -443,7 +443,7 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
             };
 
             let loss = async {
-                if !believes_pings {
+                if !trusts_pings {
                     sleep(TTL - GRACE).await;
                     a.lost(&hold);
                 }
@@ -457,7 +457,7 @@ async fn with_renewal_by_pings_that_are_not_relayed() {
 
             tokio::join!(pings, loss, next);
             fixture.sleep_randomly().await;
-            fixture.assert_exactly(seed, if believes_pings { &[ViolationKind::TwoHolders] } else { &[] });
+            fixture.assert_exactly(seed, if trusts_pings { &[ViolationKind::TwoHolders] } else { &[] });
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The records of `Once` over long times, with wrong clocks and with faults.
+//! Retention of `Once` records over long periods, with clock skew and faults.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -26,52 +26,59 @@ async fn complete(job: &Once, result: &str) -> Completion {
 
 /// Runs an occurrence in a process of its own, so no session lives between the runs.
 async fn ran_in_new_process(service: &MemoryService, job: impl FnOnce(&Coordinator) -> Once) -> bool {
-    complete(&job(&node(service).await), "").await.ran_here()
+    complete(&job(&connect(service).await), "").await.ran_here()
 }
 
-async fn records(node: &Coordinator) -> usize {
-    node.admin().stored(Stored::Record, "").await.unwrap().len()
+async fn records(coordinator: &Coordinator) -> usize {
+    coordinator.admin().stored(Stored::Record, "").await.unwrap().len()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_hourly_job_with_a_large_result_runs_for_weeks() {
+async fn hourly_job_with_large_results_uses_bounded_storage() {
     let service = MemoryService::with_tokio_time();
     let result = r#"{"id":12345,"state":"ok","path":"/a/b"},"#.repeat(100);
     for hour in 0..4 * 168 {
-        let done = complete(&node(&service).await.once("report").occurrence(hour.to_string()), &result).await;
+        let done =
+            complete(&connect(&service).await.once("report").occurrence(hour.to_string()), &result).await;
         assert!(done.ran_here() && done.result() == &result);
         sleep(HOUR).await;
     }
-    let node = node(&service).await;
+    let coordinator = connect(&service).await;
     for hour in 3 * 168 + 1..4 * 168 {
-        assert!(node.once("report").occurrence(hour.to_string()).completion().await.unwrap().is_some());
+        assert!(
+            coordinator.once("report").occurrence(hour.to_string()).completion().await.unwrap().is_some()
+        );
     }
-    assert!(records(&node).await < 168 * 3 / 2, "{} records", records(&node).await);
+    assert!(records(&coordinator).await < 168 * 3 / 2, "{} records", records(&coordinator).await);
     assert!(service.registers().iter().all(|(_, stored)| stored.value.len() < result.len() + 200));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_monthly_job_runs_once_a_month_beside_a_daily_job_and_a_backfill() {
+async fn monthly_job_is_not_rerun_despite_daily_jobs_and_backfills() {
     let service = MemoryService::with_tokio_time();
     let ran = async |name, number: u32| {
-        ran_in_new_process(&service, |node| node.once(name).occurrence(number.to_string())).await
+        ran_in_new_process(&service, |coordinator| coordinator.once(name).occurrence(number.to_string()))
+            .await
     };
     for day in 0..120 {
         assert_eq!(ran("billing", day / 30).await, day % 30 == 0, "day {day}");
         assert!(!ran("billing", day.saturating_sub(6) / 30).await, "a late caller on day {day}");
         assert!(ran("report", day).await);
-        ran_in_new_process(&service, |node| node.once("billing").occurrence("old").retention(DAY)).await;
+        ran_in_new_process(&service, |coordinator| {
+            coordinator.once("billing").occurrence("old").retention(DAY)
+        })
+        .await;
         sleep(DAY).await;
     }
-    assert_eq!(node(&service).await.once("billing").history().await.unwrap().len(), 1);
+    assert_eq!(connect(&service).await.once("billing").history().await.unwrap().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_occurrences_leave_a_single_record_without_an_expiry() {
-    let (service, [node]) = service_with_nodes().await;
+async fn concurrent_occurrences_leave_exactly_one_non_expiring_record() {
+    let (service, [coordinator]) = setup().await;
     let delays = SeededRng::new(1);
     service.on_call(move |_| Fault::Delay(delays.millis(20)));
-    let jobs: Vec<_> = (0..50).map(|number| node.once("a/b").occurrence(number.to_string())).collect();
+    let jobs: Vec<_> = (0..50).map(|number| coordinator.once("a/b").occurrence(number.to_string())).collect();
     join_all(jobs.iter().map(|job| complete(job, ""))).await;
     let records = join_all(jobs.iter().map(async |job| job.completion().await.unwrap().unwrap())).await;
     assert_eq!(records.iter().filter(|record| record.expires_at().is_none()).count(), 1);
@@ -80,9 +87,9 @@ async fn concurrent_occurrences_leave_a_single_record_without_an_expiry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_gets_its_expiry_during_a_deletion_is_deleted() {
-    let (service, [node]) = service_with_nodes().await;
-    let [first, second] = ["1", "2"].map(|name| node.once("billing").occurrence(name));
+async fn delete_succeeds_despite_a_concurrent_expiry_update() {
+    let (service, [coordinator]) = setup().await;
+    let [first, second] = ["1", "2"].map(|name| coordinator.once("billing").occurrence(name));
     complete(&first, "").await;
     inject(&service, Operation::Delete, Fault::Delay(millis(100)));
     assert!(tokio::join!(first.delete(), complete(&second, "")).0.unwrap());
@@ -93,8 +100,8 @@ async fn a_record_that_gets_its_expiry_during_a_deletion_is_deleted() {
 async fn a_shorter_retention_does_not_affect_existing_records() {
     let service = MemoryService::with_tokio_time();
     let bill = |day: u32| {
-        ran_in_new_process(&service, move |node| {
-            node.once("billing").retention(DAY * 90).occurrence(day.to_string())
+        ran_in_new_process(&service, move |coordinator| {
+            coordinator.once("billing").retention(DAY * 90).occurrence(day.to_string())
         })
     };
 
@@ -105,7 +112,10 @@ async fn a_shorter_retention_does_not_affect_existing_records() {
 
     for manual in 0..30 {
         assert!(
-            ran_in_new_process(&service, |node| node.once("billing").occurrence(format!("m{manual}"))).await
+            ran_in_new_process(&service, |coordinator| coordinator
+                .once("billing")
+                .occurrence(format!("m{manual}")))
+            .await
         );
     }
 
@@ -115,12 +125,12 @@ async fn a_shorter_retention_does_not_affect_existing_records() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_cost_of_a_run_does_not_grow_with_the_records() {
-    let (service, [node]) = service_with_nodes().await;
-    let calls = disturb(&service, &node, |_| Fault::None);
+async fn requests_per_run_do_not_grow_with_the_record_count() {
+    let (service, [coordinator]) = setup().await;
+    let calls = inject_for(&service, &coordinator, |_| Fault::None);
     for minute in few_or_all(0..400, 0..2000) {
         calls.store(0, Ordering::SeqCst);
-        complete(&node.once("sync").occurrence(minute.to_string()), "").await;
+        complete(&coordinator.once("sync").occurrence(minute.to_string()), "").await;
         // Two reads, the lock and the write; the pointer and the previous record; then the times,
         // two listings and the sample.
         assert!(calls.load(Ordering::SeqCst) <= 5 + 4 + 3 + 8, "run {minute}: {calls:?} calls");
@@ -129,29 +139,30 @@ async fn the_cost_of_a_run_does_not_grow_with_the_records() {
 
 /// The runners complete in lockstep, so they all see the same records.
 #[tokio::test(start_paused = true)]
-async fn concurrent_jobs_per_id_leave_a_bounded_number_of_records() {
-    let (service, nodes) = service_with_nodes::<4>().await;
+async fn uniquely_named_jobs_leave_a_bounded_number_of_records() {
+    let (service, coordinators) = setup::<4>().await;
     service.on_call(|_| Fault::Delay(millis(1)));
     for batch in 0..30 {
-        let orders = (0..100).zip(nodes.iter().cycle()).map(async |(id, node)| {
-            complete(&node.once(format!("order-{batch}-{id}")).occurrence("x").retention(secs(1)), "").await
+        let orders = (0..100).zip(coordinators.iter().cycle()).map(async |(id, coordinator)| {
+            complete(&coordinator.once(format!("order-{batch}-{id}")).occurrence("x").retention(secs(1)), "")
+                .await
         });
         join_all(orders).await;
         sleep(secs(2)).await;
     }
-    assert!(records(&nodes[0]).await < 150, "{} records", records(&nodes[0]).await);
+    assert!(records(&coordinators[0]).await < 150, "{} records", records(&coordinators[0]).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() {
+async fn cleanup_trusts_a_clock_jump_only_after_ten_completions() {
     let ahead = Clock::tokio();
     sleep(DAY * 365).await;
     let service = MemoryService::with_tokio_time();
-    let sound = node(&service).await;
+    let accurate = connect(&service).await;
     let wrong = HookedBackend::new(service.backend(), ahead);
     let wrong = builder_for(wrong).connect().await.unwrap();
 
-    let today = sound.once("billing").occurrence("today").retention(DAY * 7);
+    let today = accurate.once("billing").occurrence("today").retention(DAY * 7);
     complete(&today, "").await;
 
     let run_ahead = async |times: u32| {
@@ -165,7 +176,7 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
 
     for round in 0..3 {
         assert!(run_ahead(9).await);
-        complete(&sound.once("billing").occurrence(round.to_string()), "").await;
+        complete(&accurate.once("billing").occurrence(round.to_string()), "").await;
     }
 
     assert!(run_ahead(10).await);
@@ -173,27 +184,33 @@ async fn a_clock_far_ahead_removes_no_record_until_ten_completions_confirm_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
+async fn cleanup_of_other_hosts_records_needs_two_clocks_to_agree() {
     let ahead = Clock::tokio();
     sleep(DAY * 365).await;
     let service = MemoryService::with_tokio_time();
 
     let run_minutes = async |host: &str, clock: Clock| {
         let holder = HolderInfo::new(host, 7);
-        let node =
+        let coordinator =
             builder_for(HookedBackend::new(service.backend(), clock)).holder(holder).connect().await.unwrap();
         for minute in 0..30 {
-            complete(&node.once(host).occurrence(minute.to_string()).retention(secs(90)), "").await;
+            complete(&coordinator.once(host).occurrence(minute.to_string()).retention(secs(90)), "").await;
             sleep(secs(60)).await;
         }
 
-        assert!(node.admin().stored(Stored::Record, host).await.unwrap().len() < 4, "own records expire");
-        node.admin().stored(Stored::Record, "billing").await.unwrap().len()
+        assert!(
+            coordinator.admin().stored(Stored::Record, host).await.unwrap().len() < 4,
+            "own records expire"
+        );
+        coordinator.admin().stored(Stored::Record, "billing").await.unwrap().len()
     };
 
     assert!(
-        ran_in_new_process(&service, |node| node.once("billing").occurrence("today").retention(DAY * 7))
-            .await
+        ran_in_new_process(&service, |coordinator| coordinator
+            .once("billing")
+            .occurrence("today")
+            .retention(DAY * 7))
+        .await
     );
     assert_eq!(run_minutes("wrong", ahead).await, 1);
     assert_eq!(run_minutes("first", service.backend().clock()).await, 1);
@@ -204,10 +221,12 @@ async fn the_record_of_another_host_is_removed_only_if_two_hosts_agree() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_per_weekday_runs_again_after_its_retention() {
+async fn occurrence_runs_again_after_its_retention_expires() {
     let service = MemoryService::with_tokio_time();
     for day in 0..30 {
-        let job = |node: &Coordinator| node.once("backup").retention(DAY).occurrence((day % 7).to_string());
+        let job = |coordinator: &Coordinator| {
+            coordinator.once("backup").retention(DAY).occurrence((day % 7).to_string())
+        };
         assert!(ran_in_new_process(&service, job).await, "day {day}");
         assert!(!ran_in_new_process(&service, job).await, "day {day}");
         sleep(DAY).await;
@@ -215,10 +234,11 @@ async fn a_job_per_weekday_runs_again_after_its_retention() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_expired_record_counts_as_absent_until_it_is_replaced_or_removed() {
+async fn expired_record_is_treated_as_absent() {
     for is_removed_meanwhile in [false, true] {
-        let (_service, [node, other]) = service_with_nodes().await;
-        let [job, theirs] = [&node, &other].map(|node| node.once("a").occurrence("x").retention(secs(1)));
+        let (_service, [coordinator, other]) = setup().await;
+        let [job, theirs] = [&coordinator, &other]
+            .map(|coordinator| coordinator.once("a").occurrence("x").retention(secs(1)));
 
         complete(&job, "first").await;
         sleep(secs(1)).await;
@@ -242,29 +262,29 @@ async fn an_expired_record_counts_as_absent_until_it_is_replaced_or_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_removal_does_not_fail_or_stall_the_run() {
+async fn failed_cleanup_does_not_fail_or_stall_the_run() {
     for operation in [Operation::Registers, Operation::Delete] {
         for fault in [Fault::Refuse, Fault::LoseRequest, Fault::Delay(HOUR)] {
-            let (service, [node]) = service_with_nodes().await;
-            complete(&node.once("old").occurrence("x").retention(secs(1)), "").await;
+            let (service, [coordinator]) = setup().await;
+            complete(&coordinator.once("old").occurrence("x").retention(secs(1)), "").await;
             sleep(secs(2)).await;
             inject(&service, operation, fault);
-            let job = node.once("new");
+            let job = coordinator.once("new");
             assert!(
                 tokio::time::timeout(REQUEST_TIMEOUT + TICK, complete(&job, "")).await.unwrap().ran_here()
             );
             service.clear_on_call();
-            complete(&node.once("next"), "").await;
-            assert_eq!(node.admin().stored(Stored::Record, "").await.unwrap(), ["new/", "next/"]);
+            complete(&coordinator.once("next"), "").await;
+            assert_eq!(coordinator.admin().stored(Stored::Record, "").await.unwrap(), ["new/", "next/"]);
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_requests_neither_delete_a_new_record_nor_restore_a_forgotten_record() {
+async fn late_requests_neither_delete_nor_resurrect_records() {
     for late in [Operation::Write, Operation::Delete] {
-        let (service, [node]) = service_with_nodes().await;
-        let job = node.once("billing");
+        let (service, [coordinator]) = setup().await;
+        let job = coordinator.once("billing");
         inject_once(&service, late, Fault::DeliverLate(secs(5)));
         complete(&job, "first").await;
         assert!(job.delete().await.unwrap());
@@ -279,10 +299,10 @@ async fn late_requests_neither_delete_a_new_record_nor_restore_a_forgotten_recor
 
 /// The runner would otherwise repeat its write, and undo the deletion.
 #[tokio::test(start_paused = true)]
-async fn a_record_is_not_forgotten_before_its_runner_has_released() {
-    let (service, [node, other]) = service_with_nodes().await;
+async fn record_cannot_be_deleted_while_its_runner_holds_the_lock() {
+    let (service, [coordinator, other]) = setup().await;
     inject_once(&service, Operation::Write, Fault::DelayReply(secs(1)));
-    let job = node.once("billing");
+    let job = coordinator.once("billing");
     let theirs = other.once("billing");
     let forget = async {
         theirs.wait().await.unwrap();
@@ -294,8 +314,8 @@ async fn a_record_is_not_forgotten_before_its_runner_has_released() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_history_is_complete_and_sorted_by_time() {
-    let (_service, [node]) = service_with_nodes().await;
-    let job = node.once("sync");
+    let (_service, [coordinator]) = setup().await;
+    let job = coordinator.once("sync");
     for number in 0..1100 {
         let work = async |_| {
             sleep(millis(30)).await;
@@ -309,11 +329,11 @@ async fn a_long_history_is_complete_and_sorted_by_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_guard_does_not_make_a_deletion_fail() {
-    let (service, [node]) = service_with_nodes().await;
+async fn delete_succeeds_right_after_a_guard_is_dropped() {
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Withdraw, Fault::Delay(millis(50)));
-    let job = node.once("job");
-    let barrier = node.double_barrier("round", 1);
+    let job = coordinator.once("job");
+    let barrier = coordinator.double_barrier("round", 1);
     let run = job.run(|_| std::future::pending::<Result<(), ()>>());
     assert!(tokio::time::timeout(secs(1), run).await.is_err());
     assert!(!job.delete().await.unwrap());

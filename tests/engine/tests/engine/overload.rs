@@ -19,9 +19,9 @@ fn occupy_driver(time: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_the_driver_reaches_in_time_gets_its_full_timeout() {
-    let (_service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one");
+async fn call_delayed_by_a_busy_driver_gets_its_full_timeout() {
+    let (_service, [coordinator]) = setup().await;
+    let mutex = coordinator.mutex("one");
     let _guard = mutex.lock().await.unwrap();
 
     // The clock jumps after the call has spawned its task, but before that task first runs.
@@ -33,9 +33,9 @@ async fn a_call_that_the_driver_reaches_in_time_gets_its_full_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_overdue_call_fails_without_a_request() {
-    let (service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one");
+async fn call_past_its_deadline_fails_without_sending_a_request() {
+    let (service, [coordinator]) = setup().await;
+    let mutex = coordinator.mutex("one");
     let enqueues = inject(&service, Operation::Enqueue, Fault::None);
 
     let start = Instant::now();
@@ -50,8 +50,8 @@ async fn an_overdue_call_fails_without_a_request() {
 /// The driver can serve 100 reads per second, but gets 200.
 #[tokio::test(start_paused = true)]
 async fn an_overloaded_driver_keeps_granting_locks() {
-    let (service, [node]) = service_with_nodes().await;
-    let lock = node.rw_lock("one");
+    let (service, [coordinator]) = setup().await;
+    let lock = coordinator.rw_lock("one");
     service.on_call(|call| {
         if matches!(call.operation, Operation::Enqueue | Operation::Withdraw) {
             occupy_driver(millis(5));

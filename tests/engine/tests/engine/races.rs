@@ -18,8 +18,8 @@ use crate::fixture::*;
 
 /// The reply to a withdrawal is lost. The retry arrives after the next waiter was granted.
 #[tokio::test(start_paused = true)]
-async fn repeated_removal_keeps_the_next_holders_entry() {
-    let (service, [holder, next]) = service_with_nodes().await;
+async fn retried_withdrawal_does_not_remove_the_next_holder() {
+    let (service, [holder, next]) = setup().await;
     let held = holder.mutex("one").lock().await.unwrap();
     let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
     sleep(millis(100)).await;
@@ -35,46 +35,46 @@ async fn repeated_removal_keeps_the_next_holders_entry() {
 #[tokio::test(start_paused = true)]
 async fn release_wakes_only_one_waiter() {
     const WAITERS: u64 = 20;
-    let (service, [holder, node]) = service_with_nodes().await;
+    let (service, [holder, coordinator]) = setup().await;
     let mut held = holder.mutex("one").lock().await.unwrap();
     let (granted, mut grants) = tokio::sync::mpsc::unbounded_channel();
     for _ in 0..WAITERS {
-        let mutex = node.mutex("one");
+        let mutex = coordinator.mutex("one");
         let granted = granted.clone();
         tokio::spawn(async move { granted.send(mutex.lock().await.unwrap()).ok() });
     }
     sleep(millis(100)).await;
-    let looks = inject(&service, Operation::View, Fault::None);
-    for handover in 1..=WAITERS {
+    let views = inject(&service, Operation::View, Fault::None);
+    for handoff in 1..=WAITERS {
         held.release().await.unwrap();
         held = grants.recv().await.unwrap();
         wait_until_idle().await;
-        assert_eq!(looks.load(Ordering::SeqCst), handover);
+        assert_eq!(views.load(Ordering::SeqCst), handoff);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn contended_try_returns_immediately() {
-    let (_service, [holder, node]) = service_with_nodes().await;
+async fn contended_try_lock_returns_immediately() {
+    let (_service, [holder, coordinator]) = setup().await;
     let _held = holder.mutex("one").lock().await.unwrap();
     let _written = holder.rw_lock("one").write().await.unwrap();
     let _taken = holder.semaphore("one", 2).acquire_many(2).await.unwrap();
     let _led = holder.election("one").value("leader").campaign().await.unwrap();
     let start = Instant::now();
-    assert!(is_busy(node.mutex("one").try_lock().await));
-    assert!(is_busy(node.mutex("one").try_lock_for(Duration::ZERO).await));
-    assert!(is_busy(node.rw_lock("one").try_read().await));
-    assert!(is_busy(node.rw_lock("one").try_write().await));
-    assert!(is_busy(node.semaphore("one", 2).try_acquire().await));
-    assert!(is_busy(node.election("one").value("candidate").try_campaign().await));
+    assert!(is_busy(coordinator.mutex("one").try_lock().await));
+    assert!(is_busy(coordinator.mutex("one").try_lock_for(Duration::ZERO).await));
+    assert!(is_busy(coordinator.rw_lock("one").try_read().await));
+    assert!(is_busy(coordinator.rw_lock("one").try_write().await));
+    assert!(is_busy(coordinator.semaphore("one", 2).try_acquire().await));
+    assert!(is_busy(coordinator.election("one").value("candidate").try_campaign().await));
     assert_eq!(start.elapsed(), Duration::ZERO);
 }
 
 /// The withdrawal continues in the background after the timeout.
 #[tokio::test(start_paused = true)]
 async fn unconfirmed_release_returns_at_the_request_timeout() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
     inject(&service, Operation::Withdraw, Fault::LoseRequest);
     let released = timeout(REQUEST_TIMEOUT + millis(2), guard.release()).await;
     assert!(matches!(&released, Ok(Err(error)) if error.kind() == ErrorKind::Indeterminate), "{released:?}");
@@ -86,14 +86,14 @@ async fn unconfirmed_release_returns_at_the_request_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn read_retries_share_one_timeout() {
-    let (service, [node]) = service_with_nodes().await;
+    let (service, [coordinator]) = setup().await;
     service.on_call(|call| match call.operation {
         Operation::Read if call.nth == 1 => Fault::LoseRequest,
         Operation::Read => Fault::Delay(REQUEST_TIMEOUT - millis(1)),
         _ => Fault::None,
     });
     let start = Instant::now();
-    let error = node.register("one").read().await.unwrap_err();
+    let error = coordinator.register("one").read().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(start.elapsed() <= REQUEST_TIMEOUT + millis(2), "{:?}", start.elapsed());
 }
@@ -101,12 +101,12 @@ async fn read_retries_share_one_timeout() {
 /// The future is dropped during the request that grants the lock: either the enqueue request or the
 /// read after waiting.
 #[tokio::test(start_paused = true)]
-async fn caller_cancelled_at_the_grant_holds_nothing() {
+async fn cancellation_racing_with_the_grant_does_not_leak_the_lock() {
     for (contended, moment) in [(false, Operation::Enqueue), (true, Operation::View)] {
-        let (service, [holder, node]) = service_with_nodes().await;
+        let (service, [holder, coordinator]) = setup().await;
         let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
 
-        let mutex = node.mutex("one");
+        let mutex = coordinator.mutex("one");
         let mut locking: Pin<Box<dyn Future<Output = _> + Send>> =
             Box::pin(async move { mutex.lock().await.map(drop) });
         if contended {
@@ -116,7 +116,7 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
 
         let caller = Arc::new(Mutex::new(None));
         let leaving = caller.clone();
-        let session = session_of(&node);
+        let session = session_of(&coordinator);
         let refused = AtomicBool::new(false);
         service.on_call(move |call| {
             if call.session == session && call.operation == moment {
@@ -147,18 +147,18 @@ async fn caller_cancelled_at_the_grant_holds_nothing() {
 /// A non-blocking attempt is cancelled while its request or reply is in flight. The entry is
 /// removed even though the session stays alive.
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_try_keeps_nothing() {
+async fn cancelled_try_lock_leaves_no_entry() {
     for fault in [Fault::Delay(millis(700)), Fault::DelayReply(millis(700)), Fault::DeliverLate(millis(700))]
     {
-        let (service, [node, other]) = service_with_nodes().await;
+        let (service, [coordinator, other]) = setup().await;
         inject(&service, Operation::Enqueue, fault);
-        let mutex = node.mutex("one");
+        let mutex = coordinator.mutex("one");
         let trying = tokio::spawn(async move { mutex.try_lock().await.map(drop) });
         sleep(millis(100)).await;
         trying.abort();
         service.clear_on_call();
         sleep(TTL * 3).await;
-        assert!(node.status().borrow().is_healthy());
+        assert!(coordinator.status().borrow().is_healthy());
         assert_eq!(entries(&service), 0, "{fault:?}");
         assert!(!is_busy(other.mutex("one").try_lock().await), "{fault:?}");
     }
@@ -170,10 +170,12 @@ async fn an_enqueue_that_is_cancelled_in_flight_is_withdrawn_promptly() {
     for fault in
         [Fault::Delay(secs(1)), Fault::DelayReply(secs(1)), Fault::DeliverLate(secs(1)), Fault::LoseReply]
     {
-        let (service, [node]) = service_with_ttl(secs(600)).await;
+        let (service, [coordinator]) = setup_with_ttl(secs(600)).await;
         inject(&service, Operation::Enqueue, fault);
 
-        timeout(millis(500), node.mutex("one").lock()).await.expect_err("the enqueue is still in flight");
+        timeout(millis(500), coordinator.mutex("one").lock())
+            .await
+            .expect_err("the enqueue is still in flight");
         sleep(REQUEST_TIMEOUT * 2).await;
 
         assert_eq!(entries(&service), 0, "{fault:?}");
@@ -183,17 +185,17 @@ async fn an_enqueue_that_is_cancelled_in_flight_is_withdrawn_promptly() {
 /// The client loses its session, but the service still has the session and an unconfirmed entry.
 /// The next session must wait for the old entry to expire. Adopting the entry would lose the lock.
 #[tokio::test(start_paused = true)]
-async fn an_entry_of_a_dying_session_is_not_adopted() {
-    let (service, [node]) = service_with_nodes().await;
-    let first = session_of(&node);
+async fn new_session_does_not_adopt_an_entry_from_the_old_one() {
+    let (service, [coordinator]) = setup().await;
+    let first = session_of(&coordinator);
     let dying = first.clone();
     service.on_call(move |call| match call.operation {
         Operation::Enqueue | Operation::Renew if call.session == dying => Fault::LoseReply,
         Operation::CloseSession => Fault::LoseRequest,
         _ => Fault::None,
     });
-    let guard = node.mutex("one").lock().await.unwrap();
-    assert_ne!(session_of(&node), first);
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    assert_ne!(session_of(&coordinator), first);
     for _ in 0..30 {
         sleep(TTL / 10).await;
         assert!(guard.is_held() && entries(&service) == 1);
@@ -202,16 +204,16 @@ async fn an_entry_of_a_dying_session_is_not_adopted() {
 
 /// On a permanent error, the caller stops waiting and its entry is withdrawn.
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_is_refused_leaves_nothing() {
+async fn permission_error_while_waiting_withdraws_the_entry() {
     for refused in [Operation::View, Operation::Wait] {
-        let (service, [holder, node]) = service_with_nodes().await;
+        let (service, [holder, coordinator]) = setup().await;
         let held = holder.mutex("one").lock().await.unwrap();
-        let session = session_of(&node);
+        let session = session_of(&coordinator);
         service.on_call(move |call| match call.operation {
             of if of == refused && call.session == session => Fault::Deny,
             _ => Fault::None,
         });
-        let error = node.mutex("one").lock().await.unwrap_err();
+        let error = coordinator.mutex("one").lock().await.unwrap_err();
         assert_eq!((error.kind(), error.name()), (ErrorKind::PermissionDenied, Some("one")), "{error}");
         wait_until_idle().await;
         assert_eq!(entries(&service), 1, "refused: {refused}");
@@ -222,10 +224,10 @@ async fn a_wait_that_is_refused_leaves_nothing() {
 /// The service restarts the TTL when a renewal arrives, so a slow reply must not extend the
 /// deadline further.
 #[tokio::test(start_paused = true)]
-async fn a_renewal_counts_from_its_sending() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let session = session_of(&node);
+async fn deadline_is_measured_from_when_the_renewal_was_sent() {
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let session = session_of(&coordinator);
     let renewals = AtomicU64::new(0);
     service.on_call(move |call| match call.operation {
         Operation::Renew if call.session == session && renewals.fetch_add(1, Ordering::SeqCst) == 0 => {
@@ -244,14 +246,14 @@ async fn a_renewal_counts_from_its_sending() {
 /// The driver is blocked for longer than the TTL between an enqueue and its reply. The reply and
 /// the loss of the session are then ready together.
 #[test]
-fn a_grant_after_a_blocked_driver_is_not_born_stale() {
+fn lock_does_not_return_an_expired_guard_after_a_driver_stall() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let service = MemoryService::new();
     let builder = Coordinator::builder(service.backend()).ttl(millis(200)).runtime(driver.handle().clone());
 
     driver.block_on(async {
-        let node = builder.connect().await.unwrap();
-        let first = session_of(&node);
+        let coordinator = builder.connect().await.unwrap();
+        let first = session_of(&coordinator);
         let enqueues = AtomicU64::new(0);
         service.on_call(move |call| match call.operation {
             Operation::Enqueue if enqueues.fetch_add(1, Ordering::SeqCst) == 0 => {
@@ -261,9 +263,9 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
             _ => Fault::None,
         });
 
-        let guard = node.mutex("one").lock().await.unwrap();
+        let guard = coordinator.mutex("one").lock().await.unwrap();
         assert!(guard.is_held(), "the lock was already lost when granted");
-        assert_ne!(session_of(&node), first, "the grant belongs to a new session");
+        assert_ne!(session_of(&coordinator), first, "the grant belongs to a new session");
         assert_eq!(entries(&service), 1);
     });
 }
@@ -271,30 +273,30 @@ fn a_grant_after_a_blocked_driver_is_not_born_stale() {
 /// The machine is suspended for a TTL during an enqueue. No timer has run when the reply arrives,
 /// so only the grant's own check can see the deadline.
 #[tokio::test(start_paused = true)]
-async fn a_grant_after_a_suspend_is_not_born_stale() {
+async fn lock_does_not_return_an_expired_guard_after_a_suspend() {
     let service = MemoryService::with_tokio_time();
     let (clock, hand) = Clock::manual();
-    let node = builder_for(HookedBackend::new(service.backend(), clock)).connect().await.unwrap();
-    let first = session_of(&node);
+    let coordinator = builder_for(HookedBackend::new(service.backend(), clock)).connect().await.unwrap();
+    let first = session_of(&coordinator);
 
     let suspend = only_at(1, Fault::None, move || hand.advance(TTL));
     inject_at(&service, |call| call.operation == Operation::Enqueue, suspend);
-    let guard = node.mutex("one").lock().await.unwrap();
+    let guard = coordinator.mutex("one").lock().await.unwrap();
 
     assert!(guard.is_held(), "the lock was already lost when granted");
-    assert_ne!(session_of(&node), first, "the grant belongs to a new session");
+    assert_ne!(session_of(&coordinator), first, "the grant belongs to a new session");
 }
 
 /// Work that finishes after the deadline fails with `Lost`, even if the loss has not been reported
 /// yet.
 #[test]
-fn work_that_ends_in_the_moment_of_the_loss_is_lost() {
+fn work_that_finishes_after_the_deadline_returns_lost() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let service = MemoryService::new();
     let builder = Coordinator::builder(service.backend()).ttl(millis(100)).runtime(driver.handle().clone());
     driver.block_on(async {
-        let node = builder.connect().await.unwrap();
-        let guard = node.mutex("one").lock().await.unwrap();
+        let coordinator = builder.connect().await.unwrap();
+        let guard = coordinator.mutex("one").lock().await.unwrap();
         // Blocks all tasks on this thread.
         let worked = guard.run_ignoring_stop(async { std::thread::sleep(millis(150)) }).await;
         assert_eq!(worked.unwrap_err().kind(), ErrorKind::Lost);

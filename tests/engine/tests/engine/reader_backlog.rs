@@ -30,11 +30,11 @@ async fn spawn_readers(lock: &RwLock, count: usize, timeout: Duration) -> JoinSe
 }
 
 /// Returns how many readers can queue behind a writer, and then cancels them.
-async fn room_for_readers(node: &Coordinator, name: &str) -> usize {
-    let lock = node.rw_lock(name);
+async fn room_for_readers(coordinator: &Coordinator, name: &str) -> usize {
+    let lock = coordinator.rw_lock(name);
     let writer = lock.write().await.unwrap();
     let mut readers = spawn_readers(&lock, BACKLOG, Duration::MAX).await;
-    let contenders = node.admin().contenders(Recipe::RwLock, name).await.unwrap();
+    let contenders = coordinator.admin().contenders(Recipe::RwLock, name).await.unwrap();
 
     readers.shutdown().await;
     writer.release().await.unwrap();
@@ -52,12 +52,12 @@ async fn keep_writing(lock: RwLock) {
 
 #[tokio::test(start_paused = true)]
 async fn a_busy_writer_does_not_starve_readers() {
-    let (_service, [node, other]) = service_with_nodes().await;
+    let (_service, [coordinator, other]) = setup().await;
     let writer = tokio::spawn(keep_writing(other.rw_lock("one")));
 
     let mut batches = Vec::new();
     for _ in 0..40 {
-        batches.push(spawn_readers(&node.rw_lock("one"), 50, secs(2)).await);
+        batches.push(spawn_readers(&coordinator.rw_lock("one"), 50, secs(2)).await);
         sleep(millis(100)).await;
     }
 
@@ -68,13 +68,14 @@ async fn a_busy_writer_does_not_starve_readers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_do_not_starve_a_writer_of_their_own_coordinator() {
-    let (_service, [node, other]) = service_with_nodes().await;
-    let writers = [&other, &node].map(|node| tokio::spawn(keep_writing(node.rw_lock("one"))));
+async fn readers_do_not_starve_a_writer_on_the_same_coordinator() {
+    let (_service, [coordinator, other]) = setup().await;
+    let writers =
+        [&other, &coordinator].map(|coordinator| tokio::spawn(keep_writing(coordinator.rw_lock("one"))));
 
     let mut readers = JoinSet::<()>::new();
     for _ in 0..3 * PLACES {
-        let lock = node.rw_lock("one");
+        let lock = coordinator.rw_lock("one");
         readers.spawn(async move {
             loop {
                 lock.with_read(|_held| sleep(millis(100))).await.unwrap();
@@ -84,7 +85,7 @@ async fn readers_do_not_starve_a_writer_of_their_own_coordinator() {
     sleep(millis(500)).await;
 
     // All of the lock's own places are taken, so this writer starts out waiting in the process.
-    node.rw_lock("one").try_write_for(secs(5)).await.unwrap().release().await.unwrap();
+    coordinator.rw_lock("one").try_write_for(secs(5)).await.unwrap().release().await.unwrap();
     assert!(writers.iter().all(|writer| !writer.is_finished()));
 }
 
@@ -98,54 +99,55 @@ async fn long_names_and_other_locks_leave_less_room_for_readers() {
         ("one", 1_000, 570..=650),
         ("one", 2_100, PLACES..=PLACES),
     ] {
-        let (_service, [node]) = service_with_nodes().await;
-        let locking = (0..other_locks).map(async |index| node.mutex(format!("job-{index}")).lock().await);
+        let (_service, [coordinator]) = setup().await;
+        let locking =
+            (0..other_locks).map(async |index| coordinator.mutex(format!("job-{index}")).lock().await);
         let _guards = try_join_all(locking).await.unwrap();
 
-        let room = room_for_readers(&node, name).await;
+        let room = room_for_readers(&coordinator, name).await;
 
         assert!(expected.contains(&room), "{room} readers of {name}, with {other_locks} other locks");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_budget_is_returned_after_cancellations_timeouts_and_a_lost_session() {
-    let (service, [node, other]) = service_with_nodes().await;
-    let initial_room = room_for_readers(&node, "one").await;
+async fn budget_is_restored_after_cancellation_timeout_and_session_loss() {
+    let (service, [coordinator, other]) = setup().await;
+    let initial_room = room_for_readers(&coordinator, "one").await;
 
     let writer = other.rw_lock("one").write().await.unwrap();
-    let patient = spawn_readers(&node.rw_lock("one"), 2 * PLACES, Duration::MAX).await;
-    let impatient = spawn_readers(&node.rw_lock("one"), PLACES, secs(1)).await;
-    service.expire_session(session_of(&node).unwrap());
-    assert!(impatient.join_all().await.iter().all(Result::is_err));
+    let without_timeout = spawn_readers(&coordinator.rw_lock("one"), 2 * PLACES, Duration::MAX).await;
+    let with_timeout = spawn_readers(&coordinator.rw_lock("one"), PLACES, secs(1)).await;
+    service.expire_session(session_of(&coordinator).unwrap());
+    assert!(with_timeout.join_all().await.iter().all(Result::is_err));
     drop(writer);
-    assert!(soon(patient.join_all()).await.iter().all(Result::is_ok));
+    assert!(soon(without_timeout.join_all()).await.iter().all(Result::is_ok));
 
-    assert_eq!(room_for_readers(&node, "one").await, initial_room);
+    assert_eq!(room_for_readers(&coordinator, "one").await, initial_room);
 }
 
 #[tokio::test(start_paused = true)]
-async fn holders_keep_the_budget_but_do_not_block_nested_locks() {
-    let (_service, [node]) = service_with_nodes().await;
-    let outer = node.rw_lock("outer");
-    let inner = node.rw_lock("inner");
+async fn holders_that_exhaust_the_budget_do_not_block_nested_locks() {
+    let (_service, [coordinator]) = setup().await;
+    let outer = coordinator.rw_lock("outer");
+    let inner = coordinator.rw_lock("inner");
     let writer = outer.write().await.unwrap();
     let reading = soon(try_join_all((0..BACKLOG).map(|_| outer.read())));
     let _guards = tokio::try_join!(reading, writer.with(|_held| sleep(millis(10)))).unwrap();
 
-    assert_eq!(room_for_readers(&node, "inner").await, PLACES);
+    assert_eq!(room_for_readers(&coordinator, "inner").await, PLACES);
 
     let nested = soon(join_all((0..3 * PLACES).map(|_| inner.read()))).await;
     assert!(nested.iter().all(Result::is_ok));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_before_the_enqueue_is_busy_unless_the_service_is_silent() {
+async fn timeout_before_enqueueing_returns_busy_unless_the_service_hangs() {
     for (fault, expected) in
         [(Fault::Delay(millis(200)), ErrorKind::Busy), (Fault::LoseRequest, ErrorKind::Unavailable)]
     {
-        let (service, [node]) = service_with_nodes().await;
-        let lock = node.rw_lock("one");
+        let (service, [coordinator]) = setup().await;
+        let lock = coordinator.rw_lock("one");
         let _writer = lock.write().await.unwrap();
         inject(&service, Operation::Enqueue, fault);
 
@@ -159,8 +161,8 @@ async fn a_timeout_before_the_enqueue_is_busy_unless_the_service_is_silent() {
 
 #[tokio::test(start_paused = true)]
 async fn a_backlog_of_readers_does_not_crowd_out_other_locks() {
-    let (service, [node]) = service_with_nodes().await;
-    let lock = node.rw_lock("one");
+    let (service, [coordinator]) = setup().await;
+    let lock = coordinator.rw_lock("one");
     let _writer = lock.write().await.unwrap();
     let _queued = spawn_readers(&lock, PLACES, Duration::MAX).await;
 
@@ -168,5 +170,5 @@ async fn a_backlog_of_readers_does_not_crowd_out_other_locks() {
     inject(&service, Operation::Enqueue, Fault::Delay(millis(300)));
     let _backlog = spawn_readers(&lock, BACKLOG, Duration::MAX).await;
 
-    node.mutex("unrelated").try_lock_for(secs(2)).await.unwrap().release().await.unwrap();
+    coordinator.mutex("unrelated").try_lock_for(secs(2)).await.unwrap().release().await.unwrap();
 }

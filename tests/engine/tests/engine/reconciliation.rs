@@ -16,14 +16,14 @@ use tokio::time::{sleep, timeout};
 use crate::fixture::*;
 
 /// Connects a coordinator that never gets a notification.
-async fn deaf_node(service: &MemoryService) -> Coordinator {
+async fn connect_without_notifications(service: &MemoryService) -> Coordinator {
     let backend = service.backend();
     backend.drop_notifications();
     builder_for(backend).connect().await.unwrap()
 }
 
-async fn within<T>(limit: Duration, what: &str, happens: impl Future<Output = T>) -> T {
-    timeout(limit, happens).await.unwrap_or_else(|_| panic!("not within {limit:?}: {what}"))
+async fn within<T>(time_limit: Duration, what: &str, happens: impl Future<Output = T>) -> T {
+    timeout(time_limit, happens).await.unwrap_or_else(|_| panic!("not within {time_limit:?}: {what}"))
 }
 
 /// Returns the requests in a TTL by operation, without renewals and waits.
@@ -41,14 +41,15 @@ async fn requests_in_a_ttl(service: &MemoryService) -> HashMap<Operation, u32> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_of_many_holders_is_told_within_a_ttl() {
+async fn all_holders_detect_removed_entries_within_a_ttl() {
     let service = MemoryService::with_tokio_time();
-    let node = deaf_node(&service).await;
-    let guards = join_all((0..200).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    let coordinator = connect_without_notifications(&service).await;
+    let guards =
+        join_all((0..200).map(async |n| coordinator.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(secs(1)).await;
     (100..200).for_each(|n| service.remove_queue(&path(&n.to_string())));
     let losses =
-        within(TTL, "the holders are told", join_all(guards[100..].iter().map(|guard| guard.lost())));
+        within(TTL, "the holders are notified", join_all(guards[100..].iter().map(|guard| guard.lost())));
     assert_eq!(losses.await, [LossReason::EntryRemoved; 100]);
     assert!(guards[..100].iter().all(|guard| guard.is_held()));
 }
@@ -56,13 +57,13 @@ async fn each_of_many_holders_is_told_within_a_ttl() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_behind_a_restored_entry_is_granted_within_a_ttl() {
     let service = MemoryService::with_tokio_time();
-    let former = deaf_node(&service).await;
-    let waiter = deaf_node(&service).await;
+    let former = connect_without_notifications(&service).await;
+    let waiter = connect_without_notifications(&service).await;
     let guard = former.mutex("one").lock().await.unwrap();
     let backup = service.backup();
     guard.release().await.unwrap();
     sleep(TTL * 100).await;
-    // The former holder's first comparison is lost too.
+    // The former holder's first reconciliation request is lost too.
     inject_once(&service, Operation::OwnEntries, Fault::LoseRequest);
     service.restore(&backup);
     let next = within(TTL, "the orphan is removed", waiter.mutex("one").lock()).await;
@@ -70,25 +71,25 @@ async fn a_waiter_behind_a_restored_entry_is_granted_within_a_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reconnection_starts_a_comparison_at_once() {
-    let (service, [node]) = service_with_nodes().await;
+async fn reconnecting_triggers_immediate_reconciliation() {
+    let (service, [coordinator]) = setup().await;
     let backup = service.backup();
-    let guard = node.mutex("one").lock().await.unwrap();
+    let guard = coordinator.mutex("one").lock().await.unwrap();
     sleep(millis(100)).await;
     service.restore(&backup);
-    assert_eq!(within(TICK, "the holder is told", guard.lost()).await, LossReason::EntryRemoved);
+    assert_eq!(within(TICK, "the holder is notified", guard.lost()).await, LossReason::EntryRemoved);
 }
 
 /// Each waiter watches only its predecessor, so a round per waiter would take too long.
 #[tokio::test(start_paused = true)]
 async fn a_chain_of_semaphore_waiters_is_granted_within_a_ttl() {
-    let (service, [holder]) = service_with_nodes().await;
+    let (service, [holder]) = setup().await;
     let all = holder.semaphore("one", 8).acquire_many(8).await.unwrap();
     let mut waiting = Vec::new();
     for _ in 0..8 {
         // Each session's rounds come just before those of its predecessor.
-        let node = deaf_node(&service).await;
-        waiting.push(node.semaphore("one", 8));
+        let coordinator = connect_without_notifications(&service).await;
+        waiting.push(coordinator.semaphore("one", 8));
         sleep(millis(10)).await;
     }
     let mut tasks = Vec::new();
@@ -102,10 +103,10 @@ async fn a_chain_of_semaphore_waiters_is_granted_within_a_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_request_reaches_each_holder_in_rotation() {
-    let (service, [operator]) = service_with_nodes().await;
-    let node = deaf_node(&service).await;
-    let guards = join_all((0..3).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+async fn release_requests_reach_all_holders_without_notifications() {
+    let (service, [operator]) = setup().await;
+    let coordinator = connect_without_notifications(&service).await;
+    let guards = join_all((0..3).map(async |n| coordinator.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(secs(1)).await;
     for guard in &guards {
         operator.admin().ask_to_release(leasehold::admin::Recipe::Mutex, guard.name(), "ops").await.unwrap();
@@ -115,9 +116,9 @@ async fn a_release_request_reaches_each_holder_in_rotation() {
 
 /// The restore undoes the first write, and the second write gets the same version.
 #[tokio::test(start_paused = true)]
-async fn a_barrier_that_is_lifted_under_a_repeated_version_ends_the_wait() {
-    let (service, [other]) = service_with_nodes().await;
-    let barrier = deaf_node(&service).await.barrier("one");
+async fn waiter_sees_a_lifted_barrier_despite_a_reused_version() {
+    let (service, [other]) = setup().await;
+    let barrier = connect_without_notifications(&service).await.barrier("one");
     other.barrier("one").set().await.unwrap();
     let backup = service.backup();
     let path = KeyPath::new(&Namespace::default(), KeyKind::Barrier, "one").unwrap();
@@ -135,9 +136,9 @@ async fn a_barrier_that_is_lifted_under_a_repeated_version_ends_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watcher_sees_another_value_under_a_repeated_version() {
-    let (service, [candidate]) = service_with_nodes().await;
-    let observer = deaf_node(&service).await;
+async fn watcher_sees_a_new_value_despite_a_reused_version() {
+    let (service, [candidate]) = setup().await;
+    let observer = connect_without_notifications(&service).await;
     let leadership = candidate.election("one").value("first").campaign().await.unwrap();
     let backup = service.backup();
 
@@ -169,15 +170,15 @@ async fn a_watcher_sees_another_value_under_a_repeated_version() {
 
 /// The listing is made before the grant, and arrives long after it.
 #[tokio::test(start_paused = true)]
-async fn a_stale_listing_ends_no_hold_and_removes_no_entry() {
-    let (service, [node]) = service_with_nodes().await;
+async fn stale_listing_does_not_revoke_held_locks() {
+    let (service, [coordinator]) = setup().await;
     service.on_call(|call| match call.operation {
         Operation::OwnEntries | Operation::Enqueue => Fault::DelayReply(REQUEST_TIMEOUT / 2),
         _ => Fault::None,
     });
     let mut guards = Vec::new();
     for name in 0..30 {
-        guards.push(node.mutex(name.to_string()).lock().await.unwrap());
+        guards.push(coordinator.mutex(name.to_string()).lock().await.unwrap());
     }
     sleep(TTL).await;
     for guard in guards {
@@ -186,40 +187,42 @@ async fn a_stale_listing_ends_no_hold_and_removes_no_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_holder_is_told_if_the_service_refuses_the_listing() {
+async fn holder_detects_removal_even_if_listing_is_denied() {
     let service = MemoryService::with_tokio_time();
-    let node = deaf_node(&service).await;
+    let coordinator = connect_without_notifications(&service).await;
     inject(&service, Operation::OwnEntries, Fault::Deny);
-    let guards = join_all((0..50).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+    let guards =
+        join_all((0..50).map(async |n| coordinator.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(TTL).await;
     service.remove_queue(&path("49"));
-    within(TTL, "the holder is told", guards[49].lost()).await;
+    within(TTL, "the holder is notified", guards[49].lost()).await;
     assert!(guards[..49].iter().all(|guard| guard.is_held()));
 }
 
 /// Work may still be running under an abandoned hold, so its entry must last as long as the
 /// session.
 #[tokio::test(start_paused = true)]
-async fn the_entry_of_an_abandoned_hold_is_no_orphan() {
-    let (service, [node]) = service_with_nodes().await;
-    let _guard = node.mutex("one").lock().await.unwrap();
-    node.shutdown(secs(1)).await.unwrap_err();
+async fn entry_abandoned_at_shutdown_is_not_removed_as_an_orphan() {
+    let (service, [coordinator]) = setup().await;
+    let _guard = coordinator.mutex("one").lock().await.unwrap();
+    coordinator.shutdown(secs(1)).await.unwrap_err();
     sleep(TTL - TICK).await;
     assert_eq!(entries(&service), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_session_that_never_enqueued_or_waited_sends_only_renewals() {
-    let (service, [node]) = service_with_nodes().await;
-    node.register("one").write("value").await.unwrap();
+    let (service, [coordinator]) = setup().await;
+    coordinator.register("one").write("value").await.unwrap();
     service.restart();
     assert_eq!(requests_in_a_ttl(&service).await, HashMap::new());
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_requests_do_not_grow_with_holds_or_local_waiters() {
-    let (service, [node, other]) = service_with_nodes().await;
-    let _guards = join_all((0..1_000).map(async |n| node.mutex(n.to_string()).lock().await.unwrap())).await;
+async fn request_count_does_not_grow_with_locks_or_local_waiters() {
+    let (service, [coordinator, other]) = setup().await;
+    let _guards =
+        join_all((0..1_000).map(async |n| coordinator.mutex(n.to_string()).lock().await.unwrap())).await;
     sleep(secs(1)).await;
     let of_holds = HashMap::from([(Operation::OwnEntries, 3), (Operation::Entries, 3)]);
     assert_eq!(requests_in_a_ttl(&service).await, of_holds);

@@ -1,6 +1,6 @@
-//! The use of a semaphore's permits, and the line of its waiters, on paused time.
+//! A semaphore's permit utilisation and waiter order, on paused time.
 //!
-//! The clauses are those of `engine/waiting_line.rs` in the core.
+//! The clauses are those of `engine/semaphore_waiters.rs` in the core.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -32,9 +32,9 @@ fn delay_writes(service: &MemoryService) {
     });
 }
 
-/// Starts to acquire a permit of one, and returns when the task waits.
-async fn spawn_waiter(node: &Coordinator) -> Waiter {
-    let semaphore = node.semaphore("one", 1);
+/// Spawns a task that acquires the only permit, and returns once it is waiting.
+async fn spawn_waiter(coordinator: &Coordinator) -> Waiter {
+    let semaphore = coordinator.semaphore("one", 1);
     let waiter = tokio::spawn(async move { semaphore.acquire().await });
     wait_until_idle().await;
     waiter
@@ -53,13 +53,13 @@ async fn assert_granted_in_order(mut held: SemaphorePermit, waiters: impl IntoIt
 /// A permit is in use for 10 round trips on average and takes one to hand off, which puts the limit
 /// at 45.
 #[tokio::test(start_paused = true)]
-async fn waiting_tasks_use_nearly_all_permits() {
-    let (service, nodes) = service_with_nodes::<3>().await;
+async fn permit_utilisation_stays_high_under_contention() {
+    let (service, coordinators) = setup::<3>().await;
     delay_writes(&service);
 
     let in_use = Arc::new(AtomicU32::new(0));
     for task in 0..150 {
-        let semaphore = nodes[task as usize % nodes.len()].semaphore("one", 50);
+        let semaphore = coordinators[task as usize % coordinators.len()].semaphore("one", 50);
         let in_use = in_use.clone();
         tokio::spawn(async move {
             loop {
@@ -83,12 +83,12 @@ async fn waiting_tasks_use_nearly_all_permits() {
 
 /// The steady calls use half of the permits.
 #[tokio::test(start_paused = true)]
-async fn a_burst_drains() {
-    let (service, nodes) = service_with_nodes::<4>().await;
+async fn queue_drains_after_a_burst() {
+    let (service, coordinators) = setup::<4>().await;
     delay_writes(&service);
 
     let call = |number: usize| {
-        let semaphore = nodes[number % nodes.len()].semaphore("one", 40);
+        let semaphore = coordinators[number % coordinators.len()].semaphore("one", 40);
         tokio::spawn(async move { semaphore.with(async |_| sleep(secs(2)).await).await.unwrap() });
     };
     for number in 0..200 {
@@ -104,12 +104,12 @@ async fn a_burst_drains() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_follower_reads_while_nothing_changes() {
-    let (service, [node]) = service_with_nodes().await;
-    let held = node.semaphore("one", 1).acquire().await.unwrap();
+async fn only_one_waiter_per_session_polls_an_idle_queue() {
+    let (service, [coordinator]) = setup().await;
+    let held = coordinator.semaphore("one", 1).acquire().await.unwrap();
     let mut waiters = Vec::new();
     for _ in 0..10 {
-        waiters.push(spawn_waiter(&node).await);
+        waiters.push(spawn_waiter(&coordinator).await);
     }
 
     let views = inject(&service, Operation::View, Fault::None);
@@ -123,14 +123,14 @@ async fn only_the_follower_reads_while_nothing_changes() {
 /// Clause 3.
 #[tokio::test(start_paused = true)]
 async fn the_next_waiter_takes_over_after_a_timeout() {
-    let (_service, [holder, node]) = service_with_nodes().await;
+    let (_service, [holder, coordinator]) = setup().await;
     let held = holder.semaphore("one", 1).acquire().await.unwrap();
-    let semaphore = node.semaphore("one", 1);
-    let impatient = tokio::spawn(async move { semaphore.try_acquire_for(millis(500)).await });
+    let semaphore = coordinator.semaphore("one", 1);
+    let with_timeout = tokio::spawn(async move { semaphore.try_acquire_for(millis(500)).await });
     wait_until_idle().await;
-    let waiters = [spawn_waiter(&node).await, spawn_waiter(&node).await];
+    let waiters = [spawn_waiter(&coordinator).await, spawn_waiter(&coordinator).await];
 
-    assert!(is_busy(impatient.await.unwrap()));
+    assert!(is_busy(with_timeout.await.unwrap()));
     wait_until_idle().await;
     assert_granted_in_order(held, waiters).await;
 }
@@ -139,10 +139,10 @@ async fn the_next_waiter_takes_over_after_a_timeout() {
 #[tokio::test(start_paused = true)]
 async fn the_next_waiter_takes_over_after_an_error() {
     for fault in [Fault::Deny, Fault::Refuse] {
-        let (service, [holder, node]) = service_with_nodes().await;
+        let (service, [holder, coordinator]) = setup().await;
         let held = holder.semaphore("one", 1).acquire().await.unwrap();
-        let follower = spawn_waiter(&node).await;
-        let mut waiters = vec![spawn_waiter(&node).await, spawn_waiter(&node).await];
+        let follower = spawn_waiter(&coordinator).await;
+        let mut waiters = vec![spawn_waiter(&coordinator).await, spawn_waiter(&coordinator).await];
 
         // The next round of the reconciliation makes the follower take a view.
         let views = inject_once(&service, Operation::View, fault);
@@ -160,11 +160,11 @@ async fn the_next_waiter_takes_over_after_an_error() {
 
 /// Clause 4.
 #[tokio::test(start_paused = true)]
-async fn an_earlier_waiter_that_joins_late_follows_the_queue() {
-    let (service, [holder, node]) = service_with_nodes().await;
+async fn delayed_enqueue_reply_preserves_fifo_order() {
+    let (service, [holder, coordinator]) = setup().await;
     let held = holder.semaphore("one", 1).acquire().await.unwrap();
     inject_once(&service, Operation::Enqueue, Fault::DelayReply(millis(500)));
-    let waiters = [spawn_waiter(&node).await, spawn_waiter(&node).await];
+    let waiters = [spawn_waiter(&coordinator).await, spawn_waiter(&coordinator).await];
 
     sleep(millis(600)).await;
     assert_granted_in_order(held, waiters).await;
@@ -172,13 +172,13 @@ async fn an_earlier_waiter_that_joins_late_follows_the_queue() {
 
 /// Clause 7.
 #[tokio::test(start_paused = true)]
-async fn a_release_without_a_notification_grants_all_waiters_within_a_round() {
+async fn reconciliation_wakes_all_waiters_after_a_missed_release() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let deaf = builder_for(backend.clone()).connect().await.unwrap();
-    let held = node(&service).await.semaphore("one", 5).acquire_many(5).await.unwrap();
+    let unnotified = builder_for(backend.clone()).connect().await.unwrap();
+    let held = connect(&service).await.semaphore("one", 5).acquire_many(5).await.unwrap();
     let acquire = |_| {
-        let semaphore = deaf.semaphore("one", 5);
+        let semaphore = unnotified.semaphore("one", 5);
         tokio::spawn(async move { semaphore.acquire().await.unwrap() })
     };
     let waiters: Vec<_> = (0..5).map(acquire).collect();
@@ -193,13 +193,13 @@ async fn a_release_without_a_notification_grants_all_waiters_within_a_round() {
 
 /// Clause 8.
 #[tokio::test(start_paused = true)]
-async fn a_recreated_entry_blocks_no_waiter_ahead_of_it() {
-    let (service, [holder, node]) = service_with_nodes().await;
+async fn recreated_entry_does_not_block_waiters_ahead_of_it() {
+    let (service, [holder, coordinator]) = setup().await;
     let held = holder.semaphore("one", 1).acquire().await.unwrap();
     inject_once(&service, Operation::Enqueue, Fault::DeliverLate(millis(500)));
-    let recreated = spawn_waiter(&node).await;
+    let recreated = spawn_waiter(&coordinator).await;
     sleep(millis(100)).await;
-    let next = spawn_waiter(&node).await;
+    let next = spawn_waiter(&coordinator).await;
 
     // The waiter sees neither the removal nor the late enqueue, only their sum.
     let attempt = service.entries(&queue())[1].attempt;

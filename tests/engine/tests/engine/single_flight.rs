@@ -1,4 +1,4 @@
-//! Attacks on the argument of `SingleFlight`: races, drops, outages and timeouts.
+//! `SingleFlight` under races, drops, outages and timeouts.
 
 use std::future::pending;
 use std::panic::resume_unwind;
@@ -45,14 +45,22 @@ impl Cache {
         Ok(number)
     }
 
-    async fn get(&'static self, node: &Coordinator) -> Result<u32, Error> {
-        node.single_flight("one").get_or_load(|| self.lookup(), |_| self.load()).await.map(Result::unwrap)
+    async fn get(&'static self, coordinator: &Coordinator) -> Result<u32, Error> {
+        coordinator
+            .single_flight("one")
+            .get_or_load(|| self.lookup(), |_| self.load())
+            .await
+            .map(Result::unwrap)
     }
 
-    async fn get_within(&'static self, node: &Coordinator, limit: Duration) -> Result<Option<u32>, Error> {
-        let flight = node.single_flight("one");
+    async fn get_within(
+        &'static self,
+        coordinator: &Coordinator,
+        max_wait: Duration,
+    ) -> Result<Option<u32>, Error> {
+        let flight = coordinator.single_flight("one");
         Ok(flight
-            .try_get_or_load_for(limit, || self.lookup(), |_| self.load())
+            .try_get_or_load_for(max_wait, || self.lookup(), |_| self.load())
             .await
             .optional()?
             .map(Result::unwrap))
@@ -70,11 +78,11 @@ fn assert_all_fail(outcomes: Vec<Result<u32, Error>>, kind: ErrorKind) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_miss_at_any_moment_of_a_load_gets_its_value() {
+async fn cache_miss_during_a_load_gets_the_loaded_value() {
     for fault in [Fault::None, Fault::Stale, Fault::Delay(millis(3)), Fault::DelayReply(millis(3))] {
         for (delay, is_local) in (0..60).flat_map(|delay| [(delay, false), (delay, true)]) {
-            let (service, [first, second]) = service_with_nodes().await;
-            let calls = disturb(&service, &second, move |_| fault);
+            let (service, [first, second]) = setup().await;
+            let calls = inject_for(&service, &second, move |_| fault);
             let cache = Cache::new(millis(4), millis(30));
             let start = Instant::now();
             let late = after(millis(delay), cache.get(if is_local { &first } else { &second }));
@@ -85,12 +93,12 @@ async fn a_miss_at_any_moment_of_a_load_gets_its_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_do_not_poll_and_look_up_concurrently() {
-    let (service, nodes) = service_with_nodes::<3>().await;
+async fn waiters_check_the_cache_concurrently_without_polling() {
+    let (service, coordinators) = setup::<3>().await;
     let cache = Cache::new(secs(1), secs(600));
     let start = Instant::now();
     let reads = inject(&service, Operation::View, Fault::None);
-    let values = join_all((0..300).map(|at| cache.get(&nodes[at % 3]))).await;
+    let values = join_all((0..300).map(|at| cache.get(&coordinators[at % 3]))).await;
     assert!(values.into_iter().all(|value| value.unwrap() == 1));
     assert!(start.elapsed() < secs(607), "{:?}", start.elapsed());
     // Each of the two waiting processes also reads the queue for its entry.
@@ -108,12 +116,12 @@ async fn a_loader_waits_at_most_250_ms_for_its_release() {
         (Fault::Delay(secs(1)), millis(250), 1),
         (Fault::Delay(secs(3_600)), millis(250), 1),
     ] {
-        let (service, [node]) = service_with_nodes().await;
+        let (service, [coordinator]) = setup().await;
         inject_once(&service, Operation::Withdraw, fault);
         let cache = Cache::new(Duration::ZERO, secs(1));
 
         let start = Instant::now();
-        assert_eq!(cache.get(&node).await.unwrap(), 1);
+        assert_eq!(cache.get(&coordinator).await.unwrap(), 1);
         assert_about(start.elapsed(), cache.load_time + waited);
         assert_eq!(entries(&service), entries_left, "{fault:?}");
 
@@ -124,7 +132,7 @@ async fn a_loader_waits_at_most_250_ms_for_its_release() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_notification_only_delays_the_waiters() {
-    let (service, [first, second]) = service_with_nodes().await;
+    let (service, [first, second]) = setup().await;
     inject(&service, Operation::Wait, Fault::LoseEvent(secs(3600)));
     let cache = Cache::new(millis(1), secs(1));
     let both = async { tokio::try_join!(cache.get(&first), cache.get(&second)) };
@@ -132,16 +140,16 @@ async fn a_lost_notification_only_delays_the_waiters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_dropped_at_any_poll_blocks_no_waiter() {
+async fn cancelling_a_caller_at_any_poll_does_not_block_waiters() {
     // The dropped caller loads, waits for a local load, or waits for a remote load.
     for (delay, first) in [(0, 0), (10, 0), (10, 1)] {
         for polls in 0.. {
-            let (service, nodes) = service_with_nodes::<2>().await;
+            let (service, coordinators) = setup::<2>().await;
             let cache = Cache::new(millis(2), millis(30));
 
-            let dropped = after(millis(delay), poll_times(cache.get(&nodes[0]), polls, millis(1)));
+            let dropped = after(millis(delay), poll_times(cache.get(&coordinators[0]), polls, millis(1)));
             let rest = [(5, first), (15, 0), (15, 0), (15, 1)];
-            let rest = join_all(rest.map(|(delay, at)| after(millis(delay), cache.get(&nodes[at]))));
+            let rest = join_all(rest.map(|(delay, at)| after(millis(delay), cache.get(&coordinators[at]))));
             let (dropped, rest) = timeout(secs(1), async { tokio::join!(dropped, rest) }).await.unwrap();
 
             let loads = cache.loads.load(SeqCst);
@@ -158,12 +166,13 @@ async fn a_caller_dropped_at_any_poll_blocks_no_waiter() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_process_does_not_starve_without_a_stored_value() {
-    let (service, [fast, slow]) = service_with_nodes().await;
-    disturb(&service, &slow, |_| Fault::Delay(millis(5)));
+async fn slow_process_is_not_starved_when_nothing_is_cached() {
+    let (service, [fast, slow]) = setup().await;
+    inject_for(&service, &slow, |_| Fault::Delay(millis(5)));
     let cache = Cache::new(millis(0), millis(50));
-    let get = async |node: &Coordinator| {
-        node.single_flight("one")
+    let get = async |coordinator: &Coordinator| {
+        coordinator
+            .single_flight("one")
             .get_or_load(async || Ok(None), move |_| cache.load())
             .await
             .unwrap()
@@ -175,10 +184,10 @@ async fn a_slow_process_does_not_starve_without_a_stored_value() {
 
 #[tokio::test(start_paused = true)]
 async fn panics_count_as_failed_loads() {
-    let (_service, [node]) = service_with_nodes().await;
+    let (_service, [coordinator]) = setup().await;
     let cache = Cache::new(millis(1), millis(50));
     let calls = (0..20).map(|_| {
-        let flight = node.single_flight("one");
+        let flight = coordinator.single_flight("one");
         tokio::spawn(async move {
             flight.get_or_load(move || cache.lookup(), async |_| resume_unwind(Box::new(()))).await
         })
@@ -189,62 +198,65 @@ async fn panics_count_as_failed_loads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_fails_all_misses_together_and_no_hit() {
-    let (service, [node]) = service_with_nodes().await;
+async fn outage_fails_cache_misses_promptly_but_still_serves_hits() {
+    let (service, [coordinator]) = setup().await;
     let cache = Cache::new(millis(0), millis(0));
     service.pause();
-    assert_eq!(cache.get_within(&node, millis(100)).await.unwrap_err().kind(), ErrorKind::Unavailable);
-    let calls = join_all((0..100).map(|_| cache.get(&node)));
+    assert_eq!(cache.get_within(&coordinator, millis(100)).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    let calls = join_all((0..100).map(|_| cache.get(&coordinator)));
     assert_all_fail(timeout(REQUEST_TIMEOUT + millis(50), calls).await.unwrap(), ErrorKind::Unavailable);
     cache.value.store(7, SeqCst);
-    assert_eq!(cache.get(&node).await.unwrap(), 7);
+    assert_eq!(cache.get(&coordinator).await.unwrap(), 7);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_ends_the_waits_for_a_load() {
-    let (service, nodes) = service_with_nodes::<2>().await;
+async fn outage_during_a_load_fails_the_loader_and_waiters() {
+    let (service, coordinators) = setup::<2>().await;
     let cache = Cache::new(millis(1), secs(3600));
-    let waiters = after(secs(1), join_all((0..100).map(|at| cache.get(&nodes[at % 2]))));
-    let all =
-        async { tokio::join!(cache.get(&nodes[0]), waiters, after(secs(2), async { service.pause() })) };
+    let waiters = after(secs(1), join_all((0..100).map(|at| cache.get(&coordinators[at % 2]))));
+    let all = async {
+        tokio::join!(cache.get(&coordinators[0]), waiters, after(secs(2), async { service.pause() }))
+    };
     let (loader, waiters, ()) = timeout(TTL * 3, all).await.unwrap();
     assert_eq!(loader.unwrap_err().kind(), ErrorKind::Lost);
     assert_all_fail(waiters, ErrorKind::Unavailable);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_ends_the_waits_and_lets_the_load_finish() {
-    let (_service, nodes) = service_with_nodes::<2>().await;
+async fn shutdown_fails_waiters_but_lets_the_load_finish() {
+    let (_service, coordinators) = setup::<2>().await;
     let cache = Cache::new(millis(1), secs(5));
-    let waiters = after(secs(1), timeout(secs(3), join_all((0..10).map(|at| cache.get(&nodes[at % 2])))));
-    let shutdowns = after(secs(2), join_all(nodes.iter().map(|node| node.shutdown(secs(10)))));
-    let (loader, waiters, shutdowns) = tokio::join!(cache.get(&nodes[0]), waiters, shutdowns);
+    let waiters =
+        after(secs(1), timeout(secs(3), join_all((0..10).map(|at| cache.get(&coordinators[at % 2])))));
+    let shutdowns =
+        after(secs(2), join_all(coordinators.iter().map(|coordinator| coordinator.shutdown(secs(10)))));
+    let (loader, waiters, shutdowns) = tokio::join!(cache.get(&coordinators[0]), waiters, shutdowns);
     assert!(loader.unwrap() == 1 && shutdowns.iter().all(Result::is_ok));
     assert_all_fail(waiters.unwrap(), ErrorKind::Closed);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_ends_the_wait_but_not_the_load() {
-    let (_service, nodes) = service_with_nodes::<2>().await;
+async fn timeout_applies_to_waiting_but_not_to_loading() {
+    let (_service, coordinators) = setup::<2>().await;
     let cache = Cache::new(millis(0), secs(60));
-    let waiters = [(0, 0), (0, 500), (1, 0), (1, 500), (1, 900)].map(async |(at, limit)| {
+    let waiters = [(0, 0), (0, 500), (1, 0), (1, 500), (1, 900)].map(async |(at, max_wait)| {
         let start = Instant::now();
-        assert_eq!(cache.get_within(&nodes[at], millis(limit)).await.unwrap(), None);
-        assert!((millis(limit)..millis(limit + 10)).contains(&start.elapsed()));
+        assert_eq!(cache.get_within(&coordinators[at], millis(max_wait)).await.unwrap(), None);
+        assert!((millis(max_wait)..millis(max_wait + 10)).contains(&start.elapsed()));
     });
     let (loaded, _) =
-        tokio::join!(cache.get_within(&nodes[0], millis(100)), after(secs(1), join_all(waiters)));
+        tokio::join!(cache.get_within(&coordinators[0], millis(100)), after(secs(1), join_all(waiters)));
     assert_eq!(loaded.unwrap(), Some(1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_load_can_use_a_different_name_but_not_its_own() {
-    let (_service, [node]) = service_with_nodes().await;
+async fn nested_load_succeeds_only_for_a_different_key() {
+    let (_service, [coordinator]) = setup().await;
     for (name, expected) in [("two", Some(1)), ("one", None)] {
         let cache = Cache::new(millis(0), millis(0));
-        let inner = node.clone();
+        let inner = coordinator.clone();
         let load = async move |_| cache.get_within(&inner, secs(60)).await;
-        let outer = node.single_flight(name).get_or_load(async || Ok(None), load).await;
+        let outer = coordinator.single_flight(name).get_or_load(async || Ok(None), load).await;
         assert_eq!(outer.unwrap().unwrap(), expected);
     }
 }
@@ -252,12 +264,13 @@ async fn a_load_can_use_a_different_name_but_not_its_own() {
 #[tokio::test(start_paused = true)]
 async fn a_waiter_with_a_timeout_takes_over_under_steady_traffic() {
     // The failed load is local or remote, and the callers wait or only try.
-    for (at, limit) in [(0, 500), (1, 500), (0, 0), (1, 0)] {
-        let (_service, nodes) = service_with_nodes::<2>().await;
+    for (at, max_wait) in [(0, 500), (1, 500), (0, 0), (1, 0)] {
+        let (_service, coordinators) = setup::<2>().await;
         let cache = Cache::new(millis(5), millis(20));
-        let flight = nodes[at].single_flight("one");
+        let flight = coordinators[at].single_flight("one");
         let failing = flight.get_or_load(move || cache.lookup(), |_| after(secs(1), async { Err(()) }));
-        let traffic = (50..600).map(|at| after(millis(2 * at), cache.get_within(&nodes[0], millis(limit))));
+        let traffic =
+            (50..600).map(|at| after(millis(2 * at), cache.get_within(&coordinators[0], millis(max_wait))));
         let (failed, outcomes) = tokio::join!(failing, join_all(traffic));
         assert_eq!(failed.unwrap(), Err(()));
         assert!(outcomes.into_iter().map(Result::unwrap).skip(480).all(|value| value == Some(1)));
@@ -265,37 +278,37 @@ async fn a_waiter_with_a_timeout_takes_over_under_steady_traffic() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lookup_slower_than_the_timeout_is_no_outage() {
-    let (_service, [node]) = service_with_nodes().await;
-    for limit in [0, 50] {
+async fn lookup_slower_than_the_timeout_does_not_fail_the_call() {
+    let (_service, [coordinator]) = setup().await;
+    for max_wait in [0, 50] {
         let cache = Cache::new(millis(60), millis(1));
-        assert_eq!(cache.get_within(&node, millis(limit)).await.unwrap(), Some(1));
+        assert_eq!(cache.get_within(&coordinator, millis(max_wait)).await.unwrap(), Some(1));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn staggered_misses_share_a_try_and_few_reads() {
-    for limit in [0, 500, 60_000] {
-        let (service, [first, second]) = service_with_nodes().await;
-        let calls = disturb(&service, &second, |_| Fault::None);
+async fn staggered_cache_misses_share_their_requests() {
+    for max_wait in [0, 500, 60_000] {
+        let (service, [first, second]) = setup().await;
+        let calls = inject_for(&service, &second, |_| Fault::None);
         let cache = Cache::new(millis(15), secs(4));
-        let misses = (5..305).map(|at| after(millis(10 * at), cache.get_within(&second, millis(limit))));
+        let misses = (5..305).map(|at| after(millis(10 * at), cache.get_within(&second, millis(max_wait))));
         let (loaded, outcomes) = tokio::join!(cache.get(&first), join_all(misses));
         assert!(loaded.unwrap() == 1 && outcomes.iter().all(Result::is_ok));
         // Cache misses keep arriving for three seconds, after which the waiter also joins the
         // queue.
-        assert!(calls.load(SeqCst) <= 30 + 10 + 4, "{calls:?} calls with a timeout of {limit} ms");
+        assert!(calls.load(SeqCst) <= 30 + 10 + 4, "{calls:?} calls with a timeout of {max_wait} ms");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
     for (at, first_load) in [(0, Ok(())), (1, Ok(())), (0, Err(())), (1, Err(()))] {
-        let (_service, nodes) = service_with_nodes::<2>().await;
+        let (_service, coordinators) = setup::<2>().await;
         let cache = Cache::new(millis(1), millis(100));
         let lookups = Arc::new(AtomicU32::new(0));
-        let flight = nodes[0].single_flight("one");
-        let loading = nodes[at].single_flight("one");
+        let flight = coordinators[0].single_flight("one");
+        let loading = coordinators[at].single_flight("one");
 
         let load = async move |_| {
             after(millis(50), async { first_load }).await?;
@@ -304,7 +317,7 @@ async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
         let lookup = async move || if lookups.fetch_add(1, SeqCst) == 0 { Ok(None) } else { pending().await };
 
         let hanging = after(millis(10), flight.get_or_load(lookup, move |_| cache.load()));
-        let waiters = after(millis(20), join_all((0..100).map(|_| cache.get(&nodes[0]))));
+        let waiters = after(millis(20), join_all((0..100).map(|_| cache.get(&coordinators[0]))));
         let rest = async { tokio::join!(loading.get_or_load(move || cache.lookup(), load), waiters).1 };
 
         tokio::select! {
@@ -315,10 +328,10 @@ async fn a_hanging_lookup_outside_the_lock_blocks_only_its_own_caller() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
-    let (_service, [node]) = service_with_nodes().await;
+async fn slow_lookup_is_not_starved_when_nothing_is_cached() {
+    let (_service, [coordinator]) = setup().await;
     let cache = Cache::new(millis(0), millis(10));
-    let flight = node.single_flight("one");
+    let flight = coordinator.single_flight("one");
     let get = async |lookup_time| {
         let lookup = move || after(lookup_time, async { Ok(None) });
         flight.get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap()
@@ -329,63 +342,74 @@ async fn a_slow_lookup_does_not_starve_without_a_stored_value() {
 }
 
 /// Returns the duration of a call that rejects every value, among calls that accept the next value.
-async fn time_among_hits(lookup_time: Duration, request_delay: Option<Duration>) -> Duration {
-    let (service, nodes) = service_with_nodes::<2>().await;
-    disturb(&service, &nodes[1], move |_| request_delay.map_or(Fault::None, Fault::Delay));
+async fn latency_under_constant_refreshes(
+    lookup_time: Duration,
+    request_delay: Option<Duration>,
+) -> Duration {
+    let (service, coordinators) = setup::<2>().await;
+    inject_for(&service, &coordinators[1], move |_| request_delay.map_or(Fault::None, Fault::Delay));
     let cache = Cache::new(millis(0), millis(50));
     let start = Instant::now();
-    let get_next = async |node: &Coordinator| {
+    let get_next = async |coordinator: &Coordinator| {
         let old = cache.value.load(SeqCst);
         let lookup = async move || Ok(Some(cache.value.load(SeqCst)).filter(|value| *value > old));
-        node.single_flight("one").get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap()
+        coordinator.single_flight("one").get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap()
     };
     let first = usize::from(request_delay.is_none());
-    let traffic = (0..1500).map(|at| after(millis(2 * at), join_all(nodes[first..].iter().map(get_next))));
+    let traffic =
+        (0..1500).map(|at| after(millis(2 * at), join_all(coordinators[first..].iter().map(get_next))));
     let rejecting = after(millis(10), async {
         let lookup = move || after(lookup_time, async { Ok(None) });
-        nodes[1].single_flight("one").get_or_load(lookup, move |_| cache.load()).await.unwrap().unwrap();
+        coordinators[1]
+            .single_flight("one")
+            .get_or_load(lookup, move |_| cache.load())
+            .await
+            .unwrap()
+            .unwrap();
         start.elapsed()
     });
     tokio::join!(join_all(traffic), rejecting).1
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_lookup_does_not_starve_among_hits() {
-    let time = time_among_hits(millis(70), None).await;
+async fn slow_lookup_is_not_starved_by_constant_refreshes() {
+    let time = latency_under_constant_refreshes(millis(70), None).await;
     assert!(time < secs(1), "{time:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_process_does_not_starve_among_hits() {
-    let time = time_among_hits(millis(0), Some(millis(5))).await;
+async fn slow_process_is_not_starved_by_constant_refreshes() {
+    let time = latency_under_constant_refreshes(millis(0), Some(millis(5))).await;
     assert!(time < secs(1), "{time:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_miss_beside_an_earlier_waiter_notices_an_outage() {
-    for (at, limit) in [(0, 0), (0, 500), (0, 60_000), (1, 0), (1, 500), (1, 60_000)] {
-        let (service, nodes) = service_with_nodes::<2>().await;
+async fn caller_that_joins_an_existing_waiter_detects_an_outage() {
+    for (at, max_wait) in [(0, 0), (0, 500), (0, 60_000), (1, 0), (1, 500), (1, 60_000)] {
+        let (service, coordinators) = setup::<2>().await;
         let cache = Cache::new(millis(0), secs(3600));
         let new_miss = after(secs(1), async {
             service.pause();
-            let expected = if limit == 500 { millis(limit) } else { REQUEST_TIMEOUT };
-            timeout(expected + millis(10), cache.get_within(&nodes[at], millis(limit))).await.unwrap()
+            let expected = if max_wait == 500 { millis(max_wait) } else { REQUEST_TIMEOUT };
+            timeout(expected + millis(10), cache.get_within(&coordinators[at], millis(max_wait)))
+                .await
+                .unwrap()
         });
-        let earlier = after(millis(100), cache.get(&nodes[at]));
-        let (_, earlier, new_miss) = tokio::join!(cache.get(&nodes[0]), earlier, new_miss);
+        let earlier = after(millis(100), cache.get(&coordinators[at]));
+        let (_, earlier, new_miss) = tokio::join!(cache.get(&coordinators[0]), earlier, new_miss);
         assert_eq!(new_miss.unwrap_err().kind(), ErrorKind::Unavailable);
         assert_eq!(earlier.unwrap_err().kind(), ErrorKind::Unavailable);
     }
 }
 
 #[test]
-fn a_stopped_driver_ends_the_waits() {
+fn waiters_fail_when_the_driver_stops() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let driver = runtime();
     let cache = Cache::new(millis(0), millis(0));
-    let (_service, [node]) = driver.block_on(service_with_nodes());
-    let _guard = driver.block_on(node.mutex("one").lock()).unwrap();
-    let flight = node.single_flight("one");
+    let (_service, [coordinator]) = driver.block_on(setup());
+    let _guard = driver.block_on(coordinator.mutex("one").lock()).unwrap();
+    let flight = coordinator.single_flight("one");
     let mut call = std::pin::pin!(flight.get_or_load(async || Ok(None), move |_| cache.load()));
     assert!(driver.block_on(async { timeout(millis(10), &mut call).await }).is_err());
     drop(driver);
@@ -393,14 +417,14 @@ fn a_stopped_driver_ends_the_waits() {
     assert_eq!(outcome.unwrap().unwrap_err().kind(), ErrorKind::DriverGone);
 }
 
-/// Sends a request each `interval`, with a timeout of `patience(number)`. Returns the number of
+/// Sends a request each `interval`, with a timeout of `timeout_for(number)`. Returns the number of
 /// requests that were not served.
-async fn unserved(
-    nodes: &[Coordinator],
+async fn count_failed_requests(
+    coordinators: &[Coordinator],
     cache: &'static Cache,
     first_load: Duration,
     (count, interval): (u32, Duration),
-    patience: impl Fn(u32) -> Duration,
+    timeout_for: impl Fn(u32) -> Duration,
 ) -> usize {
     let load = async move |_| {
         if cache.loads.fetch_add(1, SeqCst) == 0 {
@@ -408,9 +432,13 @@ async fn unserved(
         }
         cache.load().await
     };
-    let requests = (0..count).zip(nodes.iter().cycle()).map(async |(number, node)| {
+    let requests = (0..count).zip(coordinators.iter().cycle()).map(async |(number, coordinator)| {
         sleep(interval * number).await;
-        timeout(patience(number), node.single_flight("one").get_or_load(move || cache.lookup(), load)).await
+        timeout(
+            timeout_for(number),
+            coordinator.single_flight("one").get_or_load(move || cache.lookup(), load),
+        )
+        .await
     });
     join_all(requests).await.into_iter().filter(|outcome| !matches!(outcome, Ok(Ok(Ok(_))))).count()
 }
@@ -419,10 +447,17 @@ async fn unserved(
 async fn a_hot_key_is_served_after_a_slow_or_endless_first_load() {
     let mixed = |number| millis(1000 + u64::from(number).pow(2) * 7919 % 2003);
     for (replicas, first_load) in [(1, secs(3)), (3, secs(3)), (1, Duration::MAX), (3, Duration::MAX)] {
-        for patience in [|_| secs(2), mixed] {
-            let (service, nodes) = service_with_nodes::<3>().await;
+        for timeout_for in [|_| secs(2), mixed] {
+            let (service, coordinators) = setup::<3>().await;
             let cache = Cache::new(millis(5), millis(300));
-            let lost = unserved(&nodes[..replicas], cache, first_load, (600, millis(50)), patience).await;
+            let lost = count_failed_requests(
+                &coordinators[..replicas],
+                cache,
+                first_load,
+                (600, millis(50)),
+                timeout_for,
+            )
+            .await;
             assert!(lost <= 20 && entries(&service) == 0, "{lost} of 600 on {replicas} replicas");
         }
     }
@@ -430,29 +465,30 @@ async fn a_hot_key_is_served_after_a_slow_or_endless_first_load() {
 
 /// The load and a lookup just fit into the timeout. The slowest link alone exceeds the timeout.
 #[tokio::test(start_paused = true)]
-async fn the_cache_is_filled_at_any_rate_of_requests() {
+async fn cache_is_filled_at_any_request_rate() {
     for interval in [2, 30, 100, 190, 210, 1000] {
         for link in [0, 20, 300] {
-            let (service, nodes) = service_with_nodes::<2>().await;
+            let (service, coordinators) = setup::<2>().await;
             let cache = Cache::new(millis(20), millis(170));
             service.on_call(move |_| Fault::Delay(millis(link)));
             let traffic = (4000 / interval, millis(interval.into()));
-            let lost = unserved(&nodes, cache, Duration::MAX, traffic, |_| millis(200)).await;
+            let lost =
+                count_failed_requests(&coordinators, cache, Duration::MAX, traffic, |_| millis(200)).await;
             assert!(lost <= traffic.0 as usize / 2, "{lost} of {traffic:?} over a link of {link} ms");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn impatient_processes_do_not_keep_the_cache_empty_by_taking_turns() {
-    let (service, nodes) = service_with_nodes::<12>().await;
+async fn cache_is_filled_even_if_every_caller_times_out() {
+    let (service, coordinators) = setup::<12>().await;
     service.on_call(|call| Fault::Delay(millis(1 + call.nth % 4)));
     let cache = Cache::new(Duration::ZERO, millis(1500));
     let begun = Instant::now();
     while cache.value.load(SeqCst) == 0 {
         assert!(begun.elapsed() < TTL, "{} loads have died", cache.loads.load(SeqCst));
-        for node in nodes.clone() {
-            tokio::spawn(async move { timeout(secs(1), cache.get(&node)).await });
+        for coordinator in coordinators.clone() {
+            tokio::spawn(async move { timeout(secs(1), cache.get(&coordinator)).await });
         }
         sleep(millis(200)).await;
     }
@@ -460,12 +496,12 @@ async fn impatient_processes_do_not_keep_the_cache_empty_by_taking_turns() {
 
 #[tokio::test(start_paused = true)]
 async fn a_load_that_hangs_after_a_long_wait_keeps_the_lock_for_a_ttl() {
-    let (_service, [node, rival]) = service_with_nodes().await;
+    let (_service, [coordinator, rival]) = setup().await;
     let cache = Cache::new(Duration::ZERO, TTL * 100);
     let guard = rival.mutex("one").lock().await.unwrap();
     for _ in 0..300 {
-        let node = node.clone();
-        tokio::spawn(async move { timeout(secs(1), cache.get(&node)).await });
+        let coordinator = coordinator.clone();
+        tokio::spawn(async move { timeout(secs(1), cache.get(&coordinator)).await });
         sleep(millis(200)).await;
     }
     drop(guard);
@@ -476,11 +512,11 @@ async fn a_load_that_hangs_after_a_long_wait_keeps_the_lock_for_a_ttl() {
 }
 
 /// Drops a call whose runtime has no running thread. Another call must then load the value.
-async fn drop_a_call_of_an_idle_runtime(is_loader: bool) {
-    let (_service, [node, rival]) = service_with_nodes().await;
+async fn drop_call_on_idle_runtime(is_loader: bool) {
+    let (_service, [coordinator, rival]) = setup().await;
     let guard = if is_loader { None } else { Some(rival.mutex("one").lock().await.unwrap()) };
     let idle = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let flight = node.single_flight("one");
+    let flight = coordinator.single_flight("one");
     let mut call = Box::pin(flight.get_or_load(async || Ok::<Option<()>, ()>(None), |_| pending()));
     for _ in 0..3 {
         let entered = idle.enter();
@@ -489,32 +525,32 @@ async fn drop_a_call_of_an_idle_runtime(is_loader: bool) {
         wait_until_idle().await;
     }
     drop((call, guard));
-    let value = timeout(TTL * 2, Cache::new(Duration::ZERO, Duration::ZERO).get(&node)).await;
+    let value = timeout(TTL * 2, Cache::new(Duration::ZERO, Duration::ZERO).get(&coordinator)).await;
     idle.shutdown_background();
     assert_eq!(value.unwrap().unwrap(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_load_ends_although_its_runtime_is_idle() {
-    drop_a_call_of_an_idle_runtime(true).await;
+async fn dropped_loader_on_an_idle_runtime_does_not_block_the_key() {
+    drop_call_on_idle_runtime(true).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_wait_ends_although_its_runtime_is_idle() {
-    drop_a_call_of_an_idle_runtime(false).await;
+async fn dropped_waiter_on_an_idle_runtime_does_not_block_the_key() {
+    drop_call_on_idle_runtime(false).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiters_that_are_not_polled_block_no_key() {
+async fn unpolled_waiters_do_not_block_the_key() {
     for has_polled_waiter in [false, true] {
-        let (_service, [holder, node, third]) = service_with_nodes().await;
+        let (_service, [holder, coordinator, third]) = setup().await;
         let cache = Cache::new(millis(1), millis(50));
         let guard = holder.mutex("one").lock().await.unwrap();
 
         // As under `buffered`, the calls are polled until they are in the queue, and then no more.
-        let mut suspended = Box::pin(join_all((0..20).map(|_| cache.get(&node))));
+        let mut suspended = Box::pin(join_all((0..20).map(|_| cache.get(&coordinator))));
         assert!(timeout(secs(5), &mut suspended).await.is_err());
-        let polled = after(millis(10), cache.get(if has_polled_waiter { &node } else { &third }));
+        let polled = after(millis(10), cache.get(if has_polled_waiter { &coordinator } else { &third }));
         let (value, released) = tokio::join!(timeout(secs(1), polled), after(millis(100), guard.release()));
         released.unwrap();
 
@@ -524,17 +560,17 @@ async fn waiters_that_are_not_polled_block_no_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_prefetches_gets_a_key_after_a_failed_load() {
-    async fn get(node: &Coordinator, key: &'static str, load: Result<(), ()>, time: Duration) {
+async fn prefetching_handler_does_not_deadlock_after_a_failed_load() {
+    async fn get(coordinator: &Coordinator, key: &'static str, load: Result<(), ()>, time: Duration) {
         let load = move |_| sleep(time).map(move |()| load);
-        let _ = node.single_flight(key).get_or_load(async || Ok(None), load).await.unwrap();
+        let _ = coordinator.single_flight(key).get_or_load(async || Ok(None), load).await.unwrap();
     }
-    let (_service, [failing, node, third]) = service_with_nodes().await;
+    let (_service, [failing, coordinator, third]) = setup().await;
     let handler = after(millis(10), async {
         let mut rows =
-            stream::iter(["order", "user"]).map(|key| get(&node, key, Ok(()), millis(50))).buffered(2);
+            stream::iter(["order", "user"]).map(|key| get(&coordinator, key, Ok(()), millis(50))).buffered(2);
         while rows.next().await.is_some() {
-            get(&node, "user", Ok(()), millis(50)).await;
+            get(&coordinator, "user", Ok(()), millis(50)).await;
         }
     });
     let other = after(secs(5), get(&third, "user", Ok(()), millis(50)));
@@ -543,10 +579,10 @@ async fn a_handler_that_prefetches_gets_a_key_after_a_failed_load() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_is_polled_rarely_gets_a_grant_at_last() {
-    let (service, [node]) = service_with_nodes().await;
+async fn rarely_polled_waiter_eventually_gets_the_lock() {
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::Delay(millis(1)));
-    let flight = node.single_flight("one");
+    let flight = coordinator.single_flight("one");
     let mut call = Box::pin(flight.get_or_load(async || Ok::<_, ()>(None), async |_| Ok(7)));
     for _ in 0..10 {
         if let std::task::Poll::Ready(value) = futures::poll!(&mut call) {
@@ -558,14 +594,14 @@ async fn a_waiter_that_is_polled_rarely_gets_a_grant_at_last() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_wait_has_an_entry_until_the_load_ends() {
-    let (service, [loader, waiter]) = service_with_nodes().await;
+async fn long_waiting_caller_is_queued_until_the_load_finishes() {
+    let (service, [loader, waiter]) = setup().await;
     let cache = Cache::new(millis(1), secs(60));
-    let look = async {
+    let check = async {
         assert_eq!(after(secs(2), async { entries(&service) }).await, 1);
         assert_eq!(after(secs(2), async { entries(&service) }).await, 2);
     };
-    let (loaded, waited, ()) = tokio::join!(cache.get(&loader), after(millis(10), cache.get(&waiter)), look);
+    let (loaded, waited, ()) = tokio::join!(cache.get(&loader), after(millis(10), cache.get(&waiter)), check);
     assert_eq!((loaded.unwrap(), waited.unwrap()), (1, 1));
     wait_until_idle().await;
     assert_eq!(entries(&service), 0);

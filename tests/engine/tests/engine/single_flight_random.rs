@@ -62,7 +62,7 @@ struct Run {
 }
 
 impl Run {
-    async fn call(&self, node: &Coordinator, process: &Process, rng: SeededRng) {
+    async fn call(&self, coordinator: &Coordinator, process: &Process, rng: SeededRng) {
         let seed = self.seed;
         let start = Instant::now();
         let in_closures = Cell::new(Duration::ZERO);
@@ -106,14 +106,14 @@ impl Run {
             Ok(())
         };
 
-        let limit = rng.pick(&[None, Some(Duration::ZERO), Some(SLACK + rng.millis(300))]);
-        let flight = node.single_flight("one");
+        let max_wait = rng.pick(&[None, Some(Duration::ZERO), Some(SLACK + rng.millis(300))]);
+        let flight = coordinator.single_flight("one");
         let failed_before = process.failed_loads.get();
-        let outcome = flight.get_or_load_in_place(limit, &lookup, load).await;
+        let outcome = flight.get_or_load_in_place(max_wait, &lookup, load).await;
 
         match outcome {
             Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::Busy => assert!(limit.is_some(), "seed {seed}"),
+            Err(error) if error.kind() == ErrorKind::Busy => assert!(max_wait.is_some(), "seed {seed}"),
             Err(error) => {
                 assert_eq!(error.kind(), ErrorKind::LoadFailed, "seed {seed}");
                 assert!(process.failed_loads.get() >= failed_before + 2, "seed {seed}");
@@ -121,7 +121,10 @@ impl Run {
         }
 
         let waited = start.elapsed().saturating_sub(in_closures.get());
-        assert!(limit.is_none_or(|limit| waited <= limit + SLACK), "seed {seed}: {waited:?} for {limit:?}");
+        assert!(
+            max_wait.is_none_or(|max_wait| waited <= max_wait + SLACK),
+            "seed {seed}: {waited:?} for {max_wait:?}"
+        );
     }
 
     fn first_miss<'a>(&self, process: &'a Process) -> Active<'a> {
@@ -152,7 +155,7 @@ impl Run {
 async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
     for seed in 0..SEEDS {
         let rng = SeededRng::new(seed);
-        let (service, nodes) = service_with_nodes::<3>().await;
+        let (service, coordinators) = setup::<3>().await;
         let reach = rng.pick(&[0, 1, 3, 3]);
         let failure_permille = rng.pick(&[0, 300, 800]);
         let run = Run { seed, reach, failure_permille, ..Run::default() };
@@ -172,7 +175,7 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
             sleep(rng.millis(period)).await;
             let at = rng.index(3);
             let lifetime = if rng.chance(150) { rng.millis(300) } else { secs(3600) };
-            if timeout(lifetime, run.call(&nodes[at], &run.processes[at], rng)).await.is_err() {
+            if timeout(lifetime, run.call(&coordinators[at], &run.processes[at], rng)).await.is_err() {
                 count(&run.causes);
             }
         });
@@ -188,7 +191,10 @@ async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
         // Each time the lock is held, it costs every process a non-blocking attempt and, at worst,
         // a queue entry.
         let enqueues = enqueues.try_iter().count();
-        let limit = run.flights.get() + 6 * run.causes.get() + 6;
-        assert!(enqueues <= limit as usize, "seed {seed}: {enqueues} enqueues, at most {limit}");
+        let max_enqueues = run.flights.get() + 6 * run.causes.get() + 6;
+        assert!(
+            enqueues <= max_enqueues as usize,
+            "seed {seed}: {enqueues} enqueues, at most {max_enqueues}"
+        );
     }
 }

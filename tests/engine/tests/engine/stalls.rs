@@ -15,9 +15,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::fixture::*;
 
-async fn run_loop(node: &Coordinator, kind: &str) {
-    let election = node.election("one");
-    let group = node.group("one");
+async fn run_loop(coordinator: &Coordinator, kind: &str) {
+    let election = coordinator.election("one");
+    let group = coordinator.group("one");
     match kind {
         "lead" => drop(election.lead(pending::<()>(), |_| pending()).await),
         "partition" => drop(group.partition(["a"]).unwrap().run(pending::<()>(), |_| pending()).await),
@@ -27,12 +27,12 @@ async fn run_loop(node: &Coordinator, kind: &str) {
             member.ended().await;
         }
         "leaders" => drop(election.watch().unwrap().count().await),
-        _ => drop(node.register("one").watch().unwrap().count().await),
+        _ => drop(coordinator.register("one").watch().unwrap().count().await),
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
+async fn loops_retry_rejected_requests_and_report_unhealthy() {
     for (kind, operation, fault) in [
         ("lead", Operation::Enqueue, Fault::Deny),
         ("lead", Operation::Enqueue, Fault::Refuse),
@@ -45,22 +45,22 @@ async fn each_loop_waits_out_a_refusal_and_shows_it_in_the_status() {
         ("register", Operation::Read, Fault::Deny),
         ("register", Operation::RegisterChanged, Fault::Deny),
     ] {
-        let (service, [node, rival]) = service_with_nodes().await;
+        let (service, [coordinator, rival]) = setup().await;
         let _leadership = rival.election("one").campaign().await.unwrap();
         sleep(secs(1)).await;
         let context = format!("{kind}, {operation}, {fault:?}");
 
         let calls = inject(&service, operation, fault);
-        let mut running = run_loop(&node, kind).boxed_local();
+        let mut running = run_loop(&coordinator, kind).boxed_local();
         assert!(timeout(secs(100), &mut running).await.is_err(), "{context}");
 
-        let status = node.status().borrow();
+        let status = coordinator.status().borrow();
         assert!(!status.is_healthy() && status.last_error.as_ref().unwrap().contains("one"), "{context}");
         assert!(calls.load(SeqCst) < 220, "{context}: {calls:?} calls");
 
         service.clear_on_call();
         assert!(timeout(TTL / 2, &mut running).await.is_err(), "{context}");
-        assert!(node.status().borrow().is_healthy(), "{context}");
+        assert!(coordinator.status().borrow().is_healthy(), "{context}");
     }
 }
 
@@ -79,12 +79,13 @@ impl BackendHooks for CorruptionAlarm {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_loop_waits_out_a_corrupt_service() {
+async fn loops_recover_after_a_corruption_alarm_clears() {
     for kind in ["lead", "partition", "member", "leaders", "register"] {
-        let (service, []) = service_with_nodes().await;
+        let (service, []) = setup().await;
         let alarm = CorruptionAlarm::default();
-        let node = builder_for(HookedBackend::new(service.backend(), alarm.clone())).connect().await.unwrap();
-        let mut running = run_loop(&node, kind).boxed_local();
+        let coordinator =
+            builder_for(HookedBackend::new(service.backend(), alarm.clone())).connect().await.unwrap();
+        let mut running = run_loop(&coordinator, kind).boxed_local();
         assert!(timeout(TTL, &mut running).await.is_err(), "{kind}");
 
         alarm.0.store(true, Ordering::SeqCst);
@@ -93,32 +94,32 @@ async fn each_loop_waits_out_a_corrupt_service() {
 
         alarm.0.store(false, Ordering::SeqCst);
         assert!(timeout(TTL * 2, &mut running).await.is_err(), "{kind}");
-        assert!(node.status().borrow().is_healthy(), "{kind}");
+        assert!(coordinator.status().borrow().is_healthy(), "{kind}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_loop_ends_with_its_shutdown() {
-    let (service, [node]) = service_with_nodes().await;
+async fn stalled_loop_exits_on_shutdown() {
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::Deny);
-    node.election("one").lead(sleep(TTL), |_| pending()).await.unwrap();
+    coordinator.election("one").lead(sleep(TTL), |_| pending()).await.unwrap();
     wait_until_idle().await;
-    assert!(node.status().borrow().is_healthy());
-    tokio::join!(run_loop(&node, "lead"), sleep(TTL).then(|()| node.shutdown(TICK))).1.unwrap();
+    assert!(coordinator.status().borrow().is_healthy());
+    tokio::join!(run_loop(&coordinator, "lead"), sleep(TTL).then(|()| coordinator.shutdown(TICK))).1.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_of_the_first_session_ends_a_loop() {
-    let (service, []) = service_with_nodes().await;
+async fn loop_fails_if_the_first_session_is_denied() {
+    let (service, []) = setup().await;
     inject(&service, Operation::OpenSession, Fault::Deny);
-    let node = builder_for(service.backend()).connect_lazy().unwrap();
-    let led = node.election("one").lead(sleep(TICK), |_| pending()).await;
+    let coordinator = builder_for(service.backend()).connect_lazy().unwrap();
+    let led = coordinator.election("one").lead(sleep(TICK), |_| pending()).await;
     assert_eq!(led.unwrap_err().kind(), ErrorKind::PermissionDenied);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_without_rights_does_not_block_the_election() {
-    let (service, [leader, denied, healthy]) = service_with_nodes().await;
+async fn follower_without_permissions_does_not_block_the_election() {
+    let (service, [leader, denied, healthy]) = setup().await;
     let leadership = leader.election("one").campaign().await.unwrap();
     let session = session_of(&denied);
     let mut following = run_loop(&denied, "lead").boxed_local();
@@ -131,11 +132,11 @@ async fn a_follower_without_rights_does_not_block_the_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_denied_release_ends_further_holds_only_at_their_deadline() {
+async fn denied_release_keeps_other_locks_valid_until_their_deadline() {
     for is_allowed_in_time in [false, true] {
-        let (service, [node, rival]) = service_with_nodes().await;
-        let kept = node.mutex("kept").lock().await.unwrap();
-        let released = node.mutex("one").lock().await;
+        let (service, [coordinator, rival]) = setup().await;
+        let kept = coordinator.mutex("kept").lock().await.unwrap();
+        let released = coordinator.mutex("one").lock().await;
         inject(&service, Operation::Withdraw, Fault::Deny);
         drop(released);
         if is_allowed_in_time {

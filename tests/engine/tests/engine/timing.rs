@@ -17,7 +17,7 @@ use crate::fixture::*;
 
 #[tokio::test(start_paused = true)]
 async fn one_timeout_covers_the_whole_acquisition() {
-    let (service, [holder, waiter]) = service_with_nodes().await;
+    let (service, [holder, waiter]) = setup().await;
     let held = holder.mutex("one").lock().await.unwrap();
     let max_wait = millis(1234);
     let start = Instant::now();
@@ -33,14 +33,14 @@ async fn one_timeout_covers_the_whole_acquisition() {
 #[tokio::test(start_paused = true)]
 async fn timeout_does_not_restart() {
     let max_wait = secs(4);
-    let (_service, [holder, waiter]) = service_with_nodes().await;
+    let (_service, [holder, waiter]) = setup().await;
     for multi in [false, true] {
         let first = holder.mutex("one").lock().await.unwrap();
         let second = holder.mutex("two").lock().await.unwrap();
         let ahead = spawn_lock(holder.mutex("two"));
         wait_until_idle().await;
 
-        let disturb = async {
+        let change_queue = async {
             sleep(max_wait / 2).await;
             first.release().await.unwrap();
             ahead.abort();
@@ -59,56 +59,56 @@ async fn timeout_does_not_restart() {
             start.elapsed()
         };
 
-        let ((), took) = tokio::join!(disturb, wait);
+        let ((), took) = tokio::join!(change_queue, wait);
         assert!(took >= max_wait && took <= max_wait + millis(1), "{took:?}");
         second.release().await.unwrap();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_does_not_answer_is_no_contention() {
-    let (service, [node]) = service_with_nodes().await;
+async fn unresponsive_service_returns_unavailable_not_busy() {
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::LoseRequest);
     let start = Instant::now();
-    let error = node.mutex("one").try_lock_for(secs(3)).await.unwrap_err();
+    let error = coordinator.mutex("one").try_lock_for(secs(3)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(start.elapsed() <= secs(3) + millis(1), "{:?}", start.elapsed());
     let start = Instant::now();
-    assert_eq!(node.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(coordinator.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);
     assert!(start.elapsed() <= REQUEST_TIMEOUT + millis(1), "{:?}", start.elapsed());
 }
 
 /// Injects each fault into each call of an acquisition and its release.
 #[tokio::test(start_paused = true)]
-async fn every_lost_reply_is_recovered() {
-    for disturb in [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))] {
+async fn lock_and_release_survive_a_fault_in_any_request() {
+    for fault in [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))] {
         for nth in 1.. {
-            let (service, [node]) = service_with_nodes().await;
+            let (service, [coordinator]) = setup().await;
             let calls = Arc::new(AtomicU64::new(0));
             let counted = calls.clone();
             service.on_call(move |call| {
                 counted.fetch_max(call.nth, Ordering::SeqCst);
-                if call.nth == nth { disturb } else { Fault::None }
+                if call.nth == nth { fault } else { Fault::None }
             });
 
-            let guard = node.mutex("one").lock().await.unwrap();
-            assert_eq!(entries(&service), 1, "{disturb:?} of call {nth}");
+            let guard = coordinator.mutex("one").lock().await.unwrap();
+            assert_eq!(entries(&service), 1, "{fault:?} of call {nth}");
             guard.release().await.unwrap();
 
             // Wait past the late delivery, which must have no effect.
             sleep(secs(3)).await;
-            assert!(service.entries(&path("one")).is_empty(), "{disturb:?} of call {nth}");
+            assert!(service.entries(&path("one")).is_empty(), "{fault:?} of call {nth}");
 
-            let again = node.mutex("one").lock().await.unwrap();
+            let again = coordinator.mutex("one").lock().await.unwrap();
             drop(again);
-            node.shutdown(secs(1)).await.unwrap();
-            assert!(service.is_empty(), "{disturb:?} of call {nth}");
+            coordinator.shutdown(secs(1)).await.unwrap();
+            assert!(service.is_empty(), "{fault:?} of call {nth}");
 
             // Later calls are renewals, not part of the acquisition or release.
             if nth > 3 {
                 assert!(
                     calls.load(Ordering::SeqCst) >= nth,
-                    "the lock and its release were disturbed in all their calls"
+                    "a fault was injected into every acquire and release call"
                 );
                 break;
             }
@@ -118,7 +118,7 @@ async fn every_lost_reply_is_recovered() {
 
 /// For every k and every fault, cancels the acquisition at its k-th call.
 #[tokio::test(start_paused = true)]
-async fn cancelled_at_every_call() {
+async fn cancellation_at_any_request_leaves_no_entry() {
     let faults = [
         Fault::None,
         Fault::LoseReply,
@@ -131,13 +131,13 @@ async fn cancelled_at_every_call() {
     for contended in [false, true] {
         for fault in faults {
             for nth in 1..=6 {
-                let (service, [holder, node]) = service_with_nodes().await;
+                let (service, [holder, coordinator]) = setup().await;
                 let held = if contended { Some(holder.mutex("one").lock().await.unwrap()) } else { None };
 
                 let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
-                disturb(&service, &node, only_at(nth, fault, move || reached.send(()).unwrap()));
+                inject_for(&service, &coordinator, only_at(nth, fault, move || reached.send(()).unwrap()));
 
-                let mutex = node.mutex("one");
+                let mutex = coordinator.mutex("one");
                 let mut locking = tokio::spawn(async move { mutex.lock().await.map(drop) });
                 tokio::select! {
                     _ = reaching.recv() => locking.abort(),
@@ -155,7 +155,7 @@ async fn cancelled_at_every_call() {
                 let next = holder.mutex("one").lock().await.unwrap();
                 next.release().await.unwrap();
 
-                node.shutdown(secs(1)).await.unwrap();
+                coordinator.shutdown(secs(1)).await.unwrap();
                 holder.shutdown(secs(1)).await.unwrap();
                 assert!(service.is_empty(), "{fault:?} of call {nth}, contended: {contended}");
             }
@@ -164,7 +164,7 @@ async fn cancelled_at_every_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_grant_is_never_born_stale() {
+async fn lock_does_not_return_an_expired_guard_after_a_slow_reply() {
     let service = MemoryService::with_tokio_time();
     let slow = builder_for(service.backend()).request_timeout(TTL * 3).connect().await.unwrap();
     let first = session_of(&slow);
@@ -185,9 +185,9 @@ async fn a_grant_is_never_born_stale() {
 
 #[tokio::test(start_paused = true)]
 async fn loss_is_signalled_before_the_service_expires_the_session() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let session = session_of(&node);
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let session = session_of(&coordinator);
     service.on_call(move |call| match call.operation {
         Operation::Renew if call.session == session => Fault::LoseRequest,
         Operation::CloseSession => Fault::LoseRequest,
@@ -205,12 +205,12 @@ async fn loss_is_signalled_before_the_service_expires_the_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_keeps_to_its_grace() {
-    let (service, [node]) = service_with_nodes().await;
-    let stubborn = node.mutex("one").lock().await.unwrap();
+async fn shutdown_returns_when_its_grace_period_expires() {
+    let (service, [coordinator]) = setup().await;
+    let stubborn = coordinator.mutex("one").lock().await.unwrap();
     let grace = secs(3);
     let start = Instant::now();
-    let error = node.shutdown(grace).await.unwrap_err();
+    let error = coordinator.shutdown(grace).await.unwrap_err();
     assert!(error.detail().starts_with("1 acquisition(s)"));
     assert_about(start.elapsed(), grace);
     assert_eq!(stubborn.lost().await, LossReason::ShutDown);
@@ -220,7 +220,7 @@ async fn a_shutdown_keeps_to_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn permanent_error_ends_the_wait_for_a_session() {
+async fn permanent_connect_error_fails_pending_calls() {
     let service = MemoryService::with_tokio_time();
     inject(&service, Operation::OpenSession, Fault::Deny);
     let refused = builder_for(service.backend()).connect_lazy().unwrap();
@@ -237,10 +237,10 @@ async fn permanent_error_ends_the_wait_for_a_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
-    let (service, [node]) = service_with_nodes().await;
+async fn late_enqueue_does_not_resurrect_a_removed_entry() {
+    let (service, [coordinator]) = setup().await;
     inject_once(&service, Operation::Enqueue, Fault::DeliverLate(secs(4)));
-    let guard = node.mutex("one").lock().await.unwrap();
+    let guard = coordinator.mutex("one").lock().await.unwrap();
     sleep(millis(100)).await;
     for entry in service.entries(&path("one")) {
         assert!(service.remove_entry(&path("one"), entry.attempt));
@@ -248,13 +248,13 @@ async fn an_entry_removed_while_its_enqueue_was_ambiguous_stays_away() {
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
     sleep(secs(8)).await;
     assert!(service.entries(&path("one")).is_empty(), "the delayed enqueue had no effect");
-    assert!(!is_busy(node.mutex("one").try_lock().await));
+    assert!(!is_busy(coordinator.mutex("one").try_lock().await));
 }
 
 /// If another client changes the mode of a waiter's entry, the entry can never be granted.
 #[tokio::test(start_paused = true)]
 async fn entry_with_externally_changed_mode_is_requeued() {
-    let (service, [holder, waiter]) = service_with_nodes().await;
+    let (service, [holder, waiter]) = setup().await;
     let held = holder.mutex("one").lock().await.unwrap();
     let waiting = spawn_lock(waiter.mutex("one"));
     sleep(secs(1)).await;

@@ -34,18 +34,18 @@ impl Loss {
 }
 
 pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
-    let disturbances = input.history.disturbances();
+    let fault_spans = input.history.fault_spans();
     let events_by_session = session_events(input.history);
     let mut violations = Vec::new();
 
     for hold in input.holds {
-        violations.extend(not_signalled(input, hold, &disturbances));
+        violations.extend(not_signalled(input, hold, &fault_spans));
     }
 
     for hold in input.holds {
         let Some(session) = hold.session.as_deref() else { continue };
         let Some(observed) = events_by_session.get(&(hold.process.as_str(), session)) else { continue };
-        violations.extend(born_stale(input, hold, observed));
+        violations.extend(granted_after_loss(input, hold, observed));
     }
 
     for ((process, session), observed) in &events_by_session {
@@ -56,7 +56,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
 }
 
 /// Reports a holder that was notified of its loss too late, or never.
-fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> Option<Violation> {
+fn not_signalled(input: &CheckInput<'_>, hold: &Hold, fault_spans: &[Span]) -> Option<Violation> {
     let history = input.history;
     let granted_at = history.moment(hold.granted).at;
     let notified_at = match hold.ended {
@@ -65,7 +65,7 @@ fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> 
     };
 
     let deadline = hold.deadline.map(|at| Loss::by_deadline(at, "its deadline had passed"));
-    let removal = detectable_removal(input, hold, disturbances);
+    let removal = detectable_removal(input, hold, fault_spans);
     let is_missed = |loss: &Loss| {
         let due = signal_deadline(input, hold, loss.since.at);
         loss.since.at >= granted_at && notified_at > due
@@ -82,14 +82,14 @@ fn not_signalled(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> 
 }
 
 /// Returns the removal of a hold's entry, if it is a loss that the holder must detect.
-fn detectable_removal(input: &CheckInput<'_>, hold: &Hold, disturbances: &[Span]) -> Option<Loss> {
+fn detectable_removal(input: &CheckInput<'_>, hold: &Hold, fault_spans: &[Span]) -> Option<Loss> {
     let (removed, cause) = input.removal(hold)?;
     match cause {
         RemovalCause::Expired => Some(Loss::by_event(removed, "its session had expired")),
         RemovalCause::Forced => {
             let grace_period = Span { from: removed, to: removed.later(input.checker.grace.max(1)) };
-            let is_disturbed = disturbances.iter().any(|disturbance| disturbance.overlaps(grace_period));
-            if is_disturbed {
+            let overlaps_fault = fault_spans.iter().any(|fault| fault.overlaps(grace_period));
+            if overlaps_fault {
                 return None;
             }
 
@@ -113,7 +113,7 @@ fn signal_deadline(input: &CheckInput<'_>, hold: &Hold, since: u64) -> u64 {
 }
 
 /// Reports a grant in a session that the process should have known to be lost.
-fn born_stale(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents) -> Option<Violation> {
+fn granted_after_loss(input: &CheckInput<'_>, hold: &Hold, observed: &SessionEvents) -> Option<Violation> {
     let history = input.history;
     let granted = history.moment(hold.granted);
     let earlier_renewals = observed.live.iter().take_while(|(index, _)| *index < hold.granted);

@@ -5,9 +5,9 @@
 //! 1. An entry never gains a predecessor, so an entry that may be granted stays so.
 //! 2. A grant is therefore out of order if a conflicting predecessor still existed when the grant
 //!    returned.
-//! 3. With `tries_are_atomic`, a non-blocking attempt must also have had no conflicting predecessor
-//!    when its entry was created. Without it, the attempt may read the queue at any time up to the
-//!    grant.
+//! 3. With `try_lock_is_atomic`, a non-blocking attempt must also have had no conflicting
+//!    predecessor when its entry was created. Without it, the attempt may read the queue at any
+//!    time up to the grant.
 //! 4. Both rules concern a queue at a given moment, so a single sweep checks them. The sweep sorts
 //!    the entries by position and drops them as they are removed.
 //! 5. The event log may lag, so a removal logged within `event_log_lag` after a grant may have
@@ -56,7 +56,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
             queries.push(OvertakeQuery { hold, entry, moment: granted, kind: ViolationKind::Overtaken });
 
             // An entry older than the request is shared by the turns of a cohort.
-            if hold.only_if_free && input.checker.tries_are_atomic && entry.created > hold.requested {
+            if hold.only_if_free && input.checker.try_lock_is_atomic && entry.created > hold.requested {
                 let created = input.history.moment(entry.created);
                 queries.push(OvertakeQuery {
                     hold,

@@ -2,7 +2,7 @@
 //!
 //! # Implementation
 //!
-//! 1. Disturbances divide the history into fault-free spans.
+//! 1. Faults divide the history into fault-free spans.
 //! 2. An operation is stuck if it is pending longer than the bound within a single span.
 //! 3. The bound covers the effects of the last fault: the TTL of dead processes, and the holds of
 //!    predecessors.
@@ -15,7 +15,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let Some(bound) = input.checker.progress else { return Vec::new() };
     let history = input.history;
     let end = Moment { at: history.last_at(), index: usize::MAX };
-    let calm = fault_free_spans(&history.disturbances(), end);
+    let fault_free = fault_free_spans(&history.fault_spans(), end);
 
     let mut violations = Vec::new();
     for operation in history.operations() {
@@ -24,8 +24,8 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
         let ended = [operation.end, killed].into_iter().flatten().min();
         let to = ended.map_or(end, |index| history.moment(index));
 
-        let first = calm.partition_point(|span| span.to <= from);
-        let stuck = calm[first..]
+        let first = fault_free.partition_point(|span| span.to <= from);
+        let stuck = fault_free[first..]
             .iter()
             .take_while(|span| span.from < to)
             .find(|span| span.to.min(to).at.saturating_sub(span.from.max(from).at) > bound);
@@ -45,18 +45,18 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     violations
 }
 
-/// Returns the gaps between `disturbances`, which must be sorted by start.
-fn fault_free_spans(disturbances: &[Span], end: Moment) -> Vec<Span> {
-    let mut calm = Vec::new();
+/// Returns the gaps between `fault_spans`, which must be sorted by start.
+fn fault_free_spans(fault_spans: &[Span], end: Moment) -> Vec<Span> {
+    let mut fault_free = Vec::new();
     let mut from = Moment::at(0);
-    for disturbance in disturbances {
-        if from < disturbance.from {
-            calm.push(Span { from, to: disturbance.from });
+    for fault in fault_spans {
+        if from < fault.from {
+            fault_free.push(Span { from, to: fault.from });
         }
-        from = from.max(disturbance.to);
+        from = from.max(fault.to);
     }
     if from < end {
-        calm.push(Span { from, to: end });
+        fault_free.push(Span { from, to: end });
     }
-    calm
+    fault_free
 }

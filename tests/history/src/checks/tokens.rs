@@ -35,7 +35,7 @@ pub(crate) fn check(input: &CheckInput<'_>) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, holds) in &locks {
         violations.extend(reused(input, name, holds));
-        violations.extend(not_rising(input, name, holds));
+        violations.extend(not_increasing(input, name, holds));
     }
 
     for (name, queue) in input.queues {
@@ -76,7 +76,7 @@ fn reused(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violation>
 }
 
 /// `holds` are in the order in which the grants returned.
-fn not_rising(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violation> {
+fn not_increasing(input: &CheckInput<'_>, name: &str, holds: &[&Hold]) -> Vec<Violation> {
     let mut asked: Vec<_> = holds.to_vec();
     asked.sort_unstable_by_key(|hold| hold.requested);
     let mut returned = holds.iter().peekable();

@@ -6,11 +6,11 @@ use leasehold_history::ViolationKind::{
 };
 use leasehold_history::{EventKind, Outcome};
 
-use crate::broken::assert_rejected;
+use crate::invalid::assert_rejected;
 use crate::script::{Hold, S, Script};
 
 #[test]
-fn fenced_resources() {
+fn fencing_violations_are_detected() {
     assert_rejected(&[
         ("a stale write is accepted", &[TokenRegressed], |s| {
             let a = s.lock("a", 1);

@@ -107,7 +107,7 @@ fn other_verdict(operations: &[Pending<Operation>]) -> bool {
 }
 
 #[test]
-fn two_searches_agree() {
+fn checker_agrees_with_an_independent_implementation() {
     let mut rng = Rng::with_seed(1);
     let mut holds = [0, 0];
     for round in 0..20_000 {
@@ -122,7 +122,7 @@ fn two_searches_agree() {
 }
 
 #[test]
-fn lost_answers_do_not_double_the_search() {
+fn lost_replies_do_not_make_the_search_exponential() {
     let mut operations = Vec::new();
     for number in 0..200 {
         let begin = 10 * usize::from(number);
@@ -140,7 +140,7 @@ fn lost_answers_do_not_double_the_search() {
 }
 
 #[test]
-fn a_search_that_is_too_large_is_given_up() {
+fn search_that_exceeds_its_budget_is_undecided() {
     let begin = |operation, begin| Pending { operation, begin, end: Some(100 + begin) };
     let operations: Vec<_> = (0..20).map(|number| begin(Operation::Write(number as u8), number)).collect();
     assert_eq!(linearizable(&Cell, &operations, 1_000), Linearizability::Undecided { operation: 0 });

@@ -1,11 +1,11 @@
 //! Tests that the checker accepts valid histories and rejects invalid histories for the right
 //! reason.
 
-mod broken;
 mod fences;
 mod generator;
+mod invalid;
+mod json_lines;
 mod linearizability;
-mod lines;
 mod mutations;
 mod scale;
 mod script;

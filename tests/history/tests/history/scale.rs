@@ -9,7 +9,7 @@ use crate::script::checker;
 
 #[test]
 #[ignore = "needs an idle machine"]
-fn a_hundred_thousand_events_take_seconds() {
+fn checks_100_000_events_within_30_seconds() {
     for usage in [Workload::Mutex, Workload::ReadersAndWriters, Workload::Permits] {
         let events = generate(1, usage, 100_000);
         let start = Instant::now();

@@ -203,7 +203,7 @@ impl Script {
         self.record("tap", EventKind::EntryRemoved { lock: "L".into(), entry: order.to_string(), why })
     }
 
-    // Disturbances.
+    // Faults.
 
     pub(crate) fn pause(&mut self, whom: &str) -> &mut Self {
         self.record("harness", EventKind::Paused { whom: whom.into() })

@@ -20,7 +20,7 @@ fn assert_accepted(cases: &[Case]) {
 }
 
 #[test]
-fn lost_replies() {
+fn writes_with_lost_replies_are_accepted() {
     assert_accepted(&[
         ("an unanswered write that took effect", |s| {
             let a = s.lock("a", 1);
@@ -80,7 +80,7 @@ fn lost_replies() {
 }
 
 #[test]
-fn overlaps_that_are_explained() {
+fn legitimate_overlaps_are_accepted() {
     assert_accepted(&[
         ("a paused holder and its successor", |s| {
             let a = s.lock("a", 1);
@@ -178,7 +178,7 @@ fn overlaps_that_are_explained() {
 }
 
 #[test]
-fn queues() {
+fn valid_grant_orders_are_accepted() {
     assert_accepted(&[
         ("FIFO order with a cancelled waiter", |s| {
             let a = s.invoke_acquire("a", X);
@@ -197,7 +197,7 @@ fn queues() {
             s.lock_as("a", two, 1);
             s.lock_as("b", P, 2);
         }),
-        ("tries on a free and on a held lock", |s| {
+        ("try_lock on a free and on a held lock", |s| {
             let a = s.invoke_try("a");
             s.entry(1, X);
             let a = s.grant(a, 1);
@@ -240,9 +240,9 @@ fn queues() {
 }
 
 #[test]
-fn waiting_that_is_explained() {
+fn delays_caused_by_faults_are_accepted() {
     assert_accepted(&[
-        ("a fault goes on", |s| {
+        ("an ongoing fault", |s| {
             let asked = s.invoke_acquire("a", X);
             s.wait(2_000).fault(1).wait(60_000).heal(1).wait(2_000);
             s.grant(asked, 1);
@@ -315,7 +315,7 @@ fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
 }
 
 #[test]
-fn try_may_read_the_queue_after_creating_its_entry() {
+fn try_lock_may_read_the_queue_after_creating_its_entry() {
     let tries = |leaves_in_time: bool| {
         let mut script = Script::default();
         script.entry(1, X);
@@ -333,7 +333,7 @@ fn try_may_read_the_queue_after_creating_its_entry() {
         let violations = checker.check(history).violations.into_iter().map(|violation| violation.kind);
         violations.filter(|kind| matches!(kind, Overtaken | TryOvertook)).collect::<Vec<_>>()
     };
-    let later = || Checker::new().without_atomic_tries();
+    let later = || Checker::new().without_atomic_try_lock();
 
     assert_eq!(order(Checker::new(), &tries(true)), [TryOvertook]);
     assert_eq!(order(later(), &tries(true)), []);
@@ -341,7 +341,7 @@ fn try_may_read_the_queue_after_creating_its_entry() {
 }
 
 #[test]
-fn try_passes_an_expired_entry_that_is_logged_late() {
+fn try_lock_may_overtake_an_entry_whose_expiry_is_logged_late() {
     let overtakes = |why| {
         let mut script = Script::default();
         let lost = script.entry(1, X).lock("a", 1);
@@ -351,5 +351,5 @@ fn try_passes_an_expired_entry_that_is_logged_late() {
         kinds(&Checker::new().event_log_lag(Duration::from_millis(10)), script.events).contains(&TryOvertook)
     };
     assert!(!overtakes(RemovalCause::Expired));
-    assert!(overtakes(RemovalCause::Withdrawn), "the predecessor existed at the time of the try");
+    assert!(overtakes(RemovalCause::Withdrawn), "the predecessor existed when try_lock was called");
 }

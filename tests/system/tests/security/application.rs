@@ -30,7 +30,7 @@ async fn postgres_with_tls(files: &CertificateFiles) -> PostgresServer {
 
 #[tokio::test]
 #[ignore = "needs the build of the nightly step `application`"]
-async fn an_existing_application_locks_with_its_own_provider() {
+async fn tls_works_with_the_applications_own_crypto_provider() {
     let files = CertificateFiles::new();
     let tls = || ServerOptions::default().tls(files.server());
     let (etcd, zookeeper, redis, postgres) = tokio::join!(

@@ -51,7 +51,7 @@ async fn assert_untouched(admin: &mut Client) {
     assert_eq!(admin.leases().await.unwrap().leases().len(), 0);
 }
 
-async fn end_session(mut admin: Client, session: &str) {
+async fn revoke_session(mut admin: Client, session: &str) {
     admin.lease_revoke(i64::from_str_radix(session, 16).unwrap()).await.unwrap();
 }
 
@@ -60,7 +60,7 @@ async fn lock_works_over_tls() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server()).await;
     let url = format!("etcds://{}/prod?{}", server.tls_endpoint(), files.ca_option());
-    run_lock_lifecycle(&url, async |session| end_session(admin(&server).await, session).await).await;
+    run_lock_lifecycle(&url, async |session| revoke_session(admin(&server).await, session).await).await;
 }
 
 #[tokio::test]
@@ -72,19 +72,19 @@ async fn untrusted_server_receives_no_data() {
             let error = refused(&format!("etcds://{user}{}?{options}", server.tls_endpoint())).await;
             assert_error(&error, ErrorKind::Untrusted, words);
             assert_error(&error, ErrorKind::Untrusted, &server.tls_endpoint());
-            assert_eq!(fault_of(&error), Some(fault));
+            assert_eq!(tls_error_kind(&error), Some(fault));
         }
         assert_untouched(&mut admin(&server).await).await;
     }
 }
 
-fn fault_of(error: &leasehold::Error) -> Option<TlsErrorKind> {
+fn tls_error_kind(error: &leasehold::Error) -> Option<TlsErrorKind> {
     let mut causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     causes.find_map(|cause| cause.downcast_ref().copied())
 }
 
 #[tokio::test]
-async fn a_certificate_for_another_name_can_be_asked_for() {
+async fn tls_server_name_overrides_the_expected_hostname() {
     let files = CertificateFiles::new();
     let server = tls_server(files.of(&files.authority.sign_flawed(Flaw::OtherHost))).await;
     let named = |name: &str| {
@@ -102,18 +102,18 @@ async fn server_requires_a_client_certificate() {
     let url = |options: &str| format!("etcds://{}/prod?{options}", server.tls_endpoint());
     let error = refused(&url(&files.ca_option())).await;
     assert_error(&error, ErrorKind::Unauthenticated, "asks for a client certificate");
-    assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRequired));
+    assert_eq!(tls_error_kind(&error), Some(TlsErrorKind::ClientCertificateRequired));
     let stranger = files.client_cert_options("stranger", &files.other_authority.sign_client("app"));
     let error = refused(&url(&stranger)).await;
     assert_error(&error, ErrorKind::Unauthenticated, "does not accept the client certificate");
-    assert_eq!(fault_of(&error), Some(TlsErrorKind::ClientCertificateRejected));
+    assert_eq!(tls_error_kind(&error), Some(TlsErrorKind::ClientCertificateRejected));
     assert_untouched(&mut admin(&server).await).await;
     let right = url(&files.client_cert_options("app", &files.authority.sign_client("app")));
-    run_lock_lifecycle(&right, async |session| end_session(admin(&server).await, session).await).await;
+    run_lock_lifecycle(&right, async |session| revoke_session(admin(&server).await, session).await).await;
 }
 
 #[tokio::test]
-async fn a_client_certificate_of_version_1_works_with_its_own_key() {
+async fn x509_v1_client_certificate_works_only_with_a_matching_key() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server().require_client_certificate()).await;
     let url = |identity| {
@@ -128,7 +128,7 @@ async fn a_client_certificate_of_version_1_works_with_its_own_key() {
 }
 
 #[tokio::test]
-async fn one_side_only_speaks_tls() {
+async fn connect_fails_if_only_one_side_uses_tls() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server()).await;
     let secure =
@@ -140,7 +140,7 @@ async fn one_side_only_speaks_tls() {
 }
 
 #[tokio::test]
-async fn the_common_name_of_a_certificate_is_a_user() {
+async fn certificate_common_name_identifies_the_user() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server().require_client_certificate()).await;
     let mut root = with_users(&server, &[("app", "prod")]).await;
@@ -152,11 +152,11 @@ async fn the_common_name_of_a_certificate_is_a_user() {
     assert_refused(&url("app", "other"), ErrorKind::PermissionDenied, "permission denied").await;
     assert_untouched(&mut root).await;
     let right = url("app", "prod");
-    run_lock_lifecycle(&right, async |session| end_session(root, session).await).await;
+    run_lock_lifecycle(&right, async |session| revoke_session(root, session).await).await;
 }
 
 #[tokio::test]
-async fn auth_errors_are_distinguished_and_leave_nothing() {
+async fn auth_failures_are_classified_and_leave_no_keys_or_leases() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let at = server.endpoint();
 
@@ -182,12 +182,12 @@ async fn auth_errors_are_distinguished_and_leave_nothing() {
 }
 
 #[tokio::test]
-async fn tokens_that_expire_all_the_time_are_replaced() {
+async fn short_lived_auth_tokens_are_refreshed() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
     let root = with_users(&server, &[("app", "prod")]).await;
     // The session renews every 5 s, and an auth token expires after 1 s.
     let url = format!("etcd://app:app-hunter2@{}/prod", server.endpoint());
-    run_lock_lifecycle(&url, async |session| end_session(root.clone(), session).await).await;
+    run_lock_lifecycle(&url, async |session| revoke_session(root.clone(), session).await).await;
 
     let ours = connect(&url).await;
     let theirs = connect(&url).await;
@@ -210,7 +210,7 @@ async fn tokens_that_expire_all_the_time_are_replaced() {
 
 /// The server repeatedly pauses beyond the token's TTL, so many tokens expire before first use.
 #[tokio::test]
-async fn early_auth_token_expiry_loses_no_lock() {
+async fn locks_survive_early_auth_token_expiry() {
     let server = EtcdServer::start(ServerOptions::default().arg("--auth-token-ttl=1")).await;
     let _root = with_users(&server, &[("app", "prod")]).await;
     let coordinator = connect(&format!("etcd://app:app-hunter2@{}/prod?ttl=60s", server.endpoint())).await;
@@ -238,7 +238,7 @@ async fn early_auth_token_expiry_loses_no_lock() {
 
 /// After a change to users or roles, etcd rejects older auth tokens.
 #[tokio::test]
-async fn users_and_roles_are_changed_under_a_live_session() {
+async fn lock_survives_role_changes_until_access_is_revoked() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut root = with_users(&server, &[("app", "prod")]).await;
     let coordinator = connect(&format!("etcd://app:app-hunter2@{}/prod", server.endpoint())).await;
@@ -259,7 +259,7 @@ async fn users_and_roles_are_changed_under_a_live_session() {
 }
 
 #[tokio::test]
-async fn another_user_neither_reads_nor_releases_nor_forges() {
+async fn other_users_cannot_read_release_or_forge_locks() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut root = with_users(&server, &[("app", "prod"), ("eve", "eve")]).await;
     let ours = connect(&format!("etcd://app:app-hunter2@{}/prod", server.endpoint())).await;

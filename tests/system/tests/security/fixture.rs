@@ -27,9 +27,9 @@ async fn connect_result(url: &str) -> Result<Coordinator, Error> {
     logs::start_capture();
     soon(async {
         loop {
-            let patient =
+            let builder =
                 leasehold::builder(url)?.connect_timeout(HANG_TIMEOUT).request_timeout(HANG_TIMEOUT);
-            match patient.connect().await {
+            match builder.connect().await {
                 Err(error) if error.kind() == ErrorKind::Unavailable => {}
                 answer => return answer,
             }

@@ -96,7 +96,7 @@ async fn assert_lock_works(service: &str, url: &str, plant: impl AsyncFn(usize))
 }
 
 #[tokio::test]
-async fn etcd() {
+async fn locks_work_despite_malicious_data_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let client = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
 
@@ -121,7 +121,7 @@ async fn etcd() {
 }
 
 #[tokio::test]
-async fn zookeeper() {
+async fn locks_work_despite_malicious_data_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let client = zookeeper_client::Client::connect(&server.endpoint()).await.unwrap();
     let open = CreateMode::Persistent.with_acls(Acls::anyone_all());
@@ -142,7 +142,7 @@ async fn zookeeper() {
 }
 
 #[tokio::test]
-async fn redis() {
+async fn locks_work_despite_malicious_data_on_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     let plant = async |part: usize| {
         let mut client = RedisClient::connect(&server.endpoint()).await.unwrap();

@@ -11,7 +11,7 @@ use tracing::{Event, Metadata, Subscriber};
 use crate::fixture::SECRET;
 
 static LEAKED: Mutex<Option<String>> = Mutex::new(None);
-static HEARD: AtomicUsize = AtomicUsize::new(0);
+static SCANNED: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the last log record containing a secret, if any.
 pub(crate) fn leaked() -> Option<String> {
@@ -20,7 +20,7 @@ pub(crate) fn leaked() -> Option<String> {
 
 /// Returns the number of scanned log records.
 pub(crate) fn logged_count() -> usize {
-    HEARD.load(Ordering::Relaxed)
+    SCANNED.load(Ordering::Relaxed)
 }
 
 /// Installs the scanner, unless already installed.
@@ -42,7 +42,7 @@ impl Visit for Text {
 fn scan_for_secret(target: &str, record: impl FnOnce(&mut Text)) {
     let mut text = Text(String::new());
     record(&mut text);
-    HEARD.fetch_add(1, Ordering::Relaxed);
+    SCANNED.fetch_add(1, Ordering::Relaxed);
     if text.0.contains(SECRET) {
         *LEAKED.lock().unwrap() = Some(format!("{target}:{}", text.0));
     }

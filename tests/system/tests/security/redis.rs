@@ -14,17 +14,17 @@ async fn with_users(files: &CertificateFiles) -> RedisServer {
         let password = format!(">{user}-hunter2");
         let keys = format!("~{{{user}}}:*");
         let channels = format!("&{{{user}}}:*");
-        let rights =
+        let permissions =
             ["+@read", "+@write", "+@scripting", "+@pubsub", "+@connection", "-@dangerous", "+time", "+info"];
-        let words =
-            [&["ACL", "SETUSER", user, "reset", "on", &password, &keys, &channels], &rights[..]].concat();
+        let words = [&["ACL", "SETUSER", user, "reset", "on", &password, &keys, &channels], &permissions[..]]
+            .concat();
         server.command(&words).await;
     }
     server
 }
 
 #[tokio::test]
-async fn users_with_certificates_have_their_namespaces_to_themselves() {
+async fn acl_users_are_confined_to_their_namespaces_over_mutual_tls() {
     let files = CertificateFiles::new();
     let server = with_users(&files).await;
     let shown = files.client_cert_options("client", &files.authority.sign_client("client"));
@@ -107,8 +107,8 @@ async fn only_the_pinned_certificate_is_trusted() {
     let url = |options: &str| format!("valkeys://{}/0?{options}", server.tls_endpoint());
     let [own, sibling] = [(own, "own"), (sibling, "sibling")]
         .map(|(identity, name)| format!("tls_pin={}", identity.write(directory.path(), name).0.display()));
-    let node = connect(&url(&format!("{own}&ssl_cert_reqs=required&protocol=3"))).await;
-    node.mutex("a").lock().await.unwrap().release().await.unwrap();
+    let coordinator = connect(&url(&format!("{own}&ssl_cert_reqs=required&protocol=3"))).await;
+    coordinator.mutex("a").lock().await.unwrap().release().await.unwrap();
     for options in [sibling, files.ca_option().replace("tls_ca", "tls_pin")] {
         assert_refused(&url(&options), ErrorKind::Untrusted, "tls_pin").await;
     }

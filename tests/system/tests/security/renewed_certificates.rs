@@ -1,4 +1,4 @@
-//! Certificates that are replaced under a living session, and TLS to a resolved address.
+//! Certificate rotation during a live session, and TLS to a resolved address.
 
 use std::fs;
 use std::path::Path;
@@ -6,7 +6,7 @@ use std::path::Path;
 use leasehold::etcd::{EtcdBackend, EtcdConfig};
 use leasehold::tls::Tls;
 use leasehold::{Coordinator, ErrorKind};
-use leasehold_fixtures::names::{HOST, Records};
+use leasehold_fixtures::dns::{HOST, Records};
 use leasehold_fixtures::servers::{EtcdServer, Server, ServerOptions, Service, ZooKeeperServer};
 
 use crate::fixture::*;
@@ -53,7 +53,7 @@ fn trusted_file(files: &CertificateFiles) -> tempfile::NamedTempFile {
 }
 
 #[tokio::test]
-async fn etcd() {
+async fn lock_survives_certificate_rotation_on_etcd() {
     let files = CertificateFiles::new();
     let trusted = trusted_file(&files);
     let options = ServerOptions::default().tls(files.server().require_client_certificate());
@@ -62,7 +62,7 @@ async fn etcd() {
 }
 
 #[tokio::test]
-async fn zookeeper() {
+async fn lock_survives_certificate_rotation_on_zookeeper() {
     let files = CertificateFiles::new();
     let trusted = trusted_file(&files);
     let options = ServerOptions::default()

@@ -52,7 +52,7 @@ async fn a_password_comes_from_a_file_or_the_environment() {
 
 /// Formats each backend's configurations, handles and errors, with every kind of secret set.
 #[tokio::test]
-async fn nothing_shows_a_secret() {
+async fn debug_output_errors_and_logs_do_not_leak_secrets() {
     crate::logs::start_capture();
     let files = CertificateFiles::new();
     let client = files.authority.sign_client("hunter2-is-no-name");

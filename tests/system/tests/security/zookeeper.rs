@@ -54,7 +54,7 @@ async fn with_sasl(tls: Option<ServerTls>) -> (ZooKeeperServer, TempDir) {
     (start(options, tls).await, dir)
 }
 
-/// The TTL of observing clients, long enough to survive [`end_sessions`].
+/// The TTL of observing clients, long enough to survive [`expire_sessions`].
 const OBSERVER_TTL: Duration = Duration::from_secs(60);
 
 /// Returns a client that logs in as `user` and bypasses the backend.
@@ -65,7 +65,7 @@ async fn digest_user(server: &ZooKeeperServer, user: &str) -> Client {
 }
 
 /// Expires all sessions with a TTL of 15 s by pausing the server for longer than the TTL.
-async fn end_sessions(server: &ZooKeeperServer) {
+async fn expire_sessions(server: &ZooKeeperServer) {
     server.pause();
     tokio::time::sleep(Duration::from_secs(17)).await;
     server.resume();
@@ -95,12 +95,12 @@ async fn assert_owned_by(client: &Client, path: &str, scheme: &str, id: &str) ->
 }
 
 #[tokio::test]
-async fn a_digest_user_has_its_nodes_to_itself() {
+async fn digest_acls_deny_access_to_other_users() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url =
         |user: &str, path: &str| format!("zookeeper://{user}{}/{path}?tick=500ms&ttl=15s", server.endpoint());
     let ours = url("app:app-hunter2@", "team/prod");
-    run_lock_lifecycle(&ours, async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&ours, async |_| expire_sessions(&server).await).await;
 
     let coordinator = connect(&ours).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();
@@ -201,7 +201,7 @@ async fn nodes_are_shared_with_users_named_in_the_url() {
 
 /// The session survives the restart, but fails to authenticate again.
 #[tokio::test]
-async fn a_loss_names_a_changed_sasl_password() {
+async fn changed_sasl_password_is_reported_as_the_loss_cause() {
     let (server, jaas) = with_sasl(None).await;
     let url = format!("zookeeper://app:app-hunter2@{}/prod?tick=500ms&auth=sasl&ttl=60s", server.endpoint());
     let guard = connect(&url).await.mutex("a").lock().await.unwrap();
@@ -214,7 +214,7 @@ async fn a_loss_names_a_changed_sasl_password() {
 }
 
 #[tokio::test]
-async fn sasl_users() {
+async fn sasl_authenticates_and_isolates_users() {
     let (server, _jaas) = with_sasl(None).await;
     let url =
         |user: &str| format!("zookeeper://{user}{}/prod?tick=500ms&ttl=15s&auth=sasl", server.endpoint());
@@ -235,7 +235,7 @@ async fn sasl_users() {
     assert_eq!(children(&app, "/").await, ["zookeeper"], "nothing is left");
 
     let ours = url("app:app-hunter2@");
-    run_lock_lifecycle(&ours, async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&ours, async |_| expire_sessions(&server).await).await;
 
     let coordinator = connect(&ours).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
@@ -264,9 +264,9 @@ async fn lock_works_over_tls() {
     let files = CertificateFiles::new();
     let server = tls_server(files.server()).await;
     let url = format!("zookeepers://{}/prod?tick=500ms&ttl=15s&{}", server.tls_endpoint(), files.ca_option());
-    run_lock_lifecycle(&url, async |_| end_sessions(&server).await).await;
-    let examined = connect(&url).await.server_reports().await.unwrap();
-    assert!(examined[0].version.is_some() && examined[0].findings.is_empty(), "{examined:?}");
+    run_lock_lifecycle(&url, async |_| expire_sessions(&server).await).await;
+    let reports = connect(&url).await.server_reports().await.unwrap();
+    assert!(reports[0].version.is_some() && reports[0].findings.is_empty(), "{reports:?}");
 }
 
 #[tokio::test]
@@ -285,17 +285,17 @@ async fn untrusted_server_receives_no_data() {
 #[tokio::test]
 async fn server_reports_show_expired_certificate_of_one_server() {
     let files = CertificateFiles::new();
-    let sound = tls_server(files.server()).await;
+    let valid = tls_server(files.server()).await;
     let other = tls_server(files.of(&files.authority.sign_flawed(Flaw::Expired))).await;
-    let hosts = format!("{},{}", sound.tls_endpoint(), other.tls_endpoint());
+    let hosts = format!("{},{}", valid.tls_endpoint(), other.tls_endpoint());
     let coordinator = connect(&format!("zookeepers://{hosts}?{}", files.ca_option())).await;
-    let examined = coordinator.server_reports().await.unwrap();
-    assert!(examined[0].version.is_some() && examined[0].findings.is_empty(), "{examined:?}");
-    let found = &examined[1].findings;
-    assert!(found.len() == 1 && found[0].severity == Severity::Problem, "{examined:?}");
+    let reports = coordinator.server_reports().await.unwrap();
+    assert!(reports[0].version.is_some() && reports[0].findings.is_empty(), "{reports:?}");
+    let found = &reports[1].findings;
+    assert!(found.len() == 1 && found[0].severity == Severity::Problem, "{reports:?}");
     assert!(
         found[0].description.contains("has expired") && found[0].remedy.contains("tls_ca"),
-        "{examined:?}"
+        "{reports:?}"
     );
 }
 
@@ -318,7 +318,7 @@ async fn each_client_certificate_is_a_separate_user() {
 
     let app = files.client_cert_options("app", &files.authority.sign_client("app"));
     let right = url(&app);
-    run_lock_lifecycle(&right, async |_| end_sessions(&server).await).await;
+    run_lock_lifecycle(&right, async |_| expire_sessions(&server).await).await;
 
     let coordinator = connect(&right).await;
     let held = coordinator.mutex("a").lock().await.unwrap();
@@ -351,7 +351,7 @@ async fn each_client_certificate_is_a_separate_user() {
 }
 
 #[tokio::test]
-async fn sasl_within_tls() {
+async fn sasl_works_over_tls() {
     let files = CertificateFiles::new();
     let (server, _jaas) = with_sasl(Some(files.server())).await;
     let url = |user: &str| {

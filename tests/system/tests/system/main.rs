@@ -6,8 +6,8 @@
 #![cfg(target_os = "linux")]
 
 mod byte_sweep;
-mod cut_from_quorum;
-mod own_data;
+mod guarded_transactions;
+mod minority_partition;
 mod own_recipes;
 mod processes;
 mod recovery;

@@ -138,7 +138,7 @@ async fn etcd_serves_waiters_first_after_a_reconnection() {
 /// The holder of a lock from a long queue has no replica, but two watches of its own.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
+async fn etcd_serves_waiters_first_after_a_reconnection_with_long_queues() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
@@ -164,7 +164,7 @@ async fn etcd_serves_waiters_first_if_the_locks_come_from_long_queues() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn etcd_serves_waiters_first_after_a_change_of_the_token() {
+async fn etcd_serves_waiters_first_after_an_auth_token_refresh() {
     const TOKEN_TTL: Duration = Duration::from_secs(10);
     let _alone = ONE_AT_A_TIME.lock().await;
     let key = tempfile::NamedTempFile::new().unwrap();

@@ -106,13 +106,13 @@ impl Contest {
 
     /// Returns the warm-up time for a measurement lasting `time`. During the warm-up, all tasks
     /// enqueue and the first holders release their locks.
-    pub(crate) fn lead(self, time: Duration, round_trip: Duration) -> Duration {
+    pub(crate) fn warm_up(self, time: Duration, round_trip: Duration) -> Duration {
         let first_holds = round_trip * ROUND_TRIPS_TO_ENQUEUE + Duration::from_millis(self.work_ms) * 2;
         first_holds.max(time / 3)
     }
 
-    /// Returns the figures of the period `time` after the [lead](Self::lead). Fails if the recipe
-    /// had too many holders.
+    /// Returns the figures of the period `time` after the [warm-up](Self::warm_up). Fails if the
+    /// recipe had too many holders.
     pub(crate) fn evaluate(
         self,
         mut grants: Vec<Grant>,
@@ -122,11 +122,11 @@ impl Contest {
         grants.sort_by_key(|grant| grant.granted);
         self.check_exclusion(&grants)?;
 
-        let lead = self.lead(time, round_trip);
+        let warm_up = self.warm_up(time, round_trip);
         // A starved task only gets the lock after the period is over, but its waiting time must
         // still count.
-        let late = &grants[grants.partition_point(|grant| grant.granted < lead)..];
-        let measured = &late[..late.partition_point(|grant| grant.granted < lead + time)];
+        let late = &grants[grants.partition_point(|grant| grant.granted < warm_up)..];
+        let measured = &late[..late.partition_point(|grant| grant.granted < warm_up + time)];
 
         let waits = late.iter().map(|grant| (grant.granted - grant.asked).as_secs_f64() * 1e3);
         let waits = Spread::of(waits).ok_or("a contention had no grant; raise --seconds")?;
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn limit_depends_on_holders_and_contenders() {
+    fn throughput_limit_depends_on_holders_and_contenders() {
         let limit = |tasks| {
             let contest = Contest::semaphore(3, 5, tasks, 1);
             contest.limit(&[], Duration::from_millis(10), ROUND_TRIP)
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn limit_needs_work_or_a_network() {
+    fn throughput_limit_is_undefined_without_work_or_latency() {
         let limit = |work_ms, round_trip| {
             let contest = Contest::new(Recipe::Mutex, work_ms, 8);
             contest.limit(&[], Duration::from_millis(work_ms), round_trip)
@@ -257,10 +257,10 @@ mod tests {
     }
 
     #[test]
-    fn lead_covers_a_slow_network_and_long_work() {
+    fn warm_up_allows_for_a_slow_network_and_long_work() {
         let contest = Contest::new(Recipe::Mutex, 4_000, 8);
-        assert_eq!(contest.lead(SECOND * 3, SECOND), SECOND * 16);
-        assert_eq!(contest.lead(SECOND * 60, SECOND), SECOND * 20);
+        assert_eq!(contest.warm_up(SECOND * 3, SECOND), SECOND * 16);
+        assert_eq!(contest.warm_up(SECOND * 60, SECOND), SECOND * 20);
     }
 
     #[test]
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn holder_beyond_many_permits_fails_the_run() {
+    fn exceeding_a_large_permit_limit_fails_the_run() {
         let contest = Contest::semaphore(100, 5, 256, 8);
         let times: Vec<_> = (0..101).map(|task| (task, 400)).collect();
         assert!(contest.check_exclusion(&grants(&times[..100])).is_ok());

@@ -3,10 +3,10 @@
 //! `leasehold-bench run redis` prints a page and writes it to `results/redis.md`. `README.md`
 //! describes the measurements.
 
+mod baselines;
 mod chart;
 mod contest;
 mod delay_line;
-mod floors;
 mod machine;
 mod options;
 mod peers;
@@ -31,8 +31,8 @@ use results::Results;
 /// An error that aborts a run.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-// The application gets a single thread, like leasehold's sessions. The floor's client shares this
-// thread, which is the cheapest setup.
+// The application gets a single thread, like leasehold's sessions. The baseline's client shares
+// this thread, which is the cheapest setup.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let outcome = match Command::parse() {

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ended_process_does_not_reduce_the_usage() {
+    fn exited_process_does_not_reduce_cpu_usage() {
         let of = Duration::from_secs;
         let before = ServerUsage([(1, of(10)), (2, of(50))].into());
         assert_eq!(ServerUsage([(1, of(13)), (3, of(4))].into()).since(&before), of(7));

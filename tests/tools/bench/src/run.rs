@@ -37,7 +37,7 @@ pub(crate) async fn run(options: &Options) -> Result<Run, Failure> {
     let mut runner = Runner { options, setup: &setup, samples: Vec::new() };
     for &measurement in &options.measure {
         for work in workloads(options, measurement) {
-            let chosen = peers.iter_mut().filter(|peer| peer.is_suited_for(work));
+            let chosen = peers.iter_mut().filter(|peer| peer.supports(work));
             runner.measure(work, &mut chosen.collect::<Vec<_>>()).await?;
         }
     }
@@ -165,7 +165,7 @@ impl Runner<'_> {
         peer.contend(Contest { work_ms: 0, tasks: contest.clients, ..contest }, Duration::ZERO).await?;
 
         let before = self.read(peer).await?;
-        let grants = peer.contend(contest, contest.lead(time, round_trip) + time).await?;
+        let grants = peer.contend(contest, contest.warm_up(time, round_trip) + time).await?;
         let counts = self.since(&before, peer, grants.len() as f64).await?;
 
         let figures = contest.evaluate(grants, time, round_trip)?;
@@ -229,13 +229,13 @@ impl Runner<'_> {
         sessions: usize,
     ) -> Result<(), Failure> {
         /// The time for each idle lock to open its watch.
-        const SETTLING: Duration = Duration::from_micros(600);
+        const SETTLE_TIME: Duration = Duration::from_micros(600);
         let time = self.options.ttl();
         let memory = process::server_memory(&self.setup.pids)?;
         peer.connect(sessions).await?;
         peer.hold(locks).await?;
         // A session watches a queue for some seconds after use.
-        sleep(time / 2 + SETTLING * u32::try_from(locks)?).await;
+        sleep(time / 2 + SETTLE_TIME * u32::try_from(locks)?).await;
         self.wait_for_watches(peer).await?;
         let memory = process::server_memory(&self.setup.pids)?.saturating_sub(memory);
         let before = self.read(peer).await?;
@@ -261,7 +261,7 @@ impl Runner<'_> {
 
     async fn group(&mut self, peer: &mut dyn Peer, members: usize) -> Result<(), Failure> {
         /// The time for the requests that follow a join.
-        const AFTERMATH: Duration = Duration::from_millis(100);
+        const JOIN_SETTLE_TIME: Duration = Duration::from_millis(100);
         let time = self.options.ttl();
         let kilobytes = || Ok::<_, Failure>(process::loopback_bytes()? as f64 / 1e3);
 
@@ -277,7 +277,7 @@ impl Runner<'_> {
             peer.resize_group(members + 1).await?;
             let millis = began.elapsed().as_secs_f64() * 1e3;
 
-            sleep(AFTERMATH).await;
+            sleep(JOIN_SETTLE_TIME).await;
             let figures = [("ms", millis), ("kB", kilobytes()? - sent)];
             self.record(Work::Join(members), peer, &figures, self.since(&before, peer, 1.0).await?);
             peer.resize_group(members).await?;

@@ -122,7 +122,7 @@ fn zookeeper_run_measures_every_peer_and_recipe() {
 
 #[test]
 #[ignore = "needs root, /dev/net/tun and foreign clients"]
-fn delayed_packets_lower_the_limit() {
+fn packet_delay_lowers_the_throughput_limit() {
     for (service, other) in [("etcd", "Go client"), ("zookeeper", "Curator")] {
         let arguments = "--setting packets --round-trip 10 --measure contention,permits --work 40";
         let page = Page::of(service, arguments);

@@ -37,7 +37,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Records the service's outages until the future is dropped.
 pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
-    let mut away = None;
+    let mut outage_between = None;
     loop {
         // Keep earlier requests open, because a slow service still replies to them. After a leader
         // change, the service replies to later requests.
@@ -55,7 +55,7 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
                 break;
             }
 
-            away.get_or_insert_with(|| {
+            outage_between.get_or_insert_with(|| {
                 let id = recorder.next_id();
                 let kind = OUTAGE.to_owned();
                 let target = "all servers".to_owned();
@@ -64,7 +64,7 @@ pub(crate) async fn watch_service(service: &dyn Service, recorder: &Recorder) {
             });
         }
 
-        if let Some(id) = away.take() {
+        if let Some(id) = outage_between.take() {
             recorder.record(EventKind::Healed { id });
         }
         sleep(PROBE_INTERVAL).await;
@@ -102,7 +102,7 @@ struct HistoryScan<'a> {
 
 impl Availability {
     /// Computes the figures from ordered events.
-    pub(crate) fn of(events: &[Event], ttl: Duration, limit: Duration) -> Self {
+    pub(crate) fn of(events: &[Event], ttl: Duration, max_delay: Duration) -> Self {
         let mut seen = Self::default();
         let mut reading = HistoryScan::default();
         for event in events {
@@ -142,7 +142,7 @@ impl Availability {
 
                     let delay = Duration::from_nanos(event.at.saturating_sub(since));
                     seen.grants += 1;
-                    seen.late += usize::from(delay > limit);
+                    seen.late += usize::from(delay > max_delay);
                     seen.slowest = seen.slowest.max(delay);
                 }
                 EventKind::Ok { op, outcome: Outcome::Done } => {
@@ -175,9 +175,9 @@ impl HistoryScan<'_> {
         if self.stalled.is_some_and(|stalled| stalled >= since) {
             return false;
         }
-        let mut away =
+        let mut outage_between =
             self.outages.iter().map(|(from, to)| to.unwrap_or(at).min(at).saturating_sub((*from).max(since)));
-        away.all(|away| away < ttl / 2)
+        outage_between.all(|outage_between| outage_between < ttl / 2)
     }
 }
 
@@ -197,7 +197,7 @@ mod tests {
     use crate::progress::tests::{asked, event, granted};
 
     const TTL: Duration = Duration::from_secs(10);
-    const LIMIT: Duration = Duration::from_secs(2);
+    const MAX_DELAY: Duration = Duration::from_secs(2);
 
     fn released(second: u64, op: u64, hold: u64) -> [Event; 2] {
         let call = Call::Release { hold };
@@ -207,7 +207,7 @@ mod tests {
         ]
     }
 
-    fn away(from: u64, to: u64) -> [Event; 2] {
+    fn outage_between(from: u64, to: u64) -> [Event; 2] {
         let fault = EventKind::Fault { id: 7, kind: OUTAGE.into(), target: "all".into(), lasting: true };
         [event(from, fault), event(to, EventKind::Healed { id: 7 })]
     }
@@ -215,29 +215,29 @@ mod tests {
     fn of(events: impl IntoIterator<Item = Event>) -> Availability {
         let mut events: Vec<Event> = events.into_iter().collect();
         events.sort_by_key(|event| event.at);
-        Availability::of(&events, TTL, LIMIT)
+        Availability::of(&events, TTL, MAX_DELAY)
     }
 
     #[test]
-    fn loss_is_excused_only_by_an_outage() {
+    fn session_loss_is_tolerated_only_after_a_long_outage() {
         let lost =
             || event(20, EventKind::SessionLost { session: "s".into(), reason: "DeadlinePassed".into() });
         assert_eq!(of([lost(), lost()]).lost, 1);
-        assert_eq!(of(away(12, 16).into_iter().chain([lost()])).lost, 1);
-        assert_eq!(of(away(12, 18).into_iter().chain([lost()])).lost, 0);
+        assert_eq!(of(outage_between(12, 16).into_iter().chain([lost()])).lost, 1);
+        assert_eq!(of(outage_between(12, 18).into_iter().chain([lost()])).lost, 0);
         let closed = event(20, EventKind::SessionLost { session: "s".into(), reason: CLOSED.into() });
         assert_eq!(of([closed]).lost, 0);
     }
 
     #[test]
     fn grant_delay_counts_while_lock_is_free_and_service_up() {
-        let handover = |second| {
+        let handoff = |second| {
             let first = [asked(1, 1), granted(1, 1), asked(2, 2)];
             first.into_iter().chain(released(10, 3, 1)).chain([granted(second, 2)])
         };
-        assert_eq!(of(handover(12)).problems(), Vec::<String>::new());
-        let late = of(handover(13));
+        assert_eq!(of(handoff(12)).problems(), Vec::<String>::new());
+        let late = of(handoff(13));
         assert_eq!((late.late, late.grants, late.slowest), (1, 1, Duration::from_secs(3)));
-        assert_eq!(of(handover(13).chain(away(9, 12))).late, 0);
+        assert_eq!(of(handoff(13).chain(outage_between(9, 12))).late, 0);
     }
 }

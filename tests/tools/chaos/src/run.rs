@@ -154,11 +154,11 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     // Long enough to reveal a stuck operation, plus time to release.
     let calm = bound + Duration::from_secs(3);
     let remaining = options.time.saturating_sub(start.elapsed() + calm + Duration::from_secs(6));
-    let disturbed_for = remaining.max(MIN_FAULT_PHASE);
+    let fault_duration = remaining.max(MIN_FAULT_PHASE);
 
     let mut leak_monitor = LeakMonitor::default();
-    let disturbed = async {
-        inject_faults(&context, options, faults, disturbed_for).await;
+    let fault_phase = async {
+        inject_faults(&context, options, faults, fault_duration).await;
         context.service.servers().ready().await;
         sleep(calm).await;
         // Wait for any server replacement in progress.
@@ -179,7 +179,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
     };
 
     tokio::select! {
-        () = disturbed => {}
+        () = fault_phase => {}
         () = counted => {}
         () = operator::replace_diverged_servers(&context) => {}
         () = probed => {}
@@ -201,7 +201,7 @@ pub async fn run(options: &Options) -> Result<Verdict, String> {
         leak_summary: leak_monitor.summary(),
         problems,
         expired,
-        disturbed_for,
+        fault_duration,
         exemptions,
         resource_log: resource.log.clone(),
         took: start.elapsed(),
@@ -239,7 +239,7 @@ fn all_exemptions<'a>(pauses: bool, faults: impl Iterator<Item = &'a dyn Fault>)
     let pause =
         pauses.then(|| registry::by_name("pause").map(|make| make().exemptions()).unwrap_or_default());
     faults.map(Fault::exemptions).chain(pause).fold(Exemptions::default(), |all, one| Exemptions {
-        only_the_fence: all.only_the_fence || one.only_the_fence,
+        expects_stale_rejection: all.expects_stale_rejection || one.expects_stale_rejection,
         clock_jumps: all.clock_jumps || one.clock_jumps,
         event_log_lag: all.event_log_lag.max(one.event_log_lag),
         recovery: all.recovery.max(one.recovery),
@@ -278,8 +278,8 @@ async fn start_workers(
     WorkerPool::start(&programs, plans.collect(), &service.servers().endpoints(), recorder).await
 }
 
-/// Runs the fault phase. A disturbed service might not expire any session in a short phase. The
-/// phase is then repeated, with all its faults, within [`REPEAT_WITHIN`].
+/// Runs the fault phase. Under faults, the service might not expire any session in a short phase.
+/// The phase is then repeated, with all its faults, within [`REPEAT_WITHIN`].
 async fn inject_faults(
     context: &FaultContext,
     options: &Options,

@@ -133,18 +133,18 @@ impl CommonOptions {
 
 /// Returns the required number of expiries: 20, or proportionally fewer in a short run. Each one
 /// means waiting for the service, which takes longer when the leader changes.
-fn min_expiries(disturbed_for: Duration) -> usize {
+fn min_expiries(fault_duration: Duration) -> usize {
     const ENOUGH: u64 = 20;
     const TIME: u64 = 150;
-    usize::try_from((disturbed_for.as_secs() * ENOUGH / TIME).min(ENOUGH)).unwrap_or(0)
+    usize::try_from((fault_duration.as_secs() * ENOUGH / TIME).min(ENOUGH)).unwrap_or(0)
 }
 
 /// Requires 1,000 expiries per hour.
-fn min_expiries_for_endurance(disturbed_for: Duration) -> usize {
-    usize::try_from(disturbed_for.as_secs() * 1000 / 3600).unwrap_or(0)
+fn min_expiries_for_endurance(fault_duration: Duration) -> usize {
+    usize::try_from(fault_duration.as_secs() * 1000 / 3600).unwrap_or(0)
 }
 
-fn no_min_expiries(_disturbed_for: Duration) -> usize {
+fn no_min_expiries(_fault_duration: Duration) -> usize {
     0
 }
 

@@ -32,8 +32,8 @@ const ETCD_MAX_GRANT_DELAY: Duration = Duration::from_secs(2);
 const MIN_TIME_FOR_STALE_ACCESS: Duration = Duration::from_secs(75);
 
 /// Returns the required number of faults: one per 15 seconds of the fault phase, up to five.
-fn min_faults(disturbed_for: Duration) -> usize {
-    usize::try_from(disturbed_for.as_secs() / 15).map_or(5, |faults| faults.clamp(1, 5))
+fn min_faults(fault_duration: Duration) -> usize {
+    usize::try_from(fault_duration.as_secs() / 15).map_or(5, |faults| faults.clamp(1, 5))
 }
 
 /// The results of a run, apart from the histories.
@@ -44,7 +44,7 @@ pub struct Evidence {
     /// The expired sessions with their expiry times.
     pub expired: HashMap<String, u64>,
     /// The duration of the fault phase.
-    pub disturbed_for: Duration,
+    pub fault_duration: Duration,
     /// The guarantees that the faults weaken by design.
     pub exemptions: Exemptions,
     /// The path of the resource's log.
@@ -158,7 +158,7 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
     problems.extend(cross_check(&log, &events));
 
     let expiries = expiries(&evidence.expired, &events);
-    let min_expiries = (options.min_expiries)(evidence.disturbed_for);
+    let min_expiries = (options.min_expiries)(evidence.fault_duration);
     if expiries < min_expiries {
         problems.push(format!("{expiries} sessions expired, but the run requires {min_expiries}"));
     }
@@ -187,16 +187,16 @@ pub fn judge(options: &Options, evidence: Evidence) -> Result<Verdict, String> {
         checker = checker.without_mutual_exclusion();
     }
     if matches!(options.service, ServiceKind::ZooKeeper | ServiceKind::Kubernetes) {
-        checker = checker.without_atomic_tries();
+        checker = checker.without_atomic_try_lock();
     }
-    let long_enough = evidence.disturbed_for >= MIN_TIME_FOR_STALE_ACCESS;
-    if evidence.exemptions.only_the_fence && options.fenced && long_enough {
+    let long_enough = evidence.fault_duration >= MIN_TIME_FOR_STALE_ACCESS;
+    if evidence.exemptions.expects_stale_rejection && options.fenced && long_enough {
         checker = checker.expect_stale_rejections(1);
     }
     let report = checker.check(&history);
 
     let faults: usize = injected_faults(&report).map(|(_, count)| count).sum();
-    if faults < min_faults(evidence.disturbed_for) {
+    if faults < min_faults(evidence.fault_duration) {
         problems.push(format!("{faults} faults are too few for a meaningful run"));
     }
 

@@ -44,7 +44,7 @@ pub struct WorkerHandle {
 #[derive(Debug, Default)]
 struct WorkerStatus {
     sessions: Mutex<Vec<String>>,
-    lives: AtomicUsize,
+    incarnations: AtomicUsize,
     pid: AtomicU64,
     problems: Mutex<Vec<String>>,
 }
@@ -267,14 +267,14 @@ impl Supervisor {
     }
 
     fn name(&self) -> String {
-        match self.status.lives.load(Ordering::Relaxed) {
+        match self.status.incarnations.load(Ordering::Relaxed) {
             1 => self.plan.process.clone(),
             life => format!("{}.{life}", self.plan.process),
         }
     }
 
     fn restart(&mut self) {
-        self.status.lives.fetch_add(1, Ordering::Relaxed);
+        self.status.incarnations.fetch_add(1, Ordering::Relaxed);
         self.status.sessions.lock().clear();
         let plan = WorkerPlan { process: self.name(), ..self.plan.clone() };
         let plan = serde_json::to_string(&plan).expect("a plan is plain data");

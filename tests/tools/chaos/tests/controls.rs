@@ -29,7 +29,7 @@ fn common(fenced: bool) -> CommonOptions {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn without_a_fence_pauses_break_the_resource() {
+async fn pauses_corrupt_an_unfenced_resource() {
     let options = common(false).options(ServiceKind::Etcd, Scenario::Faults, "pause", 7).unwrap();
     let verdict = run(&options).await.unwrap();
     let broken = verdict.report.violations.iter().map(|violation| violation.kind);
@@ -51,7 +51,7 @@ async fn without_a_fence_pauses_break_the_resource() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes; runs nightly as the control for the endurance runs"]
-async fn leaks_of_workers_are_detected() {
+async fn worker_leaks_are_detected() {
     // A sample is taken every ten seconds, and there have to be some in each quarter.
     let common = CommonOptions { leaks: true, time: TIME * 2, ..common(true) };
     let options = common.options(ServiceKind::Redis, Scenario::Endurance, "all", 7).unwrap();
@@ -64,7 +64,7 @@ async fn leaks_of_workers_are_detected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes a minute; runs nightly as the control for the last check of each run"]
-async fn a_lock_that_a_living_session_blocks_is_named_with_its_entry() {
+async fn stuck_lock_is_reported_with_the_blocking_entry() {
     let common = CommonOptions { leaks: true, time: Duration::ZERO, ..common(true) };
     let options = common.options(ServiceKind::Redis, Scenario::Faults, "pause", 7).unwrap();
     let verdict = run(&options).await.unwrap();

@@ -14,12 +14,12 @@ use leasehold_core::backend::{BackendError, BackendErrorKind, Session};
 use leasehold_memory::{Fault, MemoryBackend, MemoryService, Operation};
 use leasehold_testkit::SeededRng;
 use leasehold_testkit::hooks::{BackendHooks, HookedBackend};
-use leasehold_testkit::recipes::application::{Application, Flaw};
+use leasehold_testkit::recipes::application::{Application, TaskFault};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::run::runtime_of_any_build;
+use crate::run::simulation_runtime;
 
 const TTL: Duration = Duration::from_secs(10);
 
@@ -27,13 +27,13 @@ const TTL: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
+enum DeploymentFault {
     Cut,
     LostReplies,
     Outage,
     SlowLink,
     LatePassword,
-    MissingRights,
+    MissingPermissions,
     FullService,
     SlowLoad,
     ServiceRestart,
@@ -41,7 +41,7 @@ enum Trouble {
     ReplicaRestart,
     ReplicaCrash,
     DeletedEntries,
-    Work(Flaw),
+    Work(TaskFault),
 }
 
 /// Refuses each new session while the flag is set.
@@ -60,7 +60,7 @@ impl BackendHooks for WrongPassword {
 
 struct Replica {
     link: MemoryBackend,
-    node: Coordinator,
+    coordinator: Coordinator,
     task: JoinHandle<String>,
 }
 
@@ -78,9 +78,9 @@ struct Deployment {
 /// # Errors
 /// A description of the missing progress, and of the faults before.
 pub fn run_application(seed: u64) -> Result<(), String> {
-    use Trouble::*;
+    use DeploymentFault::*;
 
-    runtime_of_any_build(seed).block_on(async {
+    simulation_runtime(seed).block_on(async {
         let rng = SeededRng::new(seed);
         let service = MemoryService::with_tokio_time();
         let application = Application::new(rng.millis_in(1000..=3000));
@@ -92,7 +92,7 @@ pub fn run_application(seed: u64) -> Result<(), String> {
             Outage,
             SlowLink,
             LatePassword,
-            MissingRights,
+            MissingPermissions,
             FullService,
             SlowLoad,
             ServiceRestart,
@@ -100,13 +100,13 @@ pub fn run_application(seed: u64) -> Result<(), String> {
             ReplicaRestart,
             ReplicaCrash,
             DeletedEntries,
-            Work(Flaw::Fails),
-            Work(Flaw::Panics),
-            Work(Flaw::Returns),
-            Work(Flaw::Hangs),
-            Work(Flaw::IgnoresStop),
+            Work(TaskFault::Fails),
+            Work(TaskFault::Panics),
+            Work(TaskFault::Returns),
+            Work(TaskFault::Hangs),
+            Work(TaskFault::IgnoresStop),
         ];
-        let troubles: Vec<_> = (0..rng.between(1, 5))
+        let faults: Vec<_> = (0..rng.between(1, 5))
             .map(|_| (rng.pick(&kinds), rng.index(count), rng.millis(25_000)))
             .collect();
 
@@ -121,13 +121,13 @@ pub fn run_application(seed: u64) -> Result<(), String> {
             deployment.replicas.push(deployment.start(number).await);
         }
 
-        for (trouble, replica, time) in &troubles {
+        for (fault, replica, time) in &faults {
             sleep(deployment.rng.millis(8_000)).await;
-            deployment.suffer(*trouble, *replica, *time).await;
+            deployment.inject(*fault, *replica, *time).await;
         }
 
         sleep(TTL * 3 + MAX_PAUSE).await;
-        deployment.check().await.map_err(|problem| format!("{problem}, after {troubles:?}"))
+        deployment.check().await.map_err(|problem| format!("{problem}, after {faults:?}"))
     })
 }
 
@@ -140,49 +140,53 @@ impl Deployment {
 
     async fn start(&self, number: usize) -> Replica {
         let link = self.service.backend();
-        let node = self.connect(link.clone()).await;
-        Replica { link, task: tokio::spawn(self.application.clone().run(number, node.clone())), node }
+        let coordinator = self.connect(link.clone()).await;
+        Replica {
+            link,
+            task: tokio::spawn(self.application.clone().run(number, coordinator.clone())),
+            coordinator,
+        }
     }
 
-    /// Applies `trouble` for `time`, while a job is due and the cache is empty.
-    async fn suffer(&mut self, trouble: Trouble, number: usize, time: Duration) {
+    /// Applies `fault` for `time`, while a job is due and the cache is empty.
+    async fn inject(&mut self, fault: DeploymentFault, number: usize, time: Duration) {
         let service = &self.service;
         let replica = &self.replicas[number];
-        self.application.begin_period(matches!(trouble, Trouble::SlowLoad));
+        self.application.begin_period(matches!(fault, DeploymentFault::SlowLoad));
         sleep(self.rng.millis(2_000)).await;
 
         let rng = SeededRng::new(self.rng.below(u64::MAX));
-        match trouble {
-            Trouble::Cut => replica.link.cut(),
-            Trouble::LostReplies => replica.link.cut_replies(),
-            Trouble::Outage => service.pause(),
-            Trouble::SlowLink => service.on_call(move |_| Fault::Delay(rng.millis(6_000))),
-            Trouble::LatePassword => {
+        match fault {
+            DeploymentFault::Cut => replica.link.cut(),
+            DeploymentFault::LostReplies => replica.link.cut_replies(),
+            DeploymentFault::Outage => service.pause(),
+            DeploymentFault::SlowLink => service.on_call(move |_| Fault::Delay(rng.millis(6_000))),
+            DeploymentFault::LatePassword => {
                 self.password.0.store(true, SeqCst);
                 service.expire_sessions();
             }
-            Trouble::MissingRights => {
+            DeploymentFault::MissingPermissions => {
                 let permille = rng.pick(&[300, 1000]);
                 service.on_call(move |_| if rng.chance(permille) { Fault::Deny } else { Fault::None });
             }
-            Trouble::FullService => {
+            DeploymentFault::FullService => {
                 service.on_call(|call| match call.operation {
                     Operation::Enqueue | Operation::Write => Fault::Refuse,
                     _ => Fault::None,
                 });
                 service.expire_sessions();
             }
-            Trouble::SlowLoad => {}
-            Trouble::DeletedEntries => {
+            DeploymentFault::SlowLoad => {}
+            DeploymentFault::DeletedEntries => {
                 for path in Application::lock_paths() {
                     service.remove_queue(&path);
                 }
             }
-            Trouble::Work(flaw) => return self.suffer_flaw(flaw, time).await,
-            Trouble::ServiceRestart => service.restart(),
-            Trouble::DataLoss => service.restart_without_data(),
-            Trouble::ReplicaRestart | Trouble::ReplicaCrash => {
-                if matches!(trouble, Trouble::ReplicaCrash) {
+            DeploymentFault::Work(task_fault) => return self.inject_work_fault(task_fault, time).await,
+            DeploymentFault::ServiceRestart => service.restart(),
+            DeploymentFault::DataLoss => service.restart_without_data(),
+            DeploymentFault::ReplicaRestart | DeploymentFault::ReplicaCrash => {
+                if matches!(fault, DeploymentFault::ReplicaCrash) {
                     replica.link.cut();
                 }
                 replica.task.abort();
@@ -198,30 +202,30 @@ impl Deployment {
         self.password.0.store(false, SeqCst);
     }
 
-    async fn suffer_flaw(&self, flaw: Flaw, time: Duration) {
+    async fn inject_work_fault(&self, task_fault: TaskFault, time: Duration) {
         let operator = self.connect(self.service.backend()).await;
         let ask = async || Application::ask_to_release(&operator).await.expect("no fault is active");
 
-        self.application.set_flaw(Some(flaw));
-        if flaw == Flaw::IgnoresStop {
+        self.application.set_task_fault(Some(task_fault));
+        if task_fault == TaskFault::IgnoresStop {
             ask().await;
         }
         sleep(time).await;
-        self.application.set_flaw(None);
+        self.application.set_task_fault(None);
 
         // Only the application or an operator can tell hung work from slow work.
-        if flaw == Flaw::Hangs {
+        if task_fault == TaskFault::Hangs {
             ask().await;
         }
     }
 
     async fn check(self) -> Result<(), String> {
-        for Replica { node, task, .. } in self.replicas {
+        for Replica { coordinator, task, .. } in self.replicas {
             if task.is_finished() {
                 return Err(task.await.unwrap_or_else(|panic| panic.to_string()));
             }
-            if !node.status().borrow().is_healthy() {
-                return Err(format!("{:?}", node.status().borrow()));
+            if !coordinator.status().borrow().is_healthy() {
+                return Err(format!("{:?}", coordinator.status().borrow()));
             }
         }
         self.application.problem().map_or(Ok(()), Err)

@@ -13,7 +13,7 @@ use leasehold_memory::{Fault, Operation};
 use leasehold_testkit::SeededRng;
 use tokio::time::sleep;
 
-use crate::run::runtime_of_any_build;
+use crate::run::simulation_runtime;
 
 const MAX_REPLICAS: usize = 7;
 
@@ -22,7 +22,7 @@ const MAX_REPLICAS: usize = 7;
 const RECOVERY_MINUTES: usize = 32 + 5;
 
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
+enum DeploymentFault {
     Join,
     Leave,
     Kill,
@@ -51,15 +51,15 @@ struct Deployment {
 /// A description of the broken promise, and of the faults before.
 pub fn run_fleet(seed: u64) -> Result<(), String> {
     let run = || {
-        runtime_of_any_build(seed).block_on(async {
+        simulation_runtime(seed).block_on(async {
             let mut deployment = Deployment::new(seed);
-            let troubles: Vec<_> = (0..deployment.rng.between(1, 25)).map(|_| deployment.draw()).collect();
-            for trouble in &troubles {
+            let faults: Vec<_> = (0..deployment.rng.between(1, 25)).map(|_| deployment.draw()).collect();
+            for fault in &faults {
                 sleep(Duration::from_millis(deployment.rng.pick(&[10, 300, 3_000, 12_000, 40_000]))).await;
-                deployment.suffer(*trouble);
+                deployment.inject(*fault);
             }
 
-            deployment.check().await.map_err(|problem| format!("{problem}, after {troubles:?}"))
+            deployment.check().await.map_err(|problem| format!("{problem}, after {faults:?}"))
         })
     };
     catch_unwind(run).map_err(|_| "the fleet has panicked")?
@@ -77,62 +77,62 @@ impl Deployment {
         Self { rng, fleet, items, lists: BTreeMap::new() }
     }
 
-    fn draw(&self) -> Trouble {
+    fn draw(&self) -> DeploymentFault {
         let work = self.rng.pick(&[
-            Work::Sound,
+            Work::Healthy,
             Work::FailsAfter(0),
             Work::FailsAfter(10),
             Work::Panics,
             Work::BrokenItems(self.rng.index(self.items)),
         ]);
         self.rng.pick(&[
-            Trouble::Join,
-            Trouble::Join,
-            Trouble::Leave,
-            Trouble::Kill,
-            Trouble::Cut,
-            Trouble::LostNotifications,
-            Trouble::Heal,
-            Trouble::Outage,
-            Trouble::FaultyClaims,
-            Trouble::SlowWrites,
-            Trouble::List(self.rng.index(2 * self.items)),
-            Trouble::List(self.rng.index(2 * self.items)),
-            Trouble::Work(work),
-            Trouble::Work(work),
-            Trouble::SharedWork(work),
+            DeploymentFault::Join,
+            DeploymentFault::Join,
+            DeploymentFault::Leave,
+            DeploymentFault::Kill,
+            DeploymentFault::Cut,
+            DeploymentFault::LostNotifications,
+            DeploymentFault::Heal,
+            DeploymentFault::Outage,
+            DeploymentFault::FaultyClaims,
+            DeploymentFault::SlowWrites,
+            DeploymentFault::List(self.rng.index(2 * self.items)),
+            DeploymentFault::List(self.rng.index(2 * self.items)),
+            DeploymentFault::Work(work),
+            DeploymentFault::Work(work),
+            DeploymentFault::SharedWork(work),
         ])
     }
 
-    fn suffer(&mut self, trouble: Trouble) {
+    fn inject(&mut self, fault: DeploymentFault) {
         let live: Vec<_> = self.fleet.replicas.keys().copied().collect();
         let number = self.rng.pick(&live);
         let replica = self.fleet.replica(number);
 
-        match trouble {
-            Trouble::Join if live.len() == MAX_REPLICAS => {}
-            Trouble::Leave | Trouble::Kill if live.len() == 1 => {}
-            Trouble::Join => {
+        match fault {
+            DeploymentFault::Join if live.len() == MAX_REPLICAS => {}
+            DeploymentFault::Leave | DeploymentFault::Kill if live.len() == 1 => {}
+            DeploymentFault::Join => {
                 self.fleet.start(self.items);
             }
-            Trouble::Leave => self.fleet.stop(number),
-            Trouble::Kill => self.fleet.kill(number),
-            Trouble::Cut => replica.link.cut(),
-            Trouble::LostNotifications => replica.link.drop_notifications(),
-            Trouble::Heal => self.heal(),
-            Trouble::Outage => self.fleet.service.pause_for(self.rng.millis(30_000)),
-            Trouble::FaultyClaims => self.disturb_claims(),
-            Trouble::SlowWrites => self.fleet.delay_writes(1_500),
-            Trouble::List(items) => {
+            DeploymentFault::Leave => self.fleet.stop(number),
+            DeploymentFault::Kill => self.fleet.kill(number),
+            DeploymentFault::Cut => replica.link.cut(),
+            DeploymentFault::LostNotifications => replica.link.drop_notifications(),
+            DeploymentFault::Heal => self.heal(),
+            DeploymentFault::Outage => self.fleet.service.pause_for(self.rng.millis(30_000)),
+            DeploymentFault::FaultyClaims => self.inject_claim_faults(),
+            DeploymentFault::SlowWrites => self.fleet.delay_writes(1_500),
+            DeploymentFault::List(items) => {
                 replica.set_items(items);
                 self.lists.insert(number, items);
             }
-            Trouble::Work(work) => replica.set_work(work),
-            Trouble::SharedWork(work) => self.fleet.set_work(work),
+            DeploymentFault::Work(work) => replica.set_work(work),
+            DeploymentFault::SharedWork(work) => self.fleet.set_work(work),
         }
     }
 
-    fn disturb_claims(&self) {
+    fn inject_claim_faults(&self) {
         let rng = self.rng.clone();
         self.fleet.service.on_call(move |call| {
             if call.operation != Operation::UpdateEntry {
@@ -152,14 +152,14 @@ impl Deployment {
 
     async fn check(&self) -> Result<(), String> {
         self.heal();
-        self.fleet.set_work(Work::Sound);
+        self.fleet.set_work(Work::Healthy);
         let lengths = self.fleet.replicas.keys().map(|number| self.lists.get(number).unwrap_or(&self.items));
-        self.check_complete_and_quiet(*lengths.max().expect("a replica is left")).await?;
+        self.check_complete_and_stable(*lengths.max().expect("a replica is left")).await?;
 
         for replica in self.fleet.replicas.values() {
             replica.set_items(self.items);
         }
-        self.check_complete_and_quiet(self.items).await?;
+        self.check_complete_and_stable(self.items).await?;
 
         let shares = self.fleet.shares();
         let even = self.items / shares.len()..=self.items.div_ceil(shares.len());
@@ -169,14 +169,14 @@ impl Deployment {
         Ok(())
     }
 
-    async fn check_complete_and_quiet(&self, items: usize) -> Result<(), String> {
+    async fn check_complete_and_stable(&self, items: usize) -> Result<(), String> {
         let statuses = || self.fleet.replicas.values().map(|replica| replica.status());
 
         self.fleet.run_for(60).await;
         for _ in 0..RECOVERY_MINUTES {
-            let is_any_sick = statuses().any(|status| status.offering_members > 0);
+            let is_any_unhealthy = statuses().any(|status| status.offering_members > 0);
             self.fleet.run_for(60).await;
-            if !is_any_sick {
+            if !is_any_unhealthy {
                 break;
             }
         }

@@ -22,7 +22,6 @@ mod applications;
 mod calls;
 mod cancellation;
 mod convergence;
-mod disturbance;
 mod fleets;
 mod hold_ends;
 mod holder;
@@ -43,6 +42,7 @@ mod run;
 mod schedules;
 mod simulation;
 mod step;
+mod system_fault;
 mod verdict;
 mod worker;
 

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hasher};
 use leasehold_core::backend::Clock;
 use leasehold_core::backend::sync::Mutex;
 
-/// A log of every call, disturbance and step result.
+/// A log of every call, system fault and step result.
 pub(crate) struct Log {
     clock: Clock,
     state: Mutex<LogState>,

@@ -5,8 +5,8 @@
 //! Delta debugging removes halves, quarters and finally single items of a list, and keeps each plan
 //! that still breaks the same promise.
 //!
-//! 1. Remove disturbances, workers, steps and kinds of faults. The seeded generator still picks the
-//!    faulty calls, because removing a step renumbers the calls.
+//! 1. Remove system faults, workers, steps and kinds of call faults. The seeded generator still
+//!    picks the faulty calls, because removing a step renumbers the calls.
 //! 2. List the faulty calls of the remaining run, and remove single faults.
 //! 3. Repeat step 1.
 

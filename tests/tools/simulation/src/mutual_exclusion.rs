@@ -26,7 +26,7 @@ use crate::log::Log;
 pub(crate) struct ExclusionChecker {
     clock: Clock,
     /// `true` if workers release locks by force, including locks of their own process.
-    breaks: bool,
+    has_forced_releases: bool,
     ttl: Duration,
     state: Mutex<CheckerState>,
 }
@@ -49,7 +49,7 @@ struct LockState {
     entries: BTreeMap<String, u64>,
     orders: BTreeMap<u64, String>,
     holds: Vec<TrackedHold>,
-    meetings: u64,
+    overlaps: u64,
     /// The orders of entries removed without their owner's knowledge.
     forced: BTreeSet<u64>,
     highest: Option<FencingToken>,
@@ -66,8 +66,8 @@ struct TrackedHold {
 }
 
 impl ExclusionChecker {
-    pub(crate) fn new(clock: Clock, breaks: bool, ttl: Duration) -> Self {
-        Self { clock, breaks, ttl, state: Mutex::default() }
+    pub(crate) fn new(clock: Clock, has_forced_releases: bool, ttl: Duration) -> Self {
+        Self { clock, has_forced_releases, ttl, state: Mutex::default() }
     }
 
     /// Registers a new session.
@@ -83,7 +83,7 @@ impl ExclusionChecker {
     /// Checks a change of a queue.
     pub(crate) fn changed(&self, change: &EntryEvent, log: &Log) {
         let mut state = self.state.lock();
-        let lies = state.early_expiry_allowed;
+        let early_expiry_allowed = state.early_expiry_allowed;
         let CheckerState { locks, renewals, leader_since, .. } = &mut *state;
         let now = self.clock.now();
 
@@ -100,7 +100,7 @@ impl ExclusionChecker {
             EntryEventKind::Created { order, session, .. } => {
                 lock.orders.insert(order, session.to_string());
                 lock.entries.insert(attempt, order);
-                lock.meetings += u64::from(lock.entries.len() > 1);
+                lock.overlaps += u64::from(lock.entries.len() > 1);
             }
             EntryEventKind::Removed(why) => {
                 let Some(order) = lock.entries.remove(&attempt) else { return };
@@ -115,8 +115,8 @@ impl ExclusionChecker {
 
                 // A withdrawal always follows the holder's notification. But the service also sees
                 // a forced release within a process as a withdrawal.
-                let by_force = !has_ended && (why != RemovalReason::Withdrawn || self.breaks);
-                let excused = by_force || has_ended && lies;
+                let by_force = !has_ended && (why != RemovalReason::Withdrawn || self.has_forced_releases);
+                let excused = by_force || has_ended && early_expiry_allowed;
                 if excused {
                     // The entry may have no holder yet: the granting read can be in flight.
                     lock.forced.insert(order);
@@ -164,7 +164,7 @@ impl ExclusionChecker {
         let mode = target.mode;
         let mut state = self.state.lock();
         let now = self.clock.now();
-        let lies = state.early_expiry_allowed;
+        let early_expiry_allowed = state.early_expiry_allowed;
 
         let order = token.order();
         let session = state.locks.get(path).and_then(|lock| lock.orders.get(&order).cloned());
@@ -187,7 +187,7 @@ impl ExclusionChecker {
 
         lock.holds.retain(|hold| hold.is_considered_held(now));
         let others: Vec<_> = lock.holds.iter().filter(|hold| hold.token != token).cloned().collect();
-        let excused = |hold: &TrackedHold| lies || lock.forced.contains(&hold.token.order());
+        let excused = |hold: &TrackedHold| early_expiry_allowed || lock.forced.contains(&hold.token.order());
         let against: Vec<_> = others.iter().filter(|other| excludes(other.mode, mode)).collect();
         let taken: u64 = others.iter().filter(|other| !excused(other)).map(|other| permits(other.mode)).sum();
         let over = match mode {
@@ -216,8 +216,8 @@ impl ExclusionChecker {
     }
 
     /// Returns the number of entries created while the queue had another entry.
-    pub(crate) fn meetings(&self, path: &str) -> u64 {
-        self.state.lock().locks.get(path).map_or(0, |lock| lock.meetings)
+    pub(crate) fn overlaps(&self, path: &str) -> u64 {
+        self.state.lock().locks.get(path).map_or(0, |lock| lock.overlaps)
     }
 
     /// Returns the session of an entry.
@@ -256,8 +256,8 @@ impl LockState {
 
 impl TrackedHold {
     fn is_considered_held(&self, now: Timestamp) -> bool {
-        let lives = self.cell.as_ref().is_none_or(|cell| deadline(cell).is_some_and(|until| now < until));
-        lives && !is_end_signalled(&self.held)
+        let is_alive = self.cell.as_ref().is_none_or(|cell| deadline(cell).is_some_and(|until| now < until));
+        is_alive && !is_end_signalled(&self.held)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The injection of disturbances.
+//! The injection of system faults.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use leasehold_history::EventKind;
 use tokio::time::sleep;
 
-use crate::disturbance::Disturbance;
 use crate::plan::Millis;
 use crate::process::{Incarnation, Process};
 use crate::restore::forget;
 use crate::simulation::{Simulation, queues};
+use crate::system_fault::SystemFault;
 use crate::worker::start_workers;
 
 /// Runs `action` after `time`, even if all processes are paused.
@@ -22,48 +22,48 @@ fn after(time: Millis, action: impl FnOnce() + Send + 'static) {
     });
 }
 
-/// Starts a disturbance, and schedules its end.
-pub(crate) fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: Disturbance) {
+/// Starts a system fault, and schedules its end.
+pub(crate) fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], what: SystemFault) {
     let service = simulation.service.clone();
     record_outage(simulation, processes, what);
 
     match what {
-        Disturbance::Pause { process, time } => pause(simulation, &processes[process].incarnation(), time),
-        Disturbance::Crash { process, back_after, wakes_after } => {
+        SystemFault::Pause { process, time } => pause(simulation, &processes[process].incarnation(), time),
+        SystemFault::Crash { process, back_after, wakes_after } => {
             crash(simulation, &processes[process], back_after, wakes_after);
         }
-        Disturbance::ShutDown { process, grace, back_after } => {
+        SystemFault::ShutDown { process, grace, back_after } => {
             shut_down(simulation, &processes[process].incarnation(), grace, Some(back_after));
         }
-        Disturbance::Cut { process, time } => {
+        SystemFault::Cut { process, time } => {
             let incarnation = processes[process].incarnation();
             incarnation.backend.cut();
             let simulation = Arc::clone(simulation);
             after(time, move || incarnation.heal(&simulation));
         }
-        Disturbance::CutReplies { process, time } => {
+        SystemFault::CutReplies { process, time } => {
             let incarnation = processes[process].incarnation();
             incarnation.backend.cut_replies();
             let simulation = Arc::clone(simulation);
             after(time, move || incarnation.heal(&simulation));
         }
-        Disturbance::ServicePause { time } => {
+        SystemFault::ServicePause { time } => {
             service.pause();
             after(time, move || service.resume());
         }
-        Disturbance::Restart => service.restart(),
-        Disturbance::LeaderChange { more } => {
+        SystemFault::Restart => service.restart(),
+        SystemFault::LeaderChange { more } => {
             simulation.exclusion.leader_changed();
             service.change_leader(Duration::from_millis(more));
         }
-        Disturbance::Expire { process } => {
+        SystemFault::Expire { process } => {
             let coordinator = processes[process].incarnation().peek();
             let session = coordinator.and_then(|coordinator| coordinator.status().borrow().session.clone());
             if session.is_some_and(|session| service.expire_session(&session)) {
                 simulation.log.count("session_expired");
             }
         }
-        Disturbance::RemoveEntry { queue, place } => {
+        SystemFault::RemoveEntry { queue, place } => {
             let path = &queues()[usize::try_from(queue).expect("small")];
             let entries = service.entries(path);
             if let Some(entry) = entries.get(usize::try_from(place).expect("small")) {
@@ -71,24 +71,24 @@ pub(crate) fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], wh
                 simulation.log.count("entry_was_there");
             }
         }
-        Disturbance::RemoveQueue { queue } => {
+        SystemFault::RemoveQueue { queue } => {
             let path = &queues()[usize::try_from(queue).expect("small")];
             for entry in service.entries(path) {
                 service.remove_entry(path, entry.attempt);
             }
         }
-        Disturbance::LoseData => {
+        SystemFault::LoseData => {
             simulation.data_lost.store(true, Ordering::Relaxed);
             service.restart_without_data();
         }
-        Disturbance::Unrelayed { time } => {
+        SystemFault::Unrelayed { time } => {
             simulation.exclusion.allow_early_expiry();
             service.relay_renewals(false);
             after(time, move || service.relay_renewals(true));
         }
-        Disturbance::Forget { time } => forget(simulation, time, false),
-        Disturbance::ForgetAndReplyLate { time } => forget(simulation, time, true),
-        Disturbance::DropNotifications { process } => {
+        SystemFault::Forget { time } => forget(simulation, time, false),
+        SystemFault::ForgetAndReplyLate { time } => forget(simulation, time, true),
+        SystemFault::DropNotifications { process } => {
             let incarnation = processes[process].incarnation();
             simulation.without_notifications.lock().insert(Arc::clone(&incarnation.name));
             incarnation.backend.drop_notifications();
@@ -96,19 +96,19 @@ pub(crate) fn begin(simulation: &Arc<Simulation>, processes: &[Arc<Process>], wh
     }
 }
 
-/// Records the time for which a disturbance prevents replies.
-fn record_outage(simulation: &Simulation, processes: &[Arc<Process>], what: Disturbance) {
+/// Records the time for which a system fault prevents replies.
+fn record_outage(simulation: &Simulation, processes: &[Arc<Process>], what: SystemFault) {
     let (process, time) = match what {
-        Disturbance::ServicePause { time } => {
+        SystemFault::ServicePause { time } => {
             return simulation.outages.of_service(Duration::from_millis(time));
         }
-        Disturbance::Pause { process, time } | Disturbance::Cut { process, time } => (process, time),
+        SystemFault::Pause { process, time } | SystemFault::Cut { process, time } => (process, time),
         // The last request without a reply fails only at its timeout.
-        Disturbance::CutReplies { process, time } => {
+        SystemFault::CutReplies { process, time } => {
             (process, time + simulation.plan.settings.request_timeout)
         }
         // A replaced process only shuts down.
-        Disturbance::Crash { process, .. } => (process, Millis::from(u32::MAX)),
+        SystemFault::Crash { process, .. } => (process, Millis::from(u32::MAX)),
         _ => return,
     };
     simulation.outages.of_process(&processes[process].incarnation().name, Duration::from_millis(time));

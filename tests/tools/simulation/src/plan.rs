@@ -6,8 +6,8 @@ use std::fmt;
 use leasehold_testkit::SeededRng;
 
 use crate::calls::CallFault;
-use crate::disturbance::{Disturbance, ScheduledFault};
 use crate::step::Step;
+use crate::system_fault::{ScheduledFault, SystemFault};
 
 /// Times of a plan are in milliseconds.
 pub(crate) type Millis = u64;
@@ -112,7 +112,7 @@ impl Plan {
             .any(|step| matches!(step, Step::Multi { .. } | Step::Cohort { .. }))
     }
 
-    /// Returns the maximum numbers of steps, disturbances and faulty calls.
+    /// Returns the maximum numbers of steps, system faults and faulty calls.
     pub fn size(&self) -> [usize; 3] {
         let steps = self.workers.iter().map(|worker| worker.steps.len()).sum();
         let calls = self.calls.only.as_ref().map_or(usize::MAX, BTreeSet::len);
@@ -130,7 +130,7 @@ impl fmt::Display for Plan {
             }
         }
         for scheduled in &self.scheduled_faults {
-            writeln!(f, "{:>6} ms {:?}", scheduled.at, scheduled.disturbance)?;
+            writeln!(f, "{:>6} ms {:?}", scheduled.at, scheduled.fault)?;
         }
         match &self.calls.only {
             Some(only) => writeln!(f, "faults of the calls {only:?}, of {:?}", self.calls.kinds),
@@ -153,17 +153,17 @@ fn draw_workers(rng: &SeededRng, settings: &Settings) -> Vec<WorkerPlan> {
 }
 
 fn draw_scheduled_faults(rng: &SeededRng, settings: &Settings) -> Vec<ScheduledFault> {
-    let kinds: Vec<u64> = (0..rng.between(0, 4)).map(|_| rng.below(Disturbance::KINDS)).collect();
+    let kinds: Vec<u64> = (0..rng.between(0, 4)).map(|_| rng.below(SystemFault::KINDS)).collect();
     if kinds.is_empty() {
         return Vec::new();
     }
     let mut scheduled: Vec<_> = (0..rng.between(1, 10))
         .map(|_| {
             let at = rng.below(settings.horizon);
-            let disturbance = Disturbance::draw(rng, rng.pick(&kinds), settings);
+            let fault = SystemFault::draw(rng, rng.pick(&kinds), settings);
             // Most waits on registers are over soon after the start.
-            let is_early = matches!(disturbance, Disturbance::DropNotifications { .. }) && rng.chance(300);
-            ScheduledFault { at: if is_early { 0 } else { at }, disturbance }
+            let is_early = matches!(fault, SystemFault::DropNotifications { .. }) && rng.chance(300);
+            ScheduledFault { at: if is_early { 0 } else { at }, fault }
         })
         .collect();
     scheduled.sort_by_key(|scheduled| scheduled.at);

@@ -307,8 +307,8 @@ impl Actor {
         const PARTIES: u32 = 2;
         let barrier = coordinator.double_barrier("d", PARTIES);
         let time = Duration::from_millis(acquire_timeout);
-        let meetings = || self.simulation.exclusion.meetings(path(KeyKind::DoubleBarrier, "d").as_str());
-        let meetings_before = meetings();
+        let overlaps = || self.simulation.exclusion.overlaps(path(KeyKind::DoubleBarrier, "d").as_str());
+        let overlaps_before = overlaps();
 
         let entered = timeout(time, poll_at_most(polls, barrier.enter())).await;
         let inside = match entered {
@@ -322,7 +322,7 @@ impl Actor {
         self.simulation.log.count("double_barrier_passed");
 
         // This party's entry must have existed together with another entry.
-        if meetings() == meetings_before {
+        if overlaps() == overlaps_before {
             self.violated("Barrier", format_args!("alone inside"));
         }
 

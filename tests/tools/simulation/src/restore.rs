@@ -1,4 +1,4 @@
-//! The disturbance in which the service forgets its last writes.
+//! The system fault in which the service forgets its last writes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -25,13 +25,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::disturbance::Disturbance;
 use crate::log::{Counts, Violation};
 use crate::nemesis::begin;
 use crate::plan::Plan;
 use crate::process::Process;
 use crate::simulation::{Simulation, queues};
 use crate::step::Step;
+use crate::system_fault::SystemFault;
 use crate::worker::{Actor, start_workers};
 use crate::{convergence, verdict};
 
@@ -104,11 +104,11 @@ pub(crate) fn runtime(seed: u64) -> Runtime {
     if !DETERMINISTIC {
         panic!("built without --cfg tokio_unstable, which ci/simulation.sh sets: tokio cannot be seeded");
     }
-    runtime_of_any_build(seed)
+    simulation_runtime(seed)
 }
 
 /// Returns a runtime on paused time, which is seeded only if the build is [`DETERMINISTIC`].
-pub(crate) fn runtime_of_any_build(seed: u64) -> Runtime {
+pub(crate) fn simulation_runtime(seed: u64) -> Runtime {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true);
     #[cfg(tokio_unstable)]
@@ -123,8 +123,8 @@ thread_local! {
 
 /// Records panics of simulated tasks, which the runtime would catch.
 fn record_panics() {
-    static HEARING: Once = Once::new();
-    HEARING.call_once(|| {
+    static INSTALL_HOOK: Once = Once::new();
+    INSTALL_HOOK.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |info: &PanicHookInfo<'_>| {
             PANICS.with_borrow_mut(|panics| panics.push(info.to_string()));
@@ -158,9 +158,9 @@ async fn play(simulation: &Arc<Simulation>, processes: &[Arc<Process>]) {
     for scheduled in &simulation.plan.scheduled_faults {
         sleep(Duration::from_millis(scheduled.at - now)).await;
         now = scheduled.at;
-        simulation.log.record(format_args!("{:?}", scheduled.disturbance));
-        simulation.log.fault(scheduled.disturbance.name());
-        begin(simulation, processes, scheduled.disturbance);
+        simulation.log.record(format_args!("{:?}", scheduled.fault));
+        simulation.log.fault(scheduled.fault.name());
+        begin(simulation, processes, scheduled.fault);
     }
     sleep(Duration::from_millis(simulation.plan.settings.horizon.saturating_sub(now))).await;
 }
@@ -232,7 +232,7 @@ async fn finish(simulation: &Arc<Simulation>, processes: &[Arc<Process>], conver
 fn check_quiescence(simulation: &Simulation) {
     // A dead process's watches are never cancelled.
     let no_crash =
-        !verdict::has_scheduled_fault(&simulation.plan, |what| matches!(what, Disturbance::Crash { .. }));
+        !verdict::has_scheduled_fault(&simulation.plan, |what| matches!(what, SystemFault::Crash { .. }));
     if no_crash && !simulation.service.is_empty() {
         simulation.log.record_violation("L1", format_args!("a session, an entry or a watch is left"));
     }

@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::run::runtime_of_any_build;
+use crate::run::simulation_runtime;
 
 const JOB: &str = "job";
 const SECOND: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ const TTL: Duration = Duration::from_secs(10);
 const PERIOD: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Trouble {
+enum DeploymentFault {
     Cut,
     LostReplies,
     Outage,
@@ -45,7 +45,7 @@ enum Trouble {
     WrongClock,
 }
 
-impl Trouble {
+impl DeploymentFault {
     /// Returns `true` if a leader can miss the reply to its claim for good. The claim then spends
     /// an attempt without a start, and only the listing has its skips.
     fn can_lose_a_claim(self) -> bool {
@@ -69,7 +69,7 @@ struct Ledger {
     /// The latest occurrence that the listing has shown as a success.
     recorded: Option<SystemTime>,
     skips: Vec<Skipped>,
-    has_flaws: bool,
+    has_faulty_jobs: bool,
     had_wrong_clock: bool,
     violations: Vec<String>,
 }
@@ -126,7 +126,7 @@ impl Ledger {
 
 struct Replica {
     link: MemoryBackend,
-    node: Coordinator,
+    coordinator: Coordinator,
     polls: PollSwitch,
     stop: CancellationToken,
     task: JoinHandle<Result<(), Error>>,
@@ -146,8 +146,8 @@ struct Deployment {
 /// # Errors
 /// A description of the broken guarantee, and of the faults before.
 pub fn run_schedule(seed: u64) -> Result<(), String> {
-    use Trouble::*;
-    const KINDS: [Trouble; 13] = [
+    use DeploymentFault::*;
+    const KINDS: [DeploymentFault; 13] = [
         Cut,
         LostReplies,
         Outage,
@@ -163,21 +163,17 @@ pub fn run_schedule(seed: u64) -> Result<(), String> {
         WrongClock,
     ];
 
-    runtime_of_any_build(seed).block_on(async {
+    simulation_runtime(seed).block_on(async {
         let mut deployment = Deployment::new(SeededRng::new(seed)).await;
-        let troubles: Vec<_> =
-            (0..deployment.rng.between(1, 6)).map(|_| deployment.rng.pick(&KINDS)).collect();
-        for trouble in &troubles {
+        let faults: Vec<_> = (0..deployment.rng.between(1, 6)).map(|_| deployment.rng.pick(&KINDS)).collect();
+        for fault in &faults {
             sleep(deployment.rng.millis(30_000)).await;
             deployment.note_success().await;
-            deployment.suffer(*trouble).await;
+            deployment.inject(*fault).await;
         }
 
         let options = deployment.options;
-        deployment
-            .check(&troubles)
-            .await
-            .map_err(|problem| format!("{problem}; {options:?}, after {troubles:?}"))
+        deployment.check(&faults).await.map_err(|problem| format!("{problem}; {options:?}, after {faults:?}"))
     })
 }
 
@@ -187,7 +183,7 @@ impl Deployment {
         service.set_wall_time(UNIX_EPOCH + 57 * YEAR);
         let admin = connect(service.backend(), &rng).await.admin();
         let options = Options { attempts: rng.pick(&[1, 2, 3]), catch_up: rng.pick(&[1, 3, u32::MAX]) };
-        let ledger = Arc::new(Mutex::new(Ledger { has_flaws: rng.chance(700), ..Ledger::default() }));
+        let ledger = Arc::new(Mutex::new(Ledger { has_faulty_jobs: rng.chance(700), ..Ledger::default() }));
 
         let mut deployment = Self { rng, service, admin, options, ledger, replicas: Vec::new() };
         for _ in 0..deployment.rng.between(1, 4) {
@@ -206,10 +202,10 @@ impl Deployment {
     async fn start(&self) -> Replica {
         let link = self.service.backend();
         self.skew(&link);
-        let node = connect(link.clone(), &self.rng).await;
+        let coordinator = connect(link.clone(), &self.rng).await;
 
         let ledger = self.ledger.clone();
-        let schedule = node
+        let schedule = coordinator
             .schedule(JOB, Timetable::every(PERIOD).expect("a valid period"))
             .attempts(self.options.attempts)
             .catch_up(self.options.catch_up)
@@ -224,7 +220,7 @@ impl Deployment {
         let polls = PollSwitch::default();
         let running = async move { schedule.run(shutdown, |run| worker.run(run)).await };
         let task = tokio::spawn(polls.clone().run(running));
-        Replica { link, node, polls, stop, task }
+        Replica { link, coordinator, polls, stop, task }
     }
 
     async fn note_success(&self) {
@@ -236,41 +232,41 @@ impl Deployment {
         ledger.recorded = ledger.recorded.max(due);
     }
 
-    async fn suffer(&mut self, trouble: Trouble) {
+    async fn inject(&mut self, fault: DeploymentFault) {
         let number = self.rng.index(self.replicas.len());
         let replica = &self.replicas[number];
         let link = replica.link.clone();
 
-        match trouble {
-            Trouble::Cut => link.cut(),
-            Trouble::LostReplies => link.cut_replies(),
-            Trouble::Outage => self.service.pause(),
-            Trouble::LostRequests => self.lose_requests(),
-            Trouble::EndedSessions => self.service.expire_sessions(),
-            Trouble::Shutdown => {
+        match fault {
+            DeploymentFault::Cut => link.cut(),
+            DeploymentFault::LostReplies => link.cut_replies(),
+            DeploymentFault::Outage => self.service.pause(),
+            DeploymentFault::LostRequests => self.lose_requests(),
+            DeploymentFault::EndedSessions => self.service.expire_sessions(),
+            DeploymentFault::Shutdown => {
                 replica.stop.cancel();
                 self.replicas[number] = self.start().await;
                 return;
             }
-            Trouble::Crash => {
+            DeploymentFault::Crash => {
                 link.cut();
                 replica.task.abort();
                 self.replicas[number] = self.start().await;
                 return;
             }
-            Trouble::Ask => drop(self.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await),
-            Trouble::Pause => drop(self.admin.pause(JOB).await),
-            Trouble::RunNow => drop(self.admin.run_now(JOB).await),
-            Trouble::Skip => {
+            DeploymentFault::Ask => drop(self.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await),
+            DeploymentFault::Pause => drop(self.admin.pause(JOB).await),
+            DeploymentFault::RunNow => drop(self.admin.run_now(JOB).await),
+            DeploymentFault::Skip => {
                 let skipped = self.admin.resume_skipping(JOB).await;
                 self.ledger.lock().skips.extend(skipped.ok().flatten());
             }
-            Trouble::StuckRuntime => {
+            DeploymentFault::StuckRuntime => {
                 replica.polls.stop();
                 sleep(self.rng.millis(150_000)).await;
                 replica.polls.resume();
             }
-            Trouble::WrongClock => {
+            DeploymentFault::WrongClock => {
                 self.ledger.lock().had_wrong_clock = true;
                 let now = self.service.wall_time();
                 link.set_wall_time(self.rng.pick(&[now + YEAR, now - YEAR]));
@@ -282,7 +278,7 @@ impl Deployment {
         self.service.resume();
         self.service.clear_on_call();
         self.skew(&link);
-        if trouble == Trouble::Pause {
+        if fault == DeploymentFault::Pause {
             while self.admin.resume(JOB).await.is_err_and(|error| error.kind() != ErrorKind::NotFound) {}
         }
     }
@@ -300,15 +296,15 @@ impl Deployment {
         });
     }
 
-    async fn check(self, troubles: &[Trouble]) -> Result<(), String> {
-        self.ledger.lock().has_flaws = false;
+    async fn check(self, faults: &[DeploymentFault]) -> Result<(), String> {
+        self.ledger.lock().has_faulty_jobs = false;
 
         // The leader may wait until its clock has reached the record of a faster clock.
         sleep(Schedule::CLOCK_TOLERANCE + 6 * PERIOD).await;
         let job = self.admin.schedule(JOB).await.map_err(|error| error.to_string())?.ok_or("no job")?;
-        for Replica { node, task, .. } in &self.replicas {
-            if task.is_finished() || !node.status().borrow().is_healthy() {
-                return Err(format!("a replica has stopped: {:?}", node.status().borrow()));
+        for Replica { coordinator, task, .. } in &self.replicas {
+            if task.is_finished() || !coordinator.status().borrow().is_healthy() {
+                return Err(format!("a replica has stopped: {:?}", coordinator.status().borrow()));
             }
         }
 
@@ -328,7 +324,7 @@ impl Deployment {
         }
 
         let unaccounted = if ledger.had_wrong_clock { 0 } else { ledger.unaccounted() };
-        if unaccounted > 0 && !troubles.iter().any(|trouble| trouble.can_lose_a_claim()) {
+        if unaccounted > 0 && !faults.iter().any(|fault| fault.can_lose_a_claim()) {
             return Err(format!("{unaccounted} occurrences have neither started nor been skipped"));
         }
         Ok(())
@@ -350,7 +346,7 @@ impl Worker {
     async fn run(&self, run: Run) -> Result<(), BoxError> {
         self.ledger.lock().start(&run, self.options);
         run.unless_stopped(sleep(self.rng.millis(4_000))).await?;
-        if !self.ledger.lock().has_flaws {
+        if !self.ledger.lock().has_faulty_jobs {
             return Ok(());
         }
 

@@ -205,7 +205,7 @@ pub(crate) fn is_of_kind(queue: &KeyPath, kind: KeyKind) -> bool {
     queue.as_str().starts_with(&KeyPath::prefix(&Namespace::default(), kind))
 }
 
-/// Returns the queues used by locks and disturbances.
+/// Returns the queues used by locks and system faults.
 pub(crate) fn queues() -> [KeyPath; 8] {
     [
         path(KeyKind::Mutex, MUTEXES[0]),

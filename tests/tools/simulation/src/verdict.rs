@@ -8,10 +8,10 @@ use leasehold_history::{
     Call, Checker, Event, EventKind, History, OpId, Outcome, RemovalCause, ViolationKind,
 };
 
-use crate::disturbance::Disturbance;
 use crate::log::{Counts, Violation};
 use crate::plan::Plan;
 use crate::simulation::Simulation;
+use crate::system_fault::SystemFault;
 
 pub(crate) struct Verdict {
     pub(crate) violations: Vec<Violation>,
@@ -50,16 +50,20 @@ pub(crate) fn judge(simulation: &Simulation, events: &[Event]) -> Verdict {
     });
     let report = checker.check(&History::new(events));
 
-    let lies = has_scheduled_fault(plan, |what| matches!(what, Disturbance::Unrelayed { .. }));
+    let early_expiry_allowed =
+        has_scheduled_fault(plan, |what| matches!(what, SystemFault::Unrelayed { .. }));
     let forgets = simulation.is_forgotten(KeyKind::Register, "r");
     let excuse = |violation: &leasehold_history::Violation| match violation.kind {
         // Too many possible orders to search.
         ViolationKind::Undecided => Some("undecided"),
         // The service acknowledged renewals without applying them.
-        ViolationKind::TwoHolders | ViolationKind::LossNotSignalled if lies => Some("excused_by_a_lie"),
+        ViolationKind::TwoHolders | ViolationKind::LossNotSignalled if early_expiry_allowed => {
+            Some("excused_by_a_lie")
+        }
         // The reply to the granting read arrived after later grants.
         ViolationKind::TokenNotRising
-            if lies && violation.events.last().is_some_and(|(index, _)| late.contains(index)) =>
+            if early_expiry_allowed
+                && violation.events.last().is_some_and(|(index, _)| late.contains(index)) =>
         {
             Some("excused_by_a_lie")
         }
@@ -105,8 +109,8 @@ fn is_caused_by(violation: &leasehold_history::Violation, grants: &BTreeSet<usiz
     }
 }
 
-pub(crate) fn has_scheduled_fault(plan: &Plan, is: impl Fn(&Disturbance) -> bool) -> bool {
-    plan.scheduled_faults.iter().any(|scheduled| is(&scheduled.disturbance))
+pub(crate) fn has_scheduled_fault(plan: &Plan, is: impl Fn(&SystemFault) -> bool) -> bool {
+    plan.scheduled_faults.iter().any(|scheduled| is(&scheduled.fault))
 }
 
 /// The events of each hold, from the service and from the holder.

@@ -45,7 +45,7 @@ impl Step {
 
     /// Creates a failure from the error that a call returned.
     pub(super) fn failed(self, error: Error) -> Failure {
-        let error = refusal_behind(error);
+        let error = underlying_refusal(error);
         let (cause, remedy) = cause_and_remedy(&error, self);
         let status = CliError::from(error.clone()).status;
         Failure { status, ..self.problem(cause, remedy) }
@@ -62,7 +62,7 @@ pub(super) struct Failure {
 
 /// Returns the refusal that caused a timeout, or `error` if there was none. A refused release shows
 /// up as a timeout because releases are retried after any error.
-fn refusal_behind(error: Error) -> Error {
+fn underlying_refusal(error: Error) -> Error {
     let cause = error.source().and_then(|source| source.downcast_ref::<BackendError>());
     let Some(cause) = cause else { return error };
     if error.loss_reason().is_some() || cause.is_transient() {
@@ -86,13 +86,13 @@ pub(super) fn cause_and_remedy(error: &Error, step: Step) -> (&str, &str) {
     let remedy = match error.kind() {
         // Every script reads, writes and publishes, so the step doesn't tell us which permission is
         // missing.
-        ErrorKind::PermissionDenied if error.backend() == Some("redis") => redis_rights(detail),
+        ErrorKind::PermissionDenied if error.backend() == Some("redis") => redis_permissions_remedy(detail),
         kind => remedy_of(kind, step),
     };
     (detail, remedy)
 }
 
-fn redis_rights(refusal: &str) -> &'static str {
+fn redis_permissions_remedy(refusal: &str) -> &'static str {
     if refusal.contains("channel") {
         "let this user use the channels &{NAMESPACE}:*"
     } else if refusal.contains("key") {
@@ -166,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_remedy_depends_on_the_cause_and_the_step() {
+    fn suggested_fix_depends_on_the_error_kind_and_step() {
         assert!(remedy_of(ErrorKind::Unavailable, Step::Reach).contains("port"));
         assert!(!remedy_of(ErrorKind::Unavailable, Step::Open).contains("port"));
         assert!(remedy_of(ErrorKind::Unauthenticated, Step::Reach).contains("password"));

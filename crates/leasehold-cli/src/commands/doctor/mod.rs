@@ -3,7 +3,7 @@
 mod failure;
 mod findings;
 mod sessions;
-mod trial;
+mod smoke_test;
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use leasehold_core::config::DEFAULT_TIMEOUT;
 use self::failure::{Failure, Step, cause_and_remedy};
 use self::findings::{Findings, rounded};
 use self::sessions::Sessions;
-use self::trial::Trial;
+use self::smoke_test::SmokeTest;
 use crate::connection::ConnectionArgs;
 use crate::exit::{CliError, CliResult, Exit, SOFTWARE};
 use crate::output::Format;
@@ -116,13 +116,13 @@ async fn run_checks(
     report_setup(&status.warnings, servers, findings)?;
 
     let request_timeout = connection.parsed_url()?.request_timeout().unwrap_or(DEFAULT_TIMEOUT);
-    let trial = Trial::new(coordinator, request_timeout);
-    match trial.measure_lock_cycles().await {
+    let smoke_test = SmokeTest::new(coordinator, request_timeout);
+    match smoke_test.measure_lock_cycles().await {
         Ok(times) => report_latency(&times, status.ttl.unwrap_or(Duration::MAX), findings)?,
         Err(failure) => return report_failure(failure, findings),
     }
 
-    match trial.hand_over(sessions).await {
+    match smoke_test.hand_over(sessions).await {
         Ok(took) => {
             let what = format!("a release hands the lock to a second session in {:?}", rounded(took));
             findings.report_ok("handoff", &what)?;

@@ -63,14 +63,14 @@ fn read_waits_for_the_required_revision() {
     replica.require_revision(12);
     assert_eq!(visible_attempts(&replica), None);
     let mut visit = |contenders: &Contenders| assert_eq!(contenders.len(), 2);
-    let mut looking = pin!(replica.visit_contenders(&mut visit));
-    assert!(poll(looking.as_mut()).is_pending());
+    let mut reading = pin!(replica.visit_contenders(&mut visit));
+    assert!(poll(reading.as_mut()).is_pending());
     replica.apply(put(12, listed(b, 12, X)));
-    assert!(poll(looking).is_ready());
+    assert!(poll(reading).is_ready());
 }
 
 #[test]
-fn accepts_restored_server_but_not_listing_older_than_own_write() {
+fn older_snapshot_is_served_only_after_a_server_restore() {
     let [a, b] = attempts();
     let replica = QueueReplica::default();
     replica.require_revision(20);
@@ -94,11 +94,11 @@ fn waiter_wakes_when_a_server_restore_removes_its_entry() {
     // The session's own change is confirmed, but the watch has not reported it yet.
     replica.require_revision(52);
     let mut visit = |contenders: &Contenders| assert!(contenders.is_empty());
-    let mut looking = pin!(replica.visit_contenders(&mut visit));
-    assert!(poll(looking.as_mut()).is_pending());
+    let mut reading = pin!(replica.visit_contenders(&mut visit));
+    assert!(poll(reading.as_mut()).is_pending());
     replica.load(replica.known_revision(), snapshot(8, &[]));
     assert!(poll(held).is_ready(), "its entry is gone");
-    assert!(poll(looking).is_ready(), "there is nothing else to wait for");
+    assert!(poll(reading).is_ready(), "there is nothing else to wait for");
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn queue_watch_ignores_value_changes() {
 }
 
 #[test]
-fn a_gap_in_the_watch_shows_in_the_next_listing() {
+fn reload_detects_changes_that_the_watch_missed() {
     let [a, b] = attempts();
     let replica = loaded(10, &[listed(a, 8, X), listed(b, 9, X)]);
     let mut a_gone = pin!(replica.changed(entry(a, None)));
@@ -283,7 +283,7 @@ fn partial_replica_applies_predecessor_changes() {
 }
 
 #[test]
-fn an_entry_that_is_ahead_keeps_the_newest_version_that_was_seen() {
+fn predecessor_event_does_not_roll_back_the_entry_version() {
     let [first, own] = attempts();
     let replica = loaded(20, &[listed(first, 10, X), listed(own, 20, X)]);
     replica.apply(put(25, listed(first, 10, X)));
@@ -293,7 +293,7 @@ fn an_entry_that_is_ahead_keeps_the_newest_version_that_was_seen() {
 }
 
 #[test]
-fn reads_wait_for_a_load_if_reply_and_event_disagree_on_the_length() {
+fn queue_length_mismatch_blocks_reads_until_a_reload() {
     for (reply_first, len) in [(true, 1), (true, 2), (false, 1), (false, 2)] {
         let [missed, own] = attempts();
         let replica = loaded(10, &[]);
@@ -311,7 +311,7 @@ fn reads_wait_for_a_load_if_reply_and_event_disagree_on_the_length() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_snapshot_renews_an_old_replica() {
+async fn only_a_snapshot_refreshes_a_stale_replica() {
     let [a] = attempts();
     let max_age = Duration::from_secs(5);
     let replica = loaded(10, &[listed(a, 9, X)]);

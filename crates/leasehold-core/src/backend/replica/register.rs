@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_differs_once_it_is_newer_or_the_register_is_gone() {
+    fn waiter_wakes_on_a_newer_version_or_a_deletion() {
         let register = RegisterReplica::default();
         let mut waiting = pin!(register.changed(5));
         assert!(poll(waiting.as_mut()).is_pending(), "the replica is not loaded");
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn older_version_after_a_server_restore_is_a_change() {
+    fn waiter_wakes_when_a_server_restore_rolls_back_the_version() {
         let register = RegisterReplica::default();
         register.load(0, at(58, 58));
         let mut waiting = pin!(register.changed(58));

@@ -170,7 +170,7 @@ async fn task_lingers_after_its_last_user() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_request_ends_the_task_only_if_unused() {
+async fn stop_request_is_ignored_while_the_task_is_in_use() {
     let task = scripted([Ok(1), Ok(2)]);
     let user = task.handle();
     run_until_idle().await;
@@ -224,11 +224,11 @@ async fn a_reload_needs_no_watch_and_concurrent_callers_share_it() {
     tokio::join!(task.reload(), task.reload());
     assert_eq!(handle.changed(0).await.unwrap(), 5);
     let (changed, ()) = tokio::join!(handle.changed(5), task.reload());
-    assert_eq!(changed.unwrap(), 3, "the server has forgotten a write");
+    assert_eq!(changed.unwrap(), 3, "the server has lost a write");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reload_returns_if_the_load_is_refused() {
+async fn reload_does_not_hang_when_permission_is_denied() {
     let task = scripted([Err(BackendErrorKind::PermissionDenied)]);
     let handle = task.handle();
     task.reload().await;
@@ -236,7 +236,7 @@ async fn a_reload_returns_if_the_load_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn urgent_watches_open_before_the_watches_of_holders() {
+async fn urgent_watches_open_before_holder_watches() {
     const HOLDERS: usize = 1_000;
     let pacer = WatchPacer::default();
     let new_task = |_| {
@@ -383,7 +383,7 @@ async fn polling_waiter_sees_a_change_within_a_quarter_of_its_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn polling_replica_shows_an_own_change_within_milliseconds() {
+async fn polling_replica_sees_its_own_writes_within_milliseconds() {
     // Some of the changes come just after a periodic load.
     for waited in (2_000..2_600).step_by(30).map(Duration::from_millis) {
         let session = Arc::<PolledSession>::default();
@@ -404,7 +404,7 @@ async fn polling_replica_shows_an_own_change_within_milliseconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_wait_polls_ten_times_a_second_and_a_holder_twice() {
+async fn long_waiters_poll_every_100_ms_and_holders_every_500_ms() {
     let session = Arc::<PolledSession>::default();
     let minute = Duration::from_secs(60);
     let task = session.queue();
@@ -421,7 +421,7 @@ async fn long_wait_polls_ten_times_a_second_and_a_holder_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_holders_poll_at_a_bounded_rate_and_delay_no_waiter() {
+async fn holder_polling_is_rate_limited_and_does_not_delay_waiters() {
     const HOLDERS: u32 = 10_000;
     let session = Arc::<PolledSession>::default();
     let holders: Vec<_> = (0..HOLDERS).map(|_| session.queue()).collect();

@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commands_share_requests_but_not_their_outcome() {
+    async fn subscriptions_are_batched_but_fail_independently() {
         let recorder = Recorder::default();
         let (subscriptions, task) = Subscriptions::new(recorder.clone(), Arc::default());
         tokio::spawn(task);

@@ -28,10 +28,10 @@ use tokio::time::sleep;
 const MAX_TURNS: usize = 64;
 
 /// The minimum time between a session's periodic loads for holders.
-const HOLDER_POLL_DISTANCE: Duration = Duration::from_millis(10);
+const HOLDER_POLL_SPACING: Duration = Duration::from_millis(10);
 
 /// The minimum time between a session's urgent periodic loads.
-const URGENT_POLL_DISTANCE: Duration = Duration::from_millis(1);
+const URGENT_POLL_SPACING: Duration = Duration::from_millis(1);
 
 /// The number of periodic loads in flight for holders.
 const MAX_HOLDER_POLLS: usize = 4;
@@ -55,15 +55,15 @@ struct PollLimits {
 /// The limit on periodic loads at one level of urgency.
 #[derive(Debug)]
 struct PollLimit {
-    distance: Duration,
+    spacing: Duration,
     /// Held by the next load while it waits for the minimum interval to pass.
     first: Mutex<()>,
     in_flight: Semaphore,
 }
 
 impl PollLimit {
-    fn new(distance: Duration, max_in_flight: usize) -> Self {
-        Self { distance, first: Mutex::new(()), in_flight: Semaphore::new(max_in_flight) }
+    fn new(spacing: Duration, max_in_flight: usize) -> Self {
+        Self { spacing, first: Mutex::new(()), in_flight: Semaphore::new(max_in_flight) }
     }
 }
 
@@ -77,8 +77,8 @@ pub struct WatchTurn<'a> {
 impl Default for WatchPacer {
     fn default() -> Self {
         let polls = Arc::new(PollLimits {
-            for_holders: PollLimit::new(HOLDER_POLL_DISTANCE, MAX_HOLDER_POLLS),
-            urgent: PollLimit::new(URGENT_POLL_DISTANCE, MAX_URGENT_POLLS),
+            for_holders: PollLimit::new(HOLDER_POLL_SPACING, MAX_HOLDER_POLLS),
+            urgent: PollLimit::new(URGENT_POLL_SPACING, MAX_URGENT_POLLS),
         });
         Self { turns: Arc::new(Semaphore::new(MAX_TURNS)), polls }
     }
@@ -103,7 +103,7 @@ impl WatchPacer {
         let limit = if is_urgent { &self.polls.urgent } else { &self.polls.for_holders };
 
         let _first = limit.first.lock().await;
-        sleep(limit.distance).await;
+        sleep(limit.spacing).await;
         WatchTurn { _permit: limit.in_flight.acquire().await.ok() }
     }
 }

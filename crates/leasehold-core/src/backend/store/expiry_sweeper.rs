@@ -130,13 +130,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_sweep_is_made_each_third_of_the_ttl_and_when_a_session_may_expire() {
+    async fn sweeps_run_three_times_per_ttl_and_at_the_next_expiry() {
         assert_eq!(sweeps(|_| Ok(None)).await.len(), 3);
 
         let times = sweeps(|nth| Ok((nth == 0).then_some(Duration::from_millis(100)))).await;
         assert!((100..120).contains(&times[1]), "{times:?}");
 
         let refused = |_| Err(BackendError::new(BackendErrorKind::Unavailable, "down"));
-        assert!(sweeps(refused).await.len() > 4, "a failed sweep is repeated soon");
+        assert!(sweeps(refused).await.len() > 4, "a failed sweep is retried promptly");
     }
 }

@@ -87,7 +87,7 @@ impl<S: Store> Queue for StoreQueue<S> {
         self.session.check_change(WHAT, &entry.value)?;
 
         let reply = self.session.store.enqueue(&self.path, &entry).await;
-        match self.session.note_end(reply)? {
+        match self.session.detect_session_loss(reply)? {
             EnqueueReply::Placed { order, version, len, contenders } => {
                 self.mark_changed(EntryRevision { revision: version, is_own: true });
                 if let Some(len) = len
@@ -134,7 +134,7 @@ impl<S: Store> Queue for StoreQueue<S> {
         enqueue_status: EnqueueStatus,
     ) -> Result<WithdrawOutcome, BackendError> {
         let reply = self.session.store.withdraw(&self.path, attempt, enqueue_status).await;
-        match self.session.note_end(reply)? {
+        match self.session.detect_session_loss(reply)? {
             Some(removal) => {
                 self.mark_changed(removal);
                 Ok(WithdrawOutcome::Removed)
@@ -151,7 +151,7 @@ impl<S: Store> Queue for StoreQueue<S> {
         self.session.check_change(WHAT, &change.value)?;
 
         let reply = self.session.store.update_entry(&self.path, &change).await;
-        match self.session.note_end(reply)? {
+        match self.session.detect_session_loss(reply)? {
             UpdateReply::Done(update) => {
                 self.mark_changed(update);
                 Ok(UpdateEntryOutcome::Done { version: update.revision })
@@ -166,7 +166,7 @@ impl<S: Store> Queue for StoreQueue<S> {
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
         let reply = self.session.store.entry(&self.path, attempt).await;
-        let entry = self.session.note_end(reply)?;
+        let entry = self.session.detect_session_loss(reply)?;
 
         match &entry {
             Some(entry) => self.mark_read(entry),
@@ -181,7 +181,7 @@ impl<S: Store> Queue for StoreQueue<S> {
 
     async fn entries(&self) -> Result<Vec<Entry>, BackendError> {
         let reply = self.session.store.entries(&self.path).await;
-        let entries = self.session.note_end(reply)?;
+        let entries = self.session.detect_session_loss(reply)?;
 
         if let Some(newest) = entries.iter().max_by_key(|entry| entry.version) {
             self.mark_read(newest);
@@ -203,6 +203,6 @@ impl<S: Store> Queue for StoreQueue<S> {
 
     fn confirm_grant(&self, attempt: AttemptId) -> Option<GrantConfirmation<'_>> {
         let confirmation = self.session.store.confirm_grant(&self.path, attempt)?;
-        Some(Box::pin(async { self.session.note_end(confirmation.await) }))
+        Some(Box::pin(async { self.session.detect_session_loss(confirmation.await) }))
     }
 }

@@ -167,7 +167,7 @@ impl<S: Store> SharedState<S> {
     }
 
     /// Passes `reply` through, marking the session as lost if the store no longer has it.
-    pub(super) fn note_end<T>(&self, reply: Result<T, BackendError>) -> Result<T, BackendError> {
+    pub(super) fn detect_session_loss<T>(&self, reply: Result<T, BackendError>) -> Result<T, BackendError> {
         if reply.as_ref().is_err_and(|error| error.kind() == BackendErrorKind::SessionLost) {
             self.liveness.end(LossReason::SessionEnded);
         }
@@ -175,7 +175,8 @@ impl<S: Store> SharedState<S> {
     }
 
     async fn renew(self: Arc<Self>, ttl: Duration, renew_now: Arc<Notify>) {
-        // Don't use `note_end` here: the loop decides whether a "session ended" reply is stale.
+        // Don't use `detect_session_loss` here: the loop decides whether a "session ended" reply is
+        // stale.
         let renew = || async {
             match self.store.renew().await {
                 Ok(()) => Ok(Renewal::Granted(ttl)),
@@ -242,7 +243,7 @@ impl<S: Store> Session for StoreSession<S> {
 
     async fn queues(&self, kind: KeyKind, prefix: &str) -> Result<Vec<KeyPath>, BackendError> {
         let reply = self.state.store.queues(kind, prefix).await;
-        let segments = self.state.note_end(reply)?;
+        let segments = self.state.detect_session_loss(reply)?;
 
         let parse = |segment: &String| KeyPath::from_listing(&self.namespace, kind, segment);
         let mut paths: Vec<_> = segments.iter().filter_map(parse).collect();
@@ -253,12 +254,12 @@ impl<S: Store> Session for StoreSession<S> {
 
     async fn own_entries(&self) -> Result<Vec<OwnEntry>, BackendError> {
         let reply = self.state.store.own_entries().await;
-        self.state.note_end(reply)
+        self.state.detect_session_loss(reply)
     }
 
     async fn read(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
         let reply = self.state.store.read(register).await;
-        self.state.note_end(reply)
+        self.state.detect_session_loss(reply)
     }
 
     async fn read_confirmed(&self, register: &KeyPath) -> Result<Option<VersionedValue>, BackendError> {
@@ -274,7 +275,7 @@ impl<S: Store> Session for StoreSession<S> {
         self.state.check_change("writing a register", &write.value)?;
 
         let reply = self.state.store.write(register, write).await;
-        self.state.note_end(reply)
+        self.state.detect_session_loss(reply)
     }
 
     fn hold_condition(&self, _held: &HeldEntry) -> Option<HoldCondition> {
@@ -286,7 +287,7 @@ impl<S: Store> Session for StoreSession<S> {
         self.state.liveness.check_alive("deleting a register")?;
 
         let reply = self.state.store.delete(register, version).await;
-        self.state.note_end(reply)
+        self.state.detect_session_loss(reply)
     }
 
     async fn registers(
@@ -298,7 +299,7 @@ impl<S: Store> Session for StoreSession<S> {
     ) -> Result<Vec<KeyPath>, BackendError> {
         let read_keys = |page| self.state.store.register_keys(kind, page);
         let reply = scan_registers(&self.namespace, kind, prefix, after, count, read_keys).await;
-        self.state.note_end(reply)
+        self.state.detect_session_loss(reply)
     }
 
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {

@@ -28,7 +28,7 @@ use crate::contract::queue::{Entry, Queue, QueueScope, WatchTarget};
 const MAX_SINGLE_READS: usize = 4;
 
 /// How long to wait to be notified of a known removal before listing the queue again.
-const NOTIFICATION_TIME: Duration = Duration::from_millis(250);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The part of a queue to watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -165,7 +165,7 @@ impl<'a> KnownEntries<'a> {
         let queue = self.queue;
         let target = WatchTarget::Entry { attempt: removed.attempt, mode: removed.mode, version: None };
         let wait_at_most = |limit| timeout(limit, queue.wait(QueueScope::Observed, target));
-        if let Ok(notified) = wait_at_most(NOTIFICATION_TIME).await {
+        if let Ok(notified) = wait_at_most(NOTIFICATION_TIMEOUT).await {
             return notified.map(drop);
         }
 

@@ -54,7 +54,7 @@ pub(super) struct QueueWatcher {
 }
 
 /// The task's per-session state, which is discarded when a request fails.
-struct Following<'a> {
+struct WatchState<'a> {
     queue: &'a dyn Queue,
     known: KnownEntries<'a>,
     reconnections: watch::Receiver<()>,
@@ -136,10 +136,10 @@ impl QueueWatcher {
     async fn follow(&mut self, live: &LiveSession) -> Result<Infallible, BackendError> {
         let queue = live.session.queue(&self.path);
         let period = period(live.session.ttl());
-        let mut following = Following {
+        let mut watch_state = WatchState {
             queue: &*queue,
             known: KnownEntries::new(&*queue, self.scope, self.engine.request_timeout.min(period)),
-            reconnections: live.beliefs.reconnections(),
+            reconnections: live.expected.reconnections(),
             rotation_period: period,
             rotate_at: Instant::now() + period,
             probation: Probation::NotBegun,
@@ -149,29 +149,29 @@ impl QueueWatcher {
         let mut trigger = Trigger::Refresh;
         loop {
             if trigger == Trigger::Refresh {
-                following.reconnections.mark_unchanged();
+                watch_state.reconnections.mark_unchanged();
                 ticket = *self.tickets.borrow_and_update();
-                following.known.forget_all().await;
+                watch_state.known.forget_all().await;
             }
-            let Listing { revision, entries } = following.known.update(trigger).await?;
+            let Listing { revision, entries } = watch_state.known.update(trigger).await?;
 
             // `First` doesn't care about changes behind the first entry.
             let needs_listing = self.scope == WatchScope::All || entries.is_empty();
             let watched_revision = if needs_listing { Some(revision) } else { None };
             self.publish(ticket, entries);
 
-            following.probation.begin();
-            trigger = self.wait_for_trigger(&mut following, watched_revision).await?;
+            watch_state.probation.begin();
+            trigger = self.wait_for_trigger(&mut watch_state, watched_revision).await?;
         }
     }
 
     /// Waits until an update is due. With a `revision`, also watches the listing.
     async fn wait_for_trigger(
         &mut self,
-        following: &mut Following<'_>,
+        watch_state: &mut WatchState<'_>,
         revision: Option<u64>,
     ) -> Result<Trigger, BackendError> {
-        let queue = following.queue;
+        let queue = watch_state.queue;
         let mut listing_changed = pin!(async {
             let Some(revision) = revision else { return pending().await };
             queue.wait(QueueScope::Observed, WatchTarget::Queue { revision }).await
@@ -181,19 +181,19 @@ impl QueueWatcher {
             tokio::select! {
                 biased;
                 Ok(()) = self.tickets.changed() => return Ok(Trigger::Refresh),
-                Ok(()) = following.reconnections.changed() => return Ok(Trigger::Refresh),
-                () = following.probation.wait_passed() => {
+                Ok(()) = watch_state.reconnections.changed() => return Ok(Trigger::Refresh),
+                () = watch_state.probation.wait_passed() => {
                     self.backoff = transient_backoff(&self.engine.random_source);
                     self.stall.end();
                 }
-                () = sleep_until(following.rotate_at) => {
-                    following.rotate_at = Instant::now() + following.rotation_period;
-                    let has_forgotten = following.known.forget_next_in_rotation();
+                () = sleep_until(watch_state.rotate_at) => {
+                    watch_state.rotate_at = Instant::now() + watch_state.rotation_period;
+                    let has_forgotten = watch_state.known.forget_next_in_rotation();
                     if has_forgotten {
                         return Ok(Trigger::Rotation);
                     }
                 }
-                changed = following.known.wait_changed() => return changed.map(|()| Trigger::Notification),
+                changed = watch_state.known.wait_changed() => return changed.map(|()| Trigger::Notification),
                 changed = &mut listing_changed => return changed.map(|_| Trigger::Notification),
             }
         }

@@ -34,7 +34,7 @@ enum Deletion {
 }
 
 /// The outcome of repeating a deletion after a lost reply.
-enum Repetition {
+enum RetryOutcome {
     Deleted,
     /// The retry was rejected. Contains the register as read afterwards on the same session.
     Refused(Option<VersionedValue>),
@@ -112,18 +112,18 @@ impl KeyHandle {
             let register = &register;
             let repeated = request_idempotent(&engine, |live| async move {
                 match live.session.delete(register, version).await? {
-                    DeleteOutcome::Deleted => Ok(Repetition::Deleted),
+                    DeleteOutcome::Deleted => Ok(RetryOutcome::Deleted),
                     DeleteOutcome::VersionDiffers => {
                         let stored = live.session.read(register).await?;
-                        Ok(Repetition::Refused(stored))
+                        Ok(RetryOutcome::Refused(stored))
                     }
                 }
             });
             repeated.await
         };
         let stored = match self.run_to_completion(operation, requests).await {
-            Ok(Repetition::Deleted) => return Ok(Deletion::Applied),
-            Ok(Repetition::Refused(stored)) => stored,
+            Ok(RetryOutcome::Deleted) => return Ok(Deletion::Applied),
+            Ok(RetryOutcome::Refused(stored)) => stored,
             Err(_) => return Err(unanswered),
         };
 

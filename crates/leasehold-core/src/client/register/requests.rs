@@ -68,7 +68,7 @@ impl KeyHandle {
     ///
     /// # Errors
     /// The same errors as [`KeyHandle::write_register`].
-    pub(crate) async fn repeat_write(
+    pub(crate) async fn retry_write(
         &self,
         operation: &'static str,
         register: &KeyPath,

@@ -260,7 +260,7 @@ impl KeyHandle {
             // Without the entry, the service refuses the write, so the next read is final.
             let entry_is_gone = held.is_some_and(is_entry_gone);
             let response = match write_id.base_version {
-                Some(_) => self.repeat_write(operation, register, write.clone()).await,
+                Some(_) => self.retry_write(operation, register, write.clone()).await,
                 None => self.read_register(operation, register).await.map(|value| (None, value)),
             };
 
@@ -323,7 +323,7 @@ impl KeyHandle {
                 Ok(TryOutcome::Conflict) => {}
                 Err(error) => {
                     if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Indeterminate) {
-                        turn.dissolve_line();
+                        turn.abandon_queue();
                     }
                     return Err(error);
                 }

@@ -240,7 +240,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_read_is_repeated_until_it_is_answered() {
+async fn read_is_retried_after_transient_errors() {
     let fixture = setup([
         Fails(Failure::Unavailable),
         Fails(Failure::Indeterminate),
@@ -253,7 +253,7 @@ async fn a_read_is_repeated_until_it_is_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_is_repeated_only_if_it_was_not_applied() {
+async fn write_is_retried_only_if_it_was_definitely_not_applied() {
     let fixture = setup([
         Fails(Failure::Unavailable),
         Fails(Failure::SessionLost),
@@ -308,7 +308,7 @@ async fn timed_out_request_returns_unavailable() {
 
 /// The backend applies the timeout per request, and an operation may need several requests.
 #[tokio::test(start_paused = true)]
-async fn the_first_try_of_a_read_may_outlast_the_request_timeout() {
+async fn first_read_attempt_may_exceed_the_request_timeout() {
     let answer = Arc::new(Notify::new());
     let fixture = setup([After(answer.clone())]).await;
     let answer_late = async {
@@ -319,11 +319,11 @@ async fn the_first_try_of_a_read_may_outlast_the_request_timeout() {
     let fixture = setup([Fails(Failure::Unavailable), Never]).await;
     let start = Instant::now();
     assert_eq!(fixture.read().await, Err(ErrorKind::Unavailable));
-    assert_eq!(start.elapsed(), REQUEST_TIMEOUT, "a retry is given up");
+    assert_eq!(start.elapsed(), REQUEST_TIMEOUT, "a retry is cancelled at the timeout");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_goes_on_without_its_caller_and_a_read_does_not() {
+async fn dropping_the_future_cancels_a_read_but_not_a_write() {
     let answer = Arc::new(Notify::new());
     let fixture = setup([After(answer.clone())]).await;
     let shortly = Duration::from_millis(1);
@@ -339,7 +339,7 @@ async fn a_write_goes_on_without_its_caller_and_a_read_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_reads_again_after_every_waking() {
+async fn waiter_rereads_after_every_wake_up() {
     // Reads and wake-ups alternate. A wake-up does not imply a change.
     let fixture = setup([
         Version(1),
@@ -376,7 +376,7 @@ async fn timeout_distinguishes_unmet_condition_from_no_response() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_ends_waits_and_lets_requests_end() {
+async fn shutdown_cancels_waiters_but_lets_in_flight_writes_finish() {
     let answer = Arc::new(Notify::new());
     let fixture = setup([After(answer.clone())]).await;
     let coordinator = fixture.key.coordinator().clone();

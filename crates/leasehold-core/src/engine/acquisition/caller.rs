@@ -46,7 +46,7 @@ use crate::engine::queue_places::{Admission, QueuePlace, QueuePlaces, Ticket};
 use crate::engine::stall::Stall;
 use crate::engine::{Engine, LiveSession, NoSession};
 use crate::error::{Error, ErrorKind};
-use crate::observability::{AcquireOutcome, Reporter, Tracked};
+use crate::observability::{AcquireOutcome, GaugeGuard, Reporter};
 use crate::util::environment::Backoff;
 
 /// A grant, or `None` if the lock stayed busy.
@@ -80,7 +80,7 @@ pub(super) struct Caller<'a> {
     pause: Option<Duration>,
     reporter: Reporter,
     /// Counts the caller in the waiters gauge.
-    waiter: Option<Tracked>,
+    waiter: Option<GaugeGuard>,
 }
 
 /// The progress of an attempt, which determines the result of a timeout.
@@ -128,7 +128,7 @@ impl<'a> Caller<'a> {
     }
 
     /// Returns `true` if the caller gives up instead of waiting for contenders.
-    pub(super) fn is_try(&self) -> bool {
+    pub(super) fn is_try_lock(&self) -> bool {
         self.acquisition.options().only_if_free
     }
 
@@ -150,7 +150,7 @@ impl<'a> Caller<'a> {
     pub(super) async fn wait_for_place(&mut self) {
         let Acquisition { engine, request, .. } = self.acquisition;
 
-        let needs_place = !self.is_try() && request.options.rule.excludes();
+        let needs_place = !self.is_try_lock() && request.options.rule.excludes();
         if needs_place {
             let places = engine.queue_places.get_or_insert_with(&request.path, QueuePlaces::default);
             self.place = match places.request() {
@@ -353,7 +353,7 @@ impl<'a> Caller<'a> {
 
         let error = self.acquisition.backend_error(error);
         let pause = match &mut self.stall {
-            Some(stall) if !is_excess_item => stall.pause_after(error),
+            Some(stall) if !is_excess_item => stall.retry_delay(error),
             _ => Err(error),
         };
         match pause {

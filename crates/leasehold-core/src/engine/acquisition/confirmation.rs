@@ -22,7 +22,7 @@ use crate::rules::Decision;
 
 /// Where the state behind the rule's decision came from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Evidence {
+pub(super) enum StateSource {
     /// The service's reply to an enqueue or a confirmation.
     Reply,
     /// Cached state or the backend's proof that the entry is first, either of which may be based on
@@ -30,7 +30,7 @@ pub(super) enum Evidence {
     Notifications,
 }
 
-impl Evidence {
+impl StateSource {
     /// Returns `true` if a grant based on this evidence must be verified while the lock is held.
     pub(super) fn needs_check(self, acquisition: &Acquisition, entry: &QueueEntry) -> bool {
         self == Self::Notifications

@@ -47,25 +47,25 @@ pub(super) async fn wait_for_pending_expiry(
     let Some(deadline) = caller.deadline.time() else { return Ok(()) };
     let Some(due_in) = entry.queue.pending_expiry(entry.mode) else { return Ok(()) };
 
-    let limit = due_in.saturating_add(caller.acquisition.engine.request_timeout);
-    let would_miss = caller.is_try() || deadline - Instant::now() < limit;
+    let time_limit = due_in.saturating_add(caller.acquisition.engine.request_timeout);
+    let would_miss = caller.is_try_lock() || deadline - Instant::now() < time_limit;
     if !would_miss {
         return Ok(());
     }
 
     // Boxed, because this rarely used future would enlarge every acquisition task.
-    Box::pin(wait_with_paused_deadline(entry, limit, caller)).await
+    Box::pin(wait_with_paused_deadline(entry, time_limit, caller)).await
 }
 
 async fn wait_with_paused_deadline(
     entry: &QueueEntry,
-    limit: Duration,
+    time_limit: Duration,
     caller: &mut Caller<'_>,
 ) -> Result<(), AttemptEnded> {
     let acquisition = caller.acquisition;
     let begun = Instant::now();
     let decided = pin!(async {
-        while begun.elapsed() < limit && entry.queue.pending_expiry(entry.mode).is_some() {
+        while begun.elapsed() < time_limit && entry.queue.pending_expiry(entry.mode).is_some() {
             start_removal(acquisition, entry);
             sleep(EXPIRY_CHECK_INTERVAL).await;
         }

@@ -9,7 +9,7 @@
 //!    a request. This sheds the excess load and limits every other call to twice its timeout.
 //! 3. **[`AcquireTimeout::Immediate`] has no duration of its own**, so it uses the request timeout.
 //!    That deadline is *suspended* during the first requests, which are bounded by the
-//!    [window](crate::engine::window) and the backend. It resumes after an error, before waiting
+//!    [limiter](crate::engine::limiter) and the backend. It resumes after an error, before waiting
 //!    for contenders or their removal, and when the attempt ends.
 //! 4. **A [pending expiry](super::dead_entries)** also suspends the deadline, and then extends it
 //!    by the time spent waiting.

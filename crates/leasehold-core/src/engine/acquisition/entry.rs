@@ -14,8 +14,8 @@
 //! 4. **A caller with a deadline first waits for the coordinator's pending
 //!    [withdrawals](crate::util::withdrawals)** from the queue, as does a non-blocking attempt.
 //!    This ensures that a dropped guard never makes the lock look busy.
-//! 5. **An enqueue waits for the [window](crate::engine::window).** If the caller stops during that
-//!    time, nothing has been sent.
+//! 5. **An enqueue waits for the [limiter](crate::engine::limiter).** If the caller stops during
+//!    that time, nothing has been sent.
 
 use std::pin::pin;
 
@@ -26,9 +26,9 @@ use crate::contract::backend_error::{BackendError, BackendErrorKind};
 use crate::contract::contenders::Contenders;
 use crate::contract::queue::{EnqueueOutcome, NewEntry};
 use crate::engine::entry_value::{EntryValue, ValueFormat};
+use crate::engine::limiter::Lane;
 use crate::engine::queue_entry::{QueueEntry, transient_backoff};
 use crate::engine::recovery::Recovery;
-use crate::engine::window::Lane;
 use crate::util::acquire_timeout::AcquireTimeout;
 
 /// The result of an enqueue.
@@ -54,7 +54,7 @@ pub(super) async fn enqueue(
             attempt: entry.attempt,
             mode: entry.mode,
             value: encoded.clone(),
-            only_if_free: caller.is_try(),
+            only_if_free: caller.is_try_lock(),
         };
         let error = match send(entry, new_entry, caller).await? {
             Ok(EnqueueOutcome::Placed { order, contenders }) => {
@@ -84,7 +84,7 @@ async fn prepare(entry: &QueueEntry, caller: &mut Caller<'_>) -> Result<(), Atte
     let is_first_attempt = !caller.has_attempted();
     caller.begin_attempt(entry.attempt);
 
-    if caller.is_try() || caller.deadline.time().is_some() {
+    if caller.is_try_lock() || caller.deadline.time().is_some() {
         let withdrawn = pin!(acquisition.engine.withdrawals.wait(entry.path.as_str()));
         caller.unless_stopped(entry, withdrawn).await?;
     }
@@ -116,10 +116,10 @@ async fn send(
     new_entry: NewEntry,
     caller: &mut Caller<'_>,
 ) -> Result<Result<EnqueueOutcome, BackendError>, AttemptEnded> {
-    let window = &entry.live.window;
-    let slot = match window.try_admit(Lane::New) {
+    let limiter = &entry.live.limiter;
+    let slot = match limiter.try_admit(Lane::New) {
         Some(slot) => Ok(slot),
-        None => caller.unless_stopped(entry, pin!(window.admit(Lane::New))).await?,
+        None => caller.unless_stopped(entry, pin!(limiter.admit(Lane::New))).await?,
     };
 
     let mut request = pin!(async { slot?.run(entry.queue.enqueue(new_entry)).await });
@@ -159,7 +159,7 @@ pub(super) async fn withdraw(entry: &QueueEntry, caller: &mut Caller<'_>) {
     // The entry from a failed `try_lock` must not make the lock look busy to the next one.
     let engine = &caller.acquisition.engine;
     let _withdrawal =
-        if caller.is_try() { Some(engine.withdrawals.begin(entry.path.as_str())) } else { None };
+        if caller.is_try_lock() { Some(engine.withdrawals.begin(entry.path.as_str())) } else { None };
 
     let mut withdrawn = pin!(entry.withdraw(engine, None));
     tokio::select! {

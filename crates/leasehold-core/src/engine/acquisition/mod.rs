@@ -42,7 +42,7 @@
 //! | [`entry_budget`](crate::engine::entry_budget) | extra places for readers |
 //! | [`entry`] | the enqueue and the withdrawal, with lost replies |
 //! | [`waiter`] | reads of the queue, and wake-ups |
-//! | [`waiting_line`](crate::engine::waiting_line) | the waiters of a semaphore |
+//! | [`semaphore_waiters`](crate::engine::semaphore_waiters) | the waiters of a semaphore |
 //! | [`confirmation`] | grants that a failover or a forged notification could invalidate |
 //! | [`dead_entries`] | recovery from crashed contenders |
 //! | [`long_waits`](crate::engine::long_waits) | reports of long waits |
@@ -108,7 +108,7 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
     let mut waiter = Waiter::new(caller.acquisition, entry, enqueued, upkeep);
     loop {
         // 3. Ask the rule.
-        match waiter.ask_rule(caller).await? {
+        match waiter.evaluate_rule(caller).await? {
             Decision::Granted if caller.is_shut_down() => return Err(AttemptEnded),
             // Check the session after the rule, so that an expired session never gets a grant.
             Decision::Granted if entry.live.liveness().is_alive() => return Ok(waiter.accept_grant()),
@@ -116,9 +116,9 @@ async fn wait_for_grant(entry: &mut QueueEntry, caller: &mut Caller<'_>) -> Resu
             Decision::Granted | Decision::NotQueued => return Err(AttemptEnded),
 
             // 4. Wait until the contenders ahead change. A `try_lock` gives up instead.
-            _ if caller.is_try() => return Err(give_up(entry, caller).await),
+            _ if caller.is_try_lock() => return Err(give_up(entry, caller).await),
             Decision::WaitFor(target) => waiter.wait_for(target, caller).await?,
-            Decision::WaitInLine => waiter.wait_in_line(caller).await?,
+            Decision::JoinWaitList => waiter.wait_on_list(caller).await?,
         }
     }
 }

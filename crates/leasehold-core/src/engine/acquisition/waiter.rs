@@ -4,7 +4,7 @@
 //!
 //! 1. **The task wakes** when:
 //!    - the target named by the rule changes (for a mutex, the predecessor);
-//!    - the rule grants the entry in the view that its [line](waiting_line) follows;
+//!    - the rule grants the entry in the view that its [wait list](semaphore_waiters) follows;
 //!    - its own entry changes, for example because an administrator removed it.
 //! 2. **After a wake-up, the task reads the queue again**, unless the backend
 //!    [proves](WaitOutcome::First) that the entry is first.
@@ -17,8 +17,8 @@
 //! 5. **[Reports](crate::engine::long_waits) and [recovery](super::dead_entries) run while the task
 //!    waits** and are suspended while it reads. They send their requests from separate tasks, so
 //!    they never delay a grant.
-//! 6. **A waiter reloads the view before it returns to its line.** The view caused a wake-up that
-//!    the read showed to be spurious, and would otherwise cause another one immediately.
+//! 6. **A waiter reloads the view before it returns to its wait list.** The view caused a wake-up
+//!    that the read showed to be spurious, and would otherwise cause another one immediately.
 
 use std::convert::Infallible;
 use std::mem;
@@ -27,7 +27,7 @@ use std::pin::{Pin, pin};
 use tokio::time::Instant;
 
 use super::caller::{AttemptEnded, Caller};
-use super::confirmation::{Evidence, confirm};
+use super::confirmation::{StateSource, confirm};
 use super::context::Acquisition;
 use super::dead_entries;
 use super::entry::Enqueued;
@@ -37,7 +37,7 @@ use crate::contract::queue::{WaitOutcome, WatchTarget};
 use crate::engine::entry_value::EntryValue;
 use crate::engine::hold_task::Granted;
 use crate::engine::queue_entry::{QueueEntry, transient_backoff};
-use crate::engine::{long_waits, waiting_line};
+use crate::engine::{long_waits, semaphore_waiters};
 use crate::rules::Decision;
 use crate::util::environment::Backoff;
 
@@ -48,10 +48,10 @@ pub(super) struct Waiter<'a> {
     value: EntryValue,
     next_state: NextState,
     /// The evidence for the latest decision.
-    evidence: Evidence,
+    state_source: StateSource,
     /// `true` if the queue may contain other entries when this one is granted.
-    may_have_company: bool,
-    has_been_in_line: bool,
+    may_have_other_holders: bool,
+    has_joined_wait_list: bool,
     backoff: Backoff,
     upkeep: Upkeep<'a>,
 }
@@ -84,16 +84,16 @@ impl<'a> Waiter<'a> {
             entry,
             value,
             next_state: contenders.map_or(NextState::Unread, NextState::FromReply),
-            evidence: Evidence::Notifications,
-            may_have_company: can_share && !is_alone,
-            has_been_in_line: false,
+            state_source: StateSource::Notifications,
+            may_have_other_holders: can_share && !is_alone,
+            has_joined_wait_list: false,
             backoff: transient_backoff(&entry.live.random_source),
             upkeep,
         }
     }
 
     /// Returns the rule's decision on the current queue. Reads again after transient errors.
-    pub(super) async fn ask_rule(&mut self, caller: &mut Caller<'_>) -> Result<Decision, AttemptEnded> {
+    pub(super) async fn evaluate_rule(&mut self, caller: &mut Caller<'_>) -> Result<Decision, AttemptEnded> {
         let entry = self.entry;
         loop {
             let mut decision = match self.decide_without_read() {
@@ -107,7 +107,7 @@ impl<'a> Waiter<'a> {
             if let Ok(Decision::Granted) = decision
                 && let Some(confirmation) = entry.queue.confirm_grant(entry.attempt)
             {
-                self.evidence = Evidence::Reply;
+                self.state_source = StateSource::Reply;
                 decision = confirm(entry, confirmation, caller).await?;
             }
 
@@ -122,9 +122,9 @@ impl<'a> Waiter<'a> {
     fn decide_without_read(&mut self) -> Option<Decision> {
         let entry = self.entry;
         let state = mem::replace(&mut self.next_state, NextState::Unread);
-        self.evidence = match state {
-            NextState::FromReply(_) => Evidence::Reply,
-            NextState::ProvenFirst | NextState::Unread => Evidence::Notifications,
+        self.state_source = match state {
+            NextState::FromReply(_) => StateSource::Reply,
+            NextState::ProvenFirst | NextState::Unread => StateSource::Notifications,
         };
 
         let contenders = match state {
@@ -145,18 +145,18 @@ impl<'a> Waiter<'a> {
         self.wait(pin!(entry.wait_target_or_own_changed(target)), caller).await
     }
 
-    /// Waits in the session's line, until the entry may be granted or may have changed.
-    pub(super) async fn wait_in_line(&mut self, caller: &mut Caller<'_>) -> Result<(), AttemptEnded> {
+    /// Waits in the session's wait list, until the entry may be granted or may have changed.
+    pub(super) async fn wait_on_list(&mut self, caller: &mut Caller<'_>) -> Result<(), AttemptEnded> {
         let entry = self.entry;
         let rule = self.acquisition.options().rule;
-        let is_view_refuted = mem::replace(&mut self.has_been_in_line, true);
+        let is_view_refuted = mem::replace(&mut self.has_joined_wait_list, true);
 
         // Boxed, because this future would otherwise enlarge every mutex's task.
         let wake_up = Box::pin(async move {
             if is_view_refuted {
                 entry.queue.reload().await;
             }
-            waiting_line::wait(entry, rule).await?;
+            semaphore_waiters::wait(entry, rule).await?;
             Ok(WaitOutcome::ReadAgain)
         });
         self.wait(wake_up, caller).await
@@ -192,11 +192,11 @@ impl<'a> Waiter<'a> {
     /// Stops waiting once the rule has granted the entry.
     pub(super) fn accept_grant(self) -> Granted {
         // A dead reader or member does not block this entry, but blocks or misleads other clients.
-        if self.may_have_company {
+        if self.may_have_other_holders {
             dead_entries::start_removal(self.acquisition, self.entry);
         }
 
-        let needs_check = self.evidence.needs_check(self.acquisition, self.entry);
+        let needs_check = self.state_source.needs_check(self.acquisition, self.entry);
         let check_with = if needs_check { Some(self.acquisition.options().rule) } else { None };
         Granted { value: self.value, check_with }
     }

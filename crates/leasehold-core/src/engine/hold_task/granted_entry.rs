@@ -119,14 +119,14 @@ impl GrantedEntry {
                     return Ok(());
                 }
                 Ok(UpdateEntryOutcome::VersionDiffers) => {}
-                Err(error) => self.pause_after(error, &mut backoff).await?,
+                Err(error) => self.back_off(error, &mut backoff).await?,
             }
 
             // Another client changed the entry, or the outcome of the update is unknown.
             let stored = match self.own.queue.entry(self.own.attempt).await {
                 Ok(stored) => stored,
                 Err(error) => {
-                    self.pause_after(error, &mut backoff).await?;
+                    self.back_off(error, &mut backoff).await?;
                     continue;
                 }
             };
@@ -147,7 +147,7 @@ impl GrantedEntry {
     }
 
     /// Backs off before a failed request is retried. Returns `Err` if it must not be retried.
-    async fn pause_after(&self, error: BackendError, backoff: &mut Backoff) -> Result<(), ChangeError> {
+    async fn back_off(&self, error: BackendError, backoff: &mut Backoff) -> Result<(), ChangeError> {
         match error.kind() {
             BackendErrorKind::NoEntry => Err(ChangeError::HoldEnded(LossReason::EntryRemoved)),
             BackendErrorKind::SessionLost => Err(ChangeError::HoldEnded(self.own.live.mark_ended())),

@@ -118,7 +118,7 @@ async fn entry_change_with_a_lost_reply_is_applied_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_is_tried_until_it_is_made_or_refused() {
+async fn entry_change_is_retried_only_after_transient_errors() {
     let fake = FakeBackend::new();
     let guard = held(&fake).await;
     let transient = [BackendErrorKind::Unavailable, BackendErrorKind::Indeterminate].map(UpdateFault::Fail);
@@ -174,14 +174,14 @@ async fn max_hold_ends_the_hold_during_a_stalled_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_comes_after_the_changes_before_it() {
+async fn release_succeeds_while_an_entry_change_is_pending() {
     let fake = FakeBackend::new();
     let guard = held(&fake).await;
     fake.script([UpdateFault::Fail(BackendErrorKind::Unavailable)]);
     {
-        let saying = set_payload(&guard, "a");
-        tokio::pin!(saying);
-        assert!(futures_util::poll!(saying.as_mut()).is_pending());
+        let change = set_payload(&guard, "a");
+        tokio::pin!(change);
+        assert!(futures_util::poll!(change.as_mut()).is_pending());
     }
     guard.release().await.unwrap();
     assert_eq!(fake.first_entry(), None);
@@ -195,9 +195,9 @@ async fn release_succeeds_behind_a_stalled_change() {
     let guard = hold(&fake, Mode::Exclusive, limits).await;
     fake.script([UpdateFault::Stall]);
     {
-        let saying = set_payload(&guard, "a");
-        tokio::pin!(saying);
-        assert!(futures_util::poll!(saying.as_mut()).is_pending());
+        let change = set_payload(&guard, "a");
+        tokio::pin!(change);
+        assert!(futures_util::poll!(change.as_mut()).is_pending());
     }
     let held = guard.held().clone();
     guard.release().await.unwrap();
@@ -205,7 +205,7 @@ async fn release_succeeds_behind_a_stalled_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entry_changed_to_another_mode_is_a_loss() {
+async fn lock_is_lost_if_another_client_changes_the_entry_mode() {
     let permits = |count, marked| Mode::Permits { count, limit: 5, marked };
     for (mode, written, lost) in [
         (Mode::Exclusive, Mode::Shared, true),
@@ -230,7 +230,7 @@ async fn entry_changed_to_another_mode_is_a_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn foreign_value_is_no_loss_and_is_replaced() {
+async fn holder_survives_a_foreign_value_and_can_overwrite_it() {
     let fake = FakeBackend::new();
     let guard = held(&fake).await;
     fake.write(set_raw_value(b"\xff\n"));
@@ -242,7 +242,7 @@ async fn foreign_value_is_no_loss_and_is_replaced() {
 
 /// Varies the order of the holder's and the requester's writes.
 #[tokio::test(start_paused = true)]
-async fn concurrent_writers_of_one_entry_lose_no_update() {
+async fn concurrent_writes_to_an_entry_are_not_lost() {
     for round in 0..200_u64 {
         let fake = FakeBackend::new();
         let guard = held(&fake).await;

@@ -1,4 +1,4 @@
-//! The task that compares what a session believes with the actual state of the service.
+//! The task that compares a session's expected state with the actual state of the service.
 //!
 //! A session can survive a failover, a restore or a watch that has gone silent, and in those cases
 //! the service doesn't send events for what changed. We therefore rely on notifications only for
@@ -14,8 +14,8 @@
 //! 1. Each session has one task, which starts a *round* three times per TTL, soon after a failed
 //!    round, and after each reconnection. It therefore takes at most two thirds of the TTL to
 //!    remove an orphan and grant the lock to the waiter behind it.
-//! 2. A round copies the [`Beliefs`] before sending its requests, so every reply is newer than the
-//!    beliefs it is compared with. If there are no beliefs, it sends nothing.
+//! 2. A round copies the [`ExpectedState`] before sending its requests, so every reply is newer
+//!    than the copy it is compared with. If the copy is empty, it sends nothing.
 //! 3. **A round never ends a hold or grants a lock.** When it finds a difference, it reloads the
 //!    backend's cache and wakes the waiter, which then reads the state for itself as it would after
 //!    any wake-up. A stale or late reply only costs an extra read.
@@ -35,8 +35,8 @@
 //! 8. The task exits when the session ends or the coordinator shuts down. At most, a dropped round
 //!    leaves an orphan's withdrawal in flight.
 
-mod beliefs;
-mod refused_logins;
+mod auth_failures;
+mod expected_state;
 mod round_schedule;
 mod session;
 
@@ -48,8 +48,8 @@ use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::beliefs::{Awaited, Beliefs, Ownership};
-use self::beliefs::{BeliefSnapshot, SeenEntry, Wait};
+pub(crate) use self::expected_state::{Awaited, ExpectedState, Ownership};
+use self::expected_state::{ExpectedSnapshot, SeenEntry, Wait};
 use self::round_schedule::{RoundKind, RoundSchedule};
 pub(crate) use self::session::ReconciledSession;
 use crate::contract::backend_error::{BackendError, BackendErrorKind};
@@ -76,9 +76,9 @@ pub(crate) fn period(ttl: Duration) -> Duration {
 
 /// The task's state.
 pub(crate) struct Reconciler {
-    /// The backend's own session, which records no beliefs.
+    /// The backend's own session, which doesn't record any expected state.
     session: Arc<dyn Session>,
-    beliefs: Arc<Beliefs>,
+    expected: Arc<ExpectedState>,
     request_timeout: Duration,
     abandon: CancellationToken,
     /// The held entry that the rotation read last.
@@ -97,11 +97,11 @@ struct QueuePlan<'a> {
 impl Reconciler {
     pub(crate) fn new(
         session: Arc<dyn Session>,
-        beliefs: Arc<Beliefs>,
+        expected: Arc<ExpectedState>,
         request_timeout: Duration,
         abandon: CancellationToken,
     ) -> Self {
-        Self { session, beliefs, request_timeout, abandon, last_read_hold: Mutex::default() }
+        Self { session, expected, request_timeout, abandon, last_read_hold: Mutex::default() }
     }
 
     /// Runs until the session is lost or a shutdown abandons it.
@@ -127,7 +127,7 @@ impl Reconciler {
                 () = sleep_until(schedule.due()), if rounds.len() < MAX_CONCURRENT_ROUNDS => {
                     let kind = schedule.start_round();
                     if kind == RoundKind::AfterReconnection {
-                        self.beliefs.reconnections.send_replace(());
+                        self.expected.reconnections.send_replace(());
                     }
                     rounds.push(self.run_round());
                 }
@@ -136,24 +136,24 @@ impl Reconciler {
     }
 
     async fn run_round(&self) -> Result<(), BackendError> {
-        let beliefs = self.beliefs.snapshot();
-        let listed = if beliefs.has_enqueued { self.session.own_entries().await } else { Ok(Vec::new()) };
+        let expected = self.expected.snapshot();
+        let listed = if expected.has_enqueued { self.session.own_entries().await } else { Ok(Vec::new()) };
         let listed = match listed {
             Ok(listed) => Some(listed),
-            Err(error) if needs_reaction(&error) => return Err(error),
+            Err(error) if is_actionable(&error) => return Err(error),
             // The service rejected the listing, so read each awaited entry individually.
             Err(_) => None,
         };
 
         let mut registers = BTreeMap::<_, Vec<_>>::new();
-        for wait in beliefs.waits.iter().filter(|wait| matches!(wait.awaited, Awaited::Register)) {
+        for wait in expected.waits.iter().filter(|wait| matches!(wait.awaited, Awaited::Register)) {
             registers.entry(&*wait.path).or_default().push(wait);
         }
         // Collected first: the compiler cannot prove that a stream over closures is `Send`.
         let registers: Vec<_> =
             registers.into_iter().map(|(path, waits)| self.reload_register(path, waits)).collect();
 
-        let plans = self.plan(&beliefs, listed.as_deref());
+        let plans = self.plan(&expected, listed.as_deref());
         let queues: Vec<_> = plans.into_iter().map(|(path, plan)| self.compare_queue(path, plan)).collect();
         let waits = async {
             let reloaded = run_all(registers).await;
@@ -162,7 +162,7 @@ impl Reconciler {
         };
 
         // An attempt that was owned before the listing has probably been withdrawn since.
-        let unowned = listed.iter().flatten().filter(|entry| !beliefs.owned.contains_key(&entry.attempt));
+        let unowned = listed.iter().flatten().filter(|entry| !expected.owned.contains_key(&entry.attempt));
         let removals: Vec<_> = unowned.map(|entry| self.remove_if_orphan(entry)).collect();
 
         let (compared, removed) = tokio::join!(waits, run_all(removals));
@@ -170,7 +170,7 @@ impl Reconciler {
     }
 
     async fn remove_if_orphan(&self, entry: &OwnEntry) -> Result<(), BackendError> {
-        if !self.beliefs.is_orphan(entry.attempt) || self.abandon.is_cancelled() {
+        if !self.expected.is_orphan(entry.attempt) || self.abandon.is_cancelled() {
             return Ok(());
         }
 
@@ -188,14 +188,14 @@ impl Reconciler {
     /// - if the rotation has reached it.
     fn plan<'a>(
         &self,
-        beliefs: &'a BeliefSnapshot,
+        expected: &'a ExpectedSnapshot,
         listed: Option<&[OwnEntry]>,
     ) -> BTreeMap<&'a KeyPath, QueuePlan<'a>> {
         let existing: Option<HashSet<_>> = listed.map(|all| all.iter().map(|entry| entry.attempt).collect());
         let mut plans = BTreeMap::<_, QueuePlan<'_>>::new();
         let mut on_listed = BTreeMap::<AttemptId, Vec<_>>::new();
 
-        for wait in &beliefs.waits {
+        for wait in &expected.waits {
             let seen = match &wait.awaited {
                 Awaited::Entry(seen) => seen,
                 Awaited::Queue => {
@@ -205,7 +205,7 @@ impl Reconciler {
                 Awaited::Register => continue,
             };
 
-            let is_owned = beliefs.owned.contains_key(&seen.attempt);
+            let is_owned = expected.owned.contains_key(&seen.attempt);
             match &existing {
                 Some(existing) if is_owned && existing.contains(&seen.attempt) => {
                     on_listed.entry(seen.attempt).or_default().push((wait, seen));
@@ -220,7 +220,7 @@ impl Reconciler {
         for plan in plans.values_mut() {
             if plan.outdated.iter().any(|wait| matches!(wait.awaited, Awaited::Queue)) {
                 let others =
-                    plan.to_compare.extract_if(.., |(_, seen)| !beliefs.owned.contains_key(&seen.attempt));
+                    plan.to_compare.extract_if(.., |(_, seen)| !expected.owned.contains_key(&seen.attempt));
                 plan.outdated.extend(others.map(|(wait, _)| wait));
             }
         }
@@ -229,7 +229,7 @@ impl Reconciler {
         on_listed.retain(|_, waits| waits.iter().any(|(_, seen)| seen.version.is_some()));
         let in_rotation = self.next_in_rotation(&on_listed);
         for (attempt, waits) in on_listed {
-            let may_be_replaced = beliefs.owned.get(&attempt) == Some(&EnqueueStatus::Unknown);
+            let may_be_replaced = expected.owned.get(&attempt) == Some(&EnqueueStatus::Unknown);
             if waits.len() > 1 || may_be_replaced || in_rotation == Some(attempt) {
                 for (wait, seen) in waits {
                     plans.entry(&*wait.path).or_default().to_compare.push((wait, seen));
@@ -282,7 +282,7 @@ impl Reconciler {
         let _ = timeout(self.request_timeout, reload).await;
 
         for wait in waits {
-            self.beliefs.wake(wait);
+            self.expected.wake(wait);
         }
     }
 }
@@ -310,7 +310,7 @@ async fn run_all(steps: Vec<impl Future<Output = Result<(), BackendError>>>) -> 
     let mut outcome = Ok(());
     while let Some(step) = steps.next().await {
         if let Err(error) = step
-            && needs_reaction(&error)
+            && is_actionable(&error)
         {
             outcome = Err(error);
         }
@@ -319,6 +319,6 @@ async fn run_all(steps: Vec<impl Future<Output = Result<(), BackendError>>>) -> 
 }
 
 /// Returns `true` if the error calls for an early round, or ends the session.
-fn needs_reaction(error: &BackendError) -> bool {
+fn is_actionable(error: &BackendError) -> bool {
     error.is_transient() || error.kind() == BackendErrorKind::SessionLost
 }

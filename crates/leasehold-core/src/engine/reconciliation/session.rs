@@ -3,15 +3,15 @@
 //!
 //! # Implementation
 //!
-//! 1. Each waiter is recorded in the [`Beliefs`] and woken when the backend or a round reports a
-//!    change. Recipes can't reach the backend's own session, so no waiter is missed. The only
-//!    exception is observed values, which the [observer](crate::client::queue_watcher) checks
+//! 1. Each waiter is recorded in the [`ExpectedState`] and woken when the backend or a round
+//!    reports a change. Recipes can't reach the backend's own session, so no waiter is missed. The
+//!    only exception is observed values, which the [observer](crate::client::queue_watcher) checks
 //!    itself.
 //! 2. Reading from a cache can block on a notification that never comes, so a slow read reloads the
 //!    cache once.
-//! 3. Every error passes through [`RefusedLogins`].
-//! 4. Each request takes a slot of the [`Window`]. An acquisition takes the slot for its enqueue
-//!    itself, because it must not drop an enqueue that was sent.
+//! 3. Every error passes through [`AuthFailures`].
+//! 4. Each request takes a slot from the [`ConcurrencyLimiter`]. An acquisition takes the slot for
+//!    its enqueue itself, because it must not drop an enqueue that was sent.
 //! 5. Dropping a future removes its record, and drops the backend's future.
 
 use std::future::pending;
@@ -21,9 +21,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::sleep;
 
-use super::beliefs::{Awaited, Beliefs, SeenEntry};
+use super::auth_failures::AuthFailures;
+use super::expected_state::{Awaited, ExpectedState, SeenEntry};
 use super::period;
-use super::refused_logins::RefusedLogins;
 use crate::contract::backend_error::BackendError;
 use crate::contract::contenders::{AttemptId, Mode};
 use crate::contract::hold_condition::HoldCondition;
@@ -36,7 +36,7 @@ use crate::contract::session::{
     DeleteOutcome, HeldEntry, OwnEntry, RegisterWrite, RegisterWriteOutcome, Session, VersionedValue,
 };
 use crate::contract::session_deadline::LivenessCell;
-use crate::engine::window::{Lane, Window};
+use crate::engine::limiter::{ConcurrencyLimiter, Lane};
 use crate::util::sync::Mutex;
 
 /// The longest time that a read waits before it reloads the cache.
@@ -45,10 +45,10 @@ const MAX_RELOAD_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct ReconciledSession {
     inner: Arc<dyn Session>,
-    beliefs: Arc<Beliefs>,
-    logins: Arc<RefusedLogins>,
-    window: Arc<Window>,
-    /// `true` if callers take a window slot themselves before calling the session's methods.
+    expected: Arc<ExpectedState>,
+    auth_failures: Arc<AuthFailures>,
+    limiter: Arc<ConcurrencyLimiter>,
+    /// `true` if callers take a limiter slot themselves before calling the session's methods.
     is_admitted: bool,
     reload_delay: Duration,
 }
@@ -56,18 +56,18 @@ pub(crate) struct ReconciledSession {
 impl ReconciledSession {
     pub(crate) fn new(
         inner: Arc<dyn Session>,
-        beliefs: Arc<Beliefs>,
-        window: Arc<Window>,
+        expected: Arc<ExpectedState>,
+        limiter: Arc<ConcurrencyLimiter>,
         request_timeout: Duration,
     ) -> Self {
         let time_for_read = period(inner.ttl()).min(request_timeout);
         let reload_delay = MAX_RELOAD_DELAY.min(time_for_read / 2);
 
         Self {
-            logins: Arc::new(RefusedLogins::new(inner.ttl())),
+            auth_failures: Arc::new(AuthFailures::new(inner.ttl())),
             inner,
-            beliefs,
-            window,
+            expected,
+            limiter,
             is_admitted: false,
             reload_delay,
         }
@@ -82,22 +82,22 @@ impl ReconciledSession {
         &self,
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        let reply = if self.is_admitted { request.await } else { self.window.run(Lane::New, request).await };
-        self.logins.tolerate(reply)
+        let reply = if self.is_admitted { request.await } else { self.limiter.run(Lane::New, request).await };
+        self.auth_failures.tolerate(reply)
     }
 }
 
 /// Waits to be woken by the backend's notification or by a round.
 async fn notified_or_outdated<T: Default>(
     notified: impl Future<Output = Result<T, BackendError>>,
-    beliefs: &Beliefs,
+    expected: &ExpectedState,
     path: Arc<KeyPath>,
     awaited: Awaited,
 ) -> Result<T, BackendError> {
     tokio::select! {
         biased;
         notified = notified => notified,
-        () = beliefs.wait_outdated(path, awaited) => Ok(T::default()),
+        () = expected.wait_outdated(path, awaited) => Ok(T::default()),
     }
 }
 
@@ -130,9 +130,9 @@ impl Session for ReconciledSession {
     fn queue(&self, path: &KeyPath) -> Arc<dyn Queue> {
         Arc::new(ReconciledQueue {
             inner: self.inner.queue(path),
-            beliefs: self.beliefs.clone(),
-            logins: self.logins.clone(),
-            window: self.window.clone(),
+            expected: self.expected.clone(),
+            auth_failures: self.auth_failures.clone(),
+            limiter: self.limiter.clone(),
             path: Arc::new(path.clone()),
             reload_delay: self.reload_delay,
             last_read: Mutex::default(),
@@ -180,8 +180,8 @@ impl Session for ReconciledSession {
     async fn register_changed(&self, register: &KeyPath, seen: u64) -> Result<(), BackendError> {
         let notified = self.inner.register_changed(register, seen);
         let path = Arc::new(register.clone());
-        let changed = notified_or_outdated(notified, &self.beliefs, path, Awaited::Register).await;
-        self.logins.tolerate(changed)
+        let changed = notified_or_outdated(notified, &self.expected, path, Awaited::Register).await;
+        self.auth_failures.tolerate(changed)
     }
 
     async fn reload_register(&self, register: &KeyPath) {
@@ -195,9 +195,9 @@ impl Session for ReconciledSession {
 
 struct ReconciledQueue {
     inner: Arc<dyn Queue>,
-    beliefs: Arc<Beliefs>,
-    logins: Arc<RefusedLogins>,
-    window: Arc<Window>,
+    expected: Arc<ExpectedState>,
+    auth_failures: Arc<AuthFailures>,
+    limiter: Arc<ConcurrencyLimiter>,
     path: Arc<KeyPath>,
     reload_delay: Duration,
     /// The last result of `entry`. After a restore, its version may refer to another value.
@@ -210,7 +210,7 @@ impl ReconciledQueue {
         lane: Lane,
         request: impl Future<Output = Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        self.logins.tolerate(self.window.run(lane, request).await)
+        self.auth_failures.tolerate(self.limiter.run(lane, request).await)
     }
 
     fn awaited(&self, target: WatchTarget) -> Awaited {
@@ -247,25 +247,25 @@ impl ReconciledQueue {
 #[async_trait]
 impl Queue for ReconciledQueue {
     async fn enqueue(&self, entry: NewEntry) -> Result<EnqueueOutcome, BackendError> {
-        self.logins.tolerate(self.inner.enqueue(entry).await)
+        self.auth_failures.tolerate(self.inner.enqueue(entry).await)
     }
 
     async fn view(&self, scope: QueueScope, visit: VisitContenders<'_>) -> Result<(), BackendError> {
-        let slot = self.window.admit(Lane::Upkeep).await?.maybe_cached();
+        let slot = self.limiter.admit(Lane::Upkeep).await?.maybe_cached();
         let viewed = slot.run(self.reload_if_slow(self.inner.view(scope, visit))).await;
-        self.logins.tolerate(viewed)
+        self.auth_failures.tolerate(viewed)
     }
 
     async fn wait(&self, scope: QueueScope, target: WatchTarget) -> Result<WaitOutcome, BackendError> {
         let notified = self.inner.wait(scope, target);
         let is_for_value = matches!(target, WatchTarget::Entry { version: Some(_), .. });
         if is_for_value && matches!(scope, QueueScope::Observed) {
-            return self.logins.tolerate(notified.await);
+            return self.auth_failures.tolerate(notified.await);
         }
 
         let woken =
-            notified_or_outdated(notified, &self.beliefs, self.path.clone(), self.awaited(target)).await;
-        self.logins.tolerate(woken)
+            notified_or_outdated(notified, &self.expected, self.path.clone(), self.awaited(target)).await;
+        self.auth_failures.tolerate(woken)
     }
 
     async fn withdraw(
@@ -281,7 +281,7 @@ impl Queue for ReconciledQueue {
     }
 
     async fn entry(&self, attempt: AttemptId) -> Result<Option<Entry>, BackendError> {
-        let lane = if self.beliefs.is_own(attempt) { Lane::OwnEntry } else { Lane::Upkeep };
+        let lane = if self.expected.is_own(attempt) { Lane::OwnEntry } else { Lane::Upkeep };
         let entry = self.send(lane, self.inner.entry(attempt)).await?;
         *self.last_read.lock() = entry.clone().map(Box::new);
         Ok(entry)

@@ -84,7 +84,7 @@ impl JobRecord {
 /// The content of a lock file with a valid line.
 struct LockFileContent {
     /// `true` if finding the file unlocked proves that its coordinator is dead.
-    is_proof: bool,
+    proves_exit: bool,
     ttl: Duration,
 }
 
@@ -96,8 +96,8 @@ impl LockFileContent {
         let (proof, ttl) = line.split_once(' ')?;
         let ttl_seconds: u32 = ttl.parse().ok()?;
 
-        let is_proof = proof == PROCESS || (proof == JOB && record == JOB_ENDED);
-        Some(Self { is_proof, ttl: Duration::from_secs(ttl_seconds.into()) })
+        let proves_exit = proof == PROCESS || (proof == JOB && record == JOB_ENDED);
+        Some(Self { proves_exit, ttl: Duration::from_secs(ttl_seconds.into()) })
     }
 }
 
@@ -246,7 +246,7 @@ impl Directory {
         if state == "lock" {
             let _ = self.mark_dead(&file, name, id);
         }
-        if content?.is_proof { Some(id) } else { None }
+        if content?.proves_exit { Some(id) } else { None }
     }
 
     /// Updates the file's timestamp and then renames it.

@@ -38,7 +38,7 @@ fn make_older(path: &Path, age: Duration) {
 }
 
 #[test]
-fn only_the_exit_of_the_process_is_a_death() {
+fn process_counts_as_dead_only_after_it_exits() {
     let (_folder, path, observer) = observer();
     assert_eq!(path.metadata().unwrap().mode() & 0o777, 0o700);
     drop(try_open(&path, false).unwrap());
@@ -52,7 +52,7 @@ fn only_the_exit_of_the_process_is_a_death() {
 }
 
 #[test]
-fn a_supervisor_needs_its_exit_and_the_record() {
+fn supervisor_counts_as_dead_only_after_it_and_its_job_exit() {
     let (_folder, path, observer) = observer();
     let [first, second] = [(); 2].map(|()| try_open(&path, true).unwrap());
     let [early, late] = [&first, &second].map(|it| JobRecord::open(&it.own_file().unwrap()).unwrap());
@@ -65,7 +65,7 @@ fn a_supervisor_needs_its_exit_and_the_record() {
 }
 
 #[test]
-fn a_copied_renamed_or_damaged_file_proves_nothing() {
+fn copied_renamed_or_corrupt_lock_files_are_ignored() {
     let (folder, path, observer) = observer();
     let living = try_open(&path, false).unwrap();
     let id = living.own_id().unwrap();
@@ -73,11 +73,11 @@ fn a_copied_renamed_or_damaged_file_proves_nothing() {
     let copy = folder.path().join("copy");
     fs::copy(&file, &copy).unwrap();
     fs::rename(&copy, &file).unwrap();
-    assert!(observer.scan().is_empty(), "a copy in the place of the file");
+    assert!(observer.scan().is_empty(), "the file was replaced by a copy");
 
     let (_, dead) = kill(try_open(&path, false).unwrap());
     fs::rename(&dead, path.join(format!("{id}.dead"))).unwrap();
-    assert!(observer.scan().is_empty(), "a dead file with the name of a living process");
+    assert!(observer.scan().is_empty(), "a dead file named after a live process");
 
     let (_, dead) = kill(try_open(&path, false).unwrap());
     assert_eq!(observer.scan().len(), 1);
@@ -107,7 +107,7 @@ fn old_files_are_deleted_unless_they_are_locked_or_foreign() {
     [&damaged, &foreign].into_iter().for_each(|file| fs::write(file, [255; 600]).unwrap());
     let own = observer.own_file().unwrap();
     [&dead, &damaged, &foreign, &own].into_iter().for_each(|file| make_older(file, 1_000 * TTL));
-    assert_eq!(observer.scan().len(), 1, "the time counts from the discovery of the death");
+    assert_eq!(observer.scan().len(), 1, "retention starts when the exit is detected");
     let dead = dead.with_extension("dead");
     make_older(&dead, SLACK + 3 * TTL);
     assert!(observer.scan().is_empty());
@@ -115,7 +115,7 @@ fn old_files_are_deleted_unless_they_are_locked_or_foreign() {
 }
 
 #[test]
-fn a_shared_directory_and_a_file_are_refused() {
+fn path_must_be_a_directory_that_only_its_owner_can_write_to() {
     let (_folder, path, observer) = observer();
     let refusal = |path: &Path| try_open(path, false).err().unwrap();
     for mode in [0o720, 0o702, 0o1777] {

@@ -3,8 +3,8 @@
 //! # Implementation
 //!
 //! 1. A coordinator with a recovery directory keeps a lock file there and writes the file's random
-//!    id into its entries. [`directory`] explains why every id in [`Deaths`] belongs to a dead
-//!    process.
+//!    id into its entries. [`directory`] explains why every id in [`DeadProcesses`] belongs to a
+//!    dead process.
 //! 2. Only the engine writes the id, and it escapes all text that comes from the application.
 //!    Entries with a minimum hold don't get an id, and values in another client's layout are never
 //!    decoded.
@@ -65,14 +65,14 @@ pub(crate) struct RecoveryOptions {
 
 /// The ids of the processes that have died recently.
 #[derive(Default)]
-struct Deaths {
+struct DeadProcesses {
     ids: BTreeSet<Arc<str>>,
     /// The queues whose dead entries are being removed or already have been.
     handled: Mutex<HashSet<KeyPath>>,
 }
 
-impl Deaths {
-    /// Returns `true` if a scan that found `ids` must replace these deaths. A single id expiring
+impl DeadProcesses {
+    /// Returns `true` if a scan that found `ids` must replace this set. A single id expiring
     /// doesn't justify more removals.
     fn is_outdated_by(&self, ids: &BTreeSet<Arc<str>>) -> bool {
         !ids.is_subset(&self.ids) || ids.is_empty() != self.ids.is_empty()
@@ -81,7 +81,7 @@ impl Deaths {
 
 pub(crate) struct Recovery {
     directory: Arc<Directory>,
-    deaths: watch::Sender<Arc<Deaths>>,
+    dead_processes: watch::Sender<Arc<DeadProcesses>>,
     scan_wanted: Notify,
 }
 
@@ -93,8 +93,9 @@ impl Recovery {
         options: &SessionOptions,
     ) -> Result<Self, BackendError> {
         let directory = Arc::new(Directory::open(path, needs_record, options)?);
-        let deaths = watch::Sender::new(Arc::new(Deaths { ids: directory.scan(), ..Deaths::default() }));
-        Ok(Self { directory, deaths, scan_wanted: Notify::new() })
+        let dead_processes =
+            watch::Sender::new(Arc::new(DeadProcesses { ids: directory.scan(), ..DeadProcesses::default() }));
+        Ok(Self { directory, dead_processes, scan_wanted: Notify::new() })
     }
 
     /// Returns the id of the lock file, unless the disk was full.
@@ -128,15 +129,16 @@ impl Recovery {
     pub(crate) async fn keep_scanning(&self) {
         let started = Instant::now();
         loop {
-            if self.deaths.receiver_count() == 0 {
+            if self.dead_processes.receiver_count() == 0 {
                 self.scan_wanted.notified().await;
             }
 
             let directory = self.directory.clone();
             if let Ok(ids) = off_thread(move || Ok(directory.scan())).await {
-                let is_news = self.deaths.borrow().is_outdated_by(&ids);
-                if is_news {
-                    self.deaths.send_replace(Arc::new(Deaths { ids, ..Deaths::default() }));
+                let has_changed = self.dead_processes.borrow().is_outdated_by(&ids);
+                if has_changed {
+                    self.dead_processes
+                        .send_replace(Arc::new(DeadProcesses { ids, ..DeadProcesses::default() }));
                 }
             }
 
@@ -152,11 +154,11 @@ impl Recovery {
         own: &QueueEntry,
         reporter: impl Fn() -> Reporter,
     ) -> Infallible {
-        let mut deaths = self.deaths.subscribe();
+        let mut dead_processes = self.dead_processes.subscribe();
         loop {
             self.remove_dead(engine, own, &reporter);
             // Cannot fail, because `self` owns the sender.
-            let _ = deaths.changed().await;
+            let _ = dead_processes.changed().await;
         }
     }
 
@@ -170,13 +172,13 @@ impl Recovery {
     ) -> Option<JoinHandle<bool>> {
         self.scan_wanted.notify_one();
 
-        let deaths = self.deaths.borrow().clone();
+        let dead_processes = self.dead_processes.borrow().clone();
         let path = own.path.clone();
-        if deaths.ids.is_empty() || ValueFormat::of(&path) != ValueFormat::Native {
+        if dead_processes.ids.is_empty() || ValueFormat::of(&path) != ValueFormat::Native {
             return None;
         }
 
-        let is_first = deaths.handled.lock().insert(path.clone());
+        let is_first = dead_processes.handled.lock().insert(path.clone());
         if !is_first {
             return None;
         }
@@ -190,11 +192,11 @@ impl Recovery {
         Some(engine.driver.spawn(async move {
             tokio::select! {
                 biased;
-                is_removed = remove_with_retry(&*queue, &deaths.ids, &reporter, backoff) => is_removed,
+                is_removed = remove_with_retry(&*queue, &dead_processes.ids, &reporter, backoff) => is_removed,
                 () = draining.cancelled() => false,
                 // The next session's attempts must try again.
                 _ = liveness.wait_loss_noticed() => {
-                    deaths.handled.lock().remove(&path);
+                    dead_processes.handled.lock().remove(&path);
                     false
                 }
             }

@@ -163,7 +163,7 @@ fn unfenced_reads_allow_lost_updates_and_unrepeatable_reads() {
 }
 
 #[test]
-fn downgraded_hold_checks_as_shared_with_the_same_token() {
+fn downgraded_holder_can_reuse_its_token_for_shared_access() {
     let mut fence = Fence::new();
     fence.check_exclusive(token(5)).unwrap();
     fence.check_shared(token(5)).unwrap();

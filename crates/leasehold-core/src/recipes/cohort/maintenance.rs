@@ -141,8 +141,8 @@ async fn acquire(shared: &Arc<CohortShared>, only_if_free: bool) {
             return;
         }
         // Only `try_lock` callers give up on a busy lock.
-        Ok(None) => (shared.state.lock().take_tries(), Ok(())),
-        Err(error) if only_if_free => (shared.state.lock().take_tries(), Err(error)),
+        Ok(None) => (shared.state.lock().take_try_lock_callers(), Ok(())),
+        Err(error) if only_if_free => (shared.state.lock().take_try_lock_callers(), Err(error)),
         Err(error) => (shared.state.lock().take_waiters(), Err(error)),
     };
     CohortShared::notify_waiters(dismissed, || answer.clone().map(|()| None));

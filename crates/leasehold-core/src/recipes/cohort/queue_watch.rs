@@ -55,9 +55,9 @@ pub(super) async fn watch_contention(
 async fn wait_for_contender(engine: &Engine, queue: &dyn Queue, own: AttemptId) {
     let mut backoff = transient_backoff(&engine.random_source);
     loop {
-        let changed = match read_company(queue, own).await {
-            Ok(Company::Contenders) => return,
-            Ok(Company::Alone { revision }) => {
+        let changed = match read_contention(queue, own).await {
+            Ok(QueueContention::Contended) => return,
+            Ok(QueueContention::Uncontended { revision }) => {
                 queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).await
             }
             Err(error) => Err(error),
@@ -78,8 +78,8 @@ async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, 
         UpdateEntry { attempt: own, mode: entry.mode, value: entry.value, if_version: Some(entry.version) };
     match queue.update_entry(unchanged).await? {
         UpdateEntryOutcome::Done { .. } => {
-            let company = read_company(queue, own).await?;
-            Ok(matches!(company, Company::Alone { .. }))
+            let contention = read_contention(queue, own).await?;
+            Ok(matches!(contention, QueueContention::Uncontended { .. }))
         }
         // Another client has changed the entry, for example to request a release.
         UpdateEntryOutcome::VersionDiffers => Ok(false),
@@ -87,17 +87,20 @@ async fn confirm_uncontended(queue: &dyn Queue, own: AttemptId) -> Result<bool, 
 }
 
 /// Whether the queue has any entries other than the cohort's.
-enum Company {
-    Alone { revision: u64 },
-    Contenders,
+enum QueueContention {
+    Uncontended { revision: u64 },
+    Contended,
 }
 
-async fn read_company(queue: &dyn Queue, own: AttemptId) -> Result<Company, BackendError> {
-    let mut seen = Company::Contenders;
+async fn read_contention(queue: &dyn Queue, own: AttemptId) -> Result<QueueContention, BackendError> {
+    let mut seen = QueueContention::Contended;
     let visit = &mut |contenders: &Contenders| {
         let is_alone = contenders.iter().all(|contender| contender.attempt == own);
-        seen =
-            if is_alone { Company::Alone { revision: contenders.revision() } } else { Company::Contenders };
+        seen = if is_alone {
+            QueueContention::Uncontended { revision: contenders.revision() }
+        } else {
+            QueueContention::Contended
+        };
     };
 
     queue.view(QueueScope::Whole, visit).await?;

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::config::CohortConfig;
 use super::guard::Turn;
 use super::maintenance;
-use super::state::{Arrival, CohortState, Departure, HandoffAction, TurnResult, Waiter};
+use super::state::{CohortState, HandoffAction, RemovedWaiter, TurnRequestOutcome, TurnResult, Waiter};
 use crate::client::held_guard::HeldGuard;
 use crate::contract::loss::LossReason;
 use crate::engine::held::Held;
@@ -64,16 +64,18 @@ impl CohortShared {
         let mut timer = None;
         loop {
             let mut answer = None;
-            let arrival = self.state.lock().arrive(place.ticket, only_if_free, || {
+            let outcome = self.state.lock().request_turn(place.ticket, only_if_free, || {
                 let (sender, receiver) = oneshot::channel();
                 answer = Some(receiver);
                 sender
             });
-            let (ticket, start, wake) = match arrival {
-                Arrival::Turn(held) => return Ok(Some(Turn::new(held, self.clone()))),
-                Arrival::Busy => return Ok(None),
-                Arrival::Closed => return Err(error(ErrorKind::Closed, "the coordinator is shut down")),
-                Arrival::Queued { place, start, wake } => (place, start, wake),
+            let (ticket, start, wake) = match outcome {
+                TurnRequestOutcome::Turn(held) => return Ok(Some(Turn::new(held, self.clone()))),
+                TurnRequestOutcome::Busy => return Ok(None),
+                TurnRequestOutcome::Closed => {
+                    return Err(error(ErrorKind::Closed, "the coordinator is shut down"));
+                }
+                TurnRequestOutcome::Queued { place, start, wake } => (place, start, wake),
             };
 
             place.ticket = Some(ticket);
@@ -201,7 +203,7 @@ struct WaiterGuard<'a> {
 impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         let Some(ticket) = self.ticket else { return };
-        let Departure { waiter, wake } = self.shared.state.lock().remove_waiter(ticket);
+        let RemovedWaiter { waiter, wake } = self.shared.state.lock().remove_waiter(ticket);
         drop(waiter);
 
         if wake {

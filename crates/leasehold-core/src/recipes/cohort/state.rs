@@ -52,7 +52,7 @@ pub(super) struct CohortState {
 }
 
 /// The result of requesting a turn.
-pub(super) enum Arrival {
+pub(super) enum TurnRequestOutcome {
     /// The caller gets a turn immediately.
     Turn(Held),
     /// The lock is busy and the caller does not wait.
@@ -64,7 +64,7 @@ pub(super) enum Arrival {
 }
 
 /// The result of removing a waiter.
-pub(super) struct Departure {
+pub(super) struct RemovedWaiter {
     /// The waiter, to be dropped after unlocking.
     pub(super) waiter: Option<Waiter>,
     /// `true` if the maintenance task must be woken.
@@ -120,25 +120,25 @@ impl CohortState {
 
     /// Requests a turn. Calls `answer` if the caller must wait. A returning waiter passes its
     /// previous `place`.
-    pub(super) fn arrive(
+    pub(super) fn request_turn(
         &mut self,
         place: Option<u64>,
         only_if_free: bool,
         answer: impl FnOnce() -> oneshot::Sender<TurnResult>,
-    ) -> Arrival {
+    ) -> TurnRequestOutcome {
         let mut wake = false;
         if let Some(tenure) = &mut self.tenure {
             let is_free = tenure.turn.is_none() && !tenure.contended && self.waiting.is_empty();
             if is_free && tenure.allows_next_turn(&self.cohort, Instant::now()) {
-                return Arrival::Turn(tenure.begin_turn(&self.cohort));
+                return TurnRequestOutcome::Turn(tenure.begin_turn(&self.cohort));
             }
 
             // Waiters are notified of a shutdown only once, so reject later callers here.
             if tenure.is_shut_down() {
-                return Arrival::Closed;
+                return TurnRequestOutcome::Closed;
             }
             if only_if_free && tenure.turn.is_some() && tenure.is_held() {
-                return Arrival::Busy;
+                return TurnRequestOutcome::Busy;
             }
 
             // The maintenance task may not know yet that the tenure must end.
@@ -146,7 +146,7 @@ impl CohortState {
         }
 
         if only_if_free && !self.waiting.is_empty() {
-            return Arrival::Busy;
+            return TurnRequestOutcome::Busy;
         }
 
         let place = match place {
@@ -160,12 +160,12 @@ impl CohortState {
 
         let start = !self.maintenance_running;
         self.maintenance_running = true;
-        Arrival::Queued { place, start, wake }
+        TurnRequestOutcome::Queued { place, start, wake }
     }
 
-    pub(super) fn remove_waiter(&mut self, place: u64) -> Departure {
+    pub(super) fn remove_waiter(&mut self, place: u64) -> RemovedWaiter {
         let waiter = self.waiting.remove(&place);
-        Departure { waiter, wake: self.waiting.is_empty() && self.tenure.is_none() }
+        RemovedWaiter { waiter, wake: self.waiting.is_empty() && self.tenure.is_none() }
     }
 
     /// Returns `true` if the first waiter can use an acquisition with this `only_if_free`. A
@@ -281,7 +281,7 @@ impl CohortState {
     }
 
     /// Removes and returns the `try_lock` callers.
-    pub(super) fn take_tries(&mut self) -> Vec<Waiter> {
+    pub(super) fn take_try_lock_callers(&mut self) -> Vec<Waiter> {
         let waiting = std::mem::take(&mut self.waiting);
         let (dismissed, staying): (BTreeMap<_, _>, _) =
             waiting.into_iter().partition(|(_, waiter)| waiter.only_if_free);

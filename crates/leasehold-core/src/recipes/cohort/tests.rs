@@ -29,7 +29,7 @@ async fn run_until_idle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turns_share_an_entry_until_there_are_too_many() {
+async fn entry_is_reused_up_to_max_turns() {
     let (fake, _, mutex) = setup(lingering().max_turns(3)).await;
     let mut tokens = Vec::new();
     for _ in 0..7 {
@@ -45,7 +45,7 @@ async fn turns_share_an_entry_until_there_are_too_many() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_tasks_have_their_turns_in_order() {
+async fn waiting_tasks_acquire_in_fifo_order() {
     let (_fake, _, mutex) = setup(CohortConfig::new()).await;
     let first = mutex.lock().await.unwrap();
 
@@ -69,7 +69,7 @@ async fn waiting_tasks_have_their_turns_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn invalid_cohort_config_or_name_is_refused() {
+async fn invalid_cohort_config_or_name_is_rejected() {
     let (fake, coordinator, _) = setup(CohortConfig::new()).await;
     let mutex = coordinator.mutex("one");
     for refused in [
@@ -86,7 +86,7 @@ async fn invalid_cohort_config_or_name_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ended_turn_stays_ended_during_the_next_turn() {
+async fn next_turn_does_not_revive_a_released_hold() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let held = first.held();
@@ -101,12 +101,12 @@ async fn ended_turn_stays_ended_during_the_next_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_with_an_open_write_is_not_passed_on() {
+async fn entry_with_an_in_flight_write_is_not_reused() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let held = first.held();
 
-    // The first write is resolved. The second is still open when the turn ends.
+    // The first write is resolved. The second is still in flight when the turn ends.
     held.state().begin_write().unwrap().resolve();
     let open = held.state().begin_write().unwrap();
     first.release().await.unwrap();
@@ -146,7 +146,7 @@ async fn uncontended_entry_lingers_for_the_configured_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn turns_end_when_their_time_is_over() {
+async fn entry_is_not_reused_after_max_time() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let second = tokio::spawn({
@@ -161,7 +161,7 @@ async fn turns_end_when_their_time_is_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiter_outside_the_cohort_ends_the_lingering() {
+async fn lingering_entry_is_released_for_an_outside_waiter() {
     let (_fake, coordinator, mutex) = setup(lingering()).await;
     let other = coordinator.mutex("one");
     for _ in 0..3 {
@@ -175,7 +175,7 @@ async fn waiter_outside_the_cohort_ends_the_lingering() {
     assert_eq!(
         other.try_lock().await.unwrap_err().kind(),
         ErrorKind::Busy,
-        "a try does not wait, and changes nothing"
+        "try_lock does not wait for a lingering entry"
     );
 }
 
@@ -245,7 +245,7 @@ async fn try_lock_does_not_inherit_a_cancelled_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_ends_the_waits_and_the_lingering() {
+async fn shutdown_cancels_waiters_and_releases_without_lingering() {
     let (fake, coordinator, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let waiting = tokio::spawn({

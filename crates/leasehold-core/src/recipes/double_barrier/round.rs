@@ -102,7 +102,7 @@ mod tests {
     use crate::contract::contenders::AttemptIds;
 
     #[test]
-    fn round_decodes_after_encoding_and_foreign_values_are_rejected() {
+    fn barrier_state_round_trips_and_foreign_values_are_rejected() {
         let ids = AttemptIds::new().unwrap();
         let register = |value: Bytes| VersionedValue { value, version: 1 };
 

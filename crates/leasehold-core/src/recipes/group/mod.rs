@@ -185,7 +185,7 @@ impl Group {
     }
 
     /// Joins on behalf of a persistent membership.
-    async fn join_patiently(&self, value: Bytes) -> Result<Membership, Error> {
+    async fn join_with_retry(&self, value: Bytes) -> Result<Membership, Error> {
         let options = AcquireOptions::persistent("join_persistent", &AlwaysGranted, MEMBER_MODE, value);
         Ok(Membership { inner: self.key.acquire(options).await? })
     }

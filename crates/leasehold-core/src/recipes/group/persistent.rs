@@ -69,7 +69,7 @@ impl MembershipState {
 impl PersistentMembership {
     /// Joins the group and starts the rejoin task.
     pub(super) async fn join(group: &Group, value: Bytes) -> Result<Self, Error> {
-        let membership = group.join_patiently(value.clone()).await?;
+        let membership = group.join_with_retry(value.clone()).await?;
 
         let (value, values) = watch::channel(value);
         let (leave, leave_request) = oneshot::channel();
@@ -238,7 +238,7 @@ impl RejoinTask {
             let joined = tokio::select! {
                 biased;
                 reply = &mut leave_request => return self.report_left(reply.ok(), Ok(())),
-                joined = self.group.join_patiently(value) => joined,
+                joined = self.group.join_with_retry(value) => joined,
             };
             membership = match joined {
                 Ok(membership) => membership,
@@ -261,7 +261,7 @@ impl RejoinTask {
 
                 let mut stall = Stall::new(&engine);
                 while let Err(error) = membership.set_value(Bytes::clone(value)).await {
-                    let pause = stall.pause_after(error)?;
+                    let pause = stall.retry_delay(error)?;
                     sleep(pause).await;
                 }
                 Ok::<_, Error>(())

@@ -169,7 +169,7 @@ mod tests {
     use crate::engine::entry_value::EntryValue;
 
     #[test]
-    fn difference_lists_left_changed_and_joined_members() {
+    fn difference_reports_members_that_left_changed_or_joined() {
         let ids = AttemptIds::new().unwrap();
         let attempts = [(); 4].map(|()| ids.next());
         let member = |index: usize, value: &'static str| {

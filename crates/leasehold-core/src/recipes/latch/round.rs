@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounds_read_back_and_nothing_else_is_accepted() {
+    fn latch_state_round_trips_and_foreign_values_are_rejected() {
         for round in [
             LatchRound { first: 1, number: 1, count: 3, remaining: 3 },
             LatchRound { first: 1, number: u64::MAX - 1, count: u32::MAX, remaining: 0 },

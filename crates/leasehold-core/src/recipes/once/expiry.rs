@@ -34,7 +34,7 @@ use crate::error::{Error, ErrorKind};
 /// The number of records examined per completion.
 const SAMPLE_SIZE: usize = 8;
 
-const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Once {
     /// Replaces the job's latest record, and deletes the expired records in a sample.
@@ -56,11 +56,11 @@ impl Once {
         }
     }
 
-    /// Deletes expired records, one sample per [`ROOM_INTERVAL`], until the future is dropped.
-    pub(super) async fn make_room(&self, operation: &'static str) -> Infallible {
+    /// Deletes expired records, one sample per [`RECLAIM_INTERVAL`], until the future is dropped.
+    pub(super) async fn reclaim_space(&self, operation: &'static str) -> Infallible {
         // Record our time only once. Otherwise, the runner would end up vouching for its own clock.
         let times = loop {
-            self.key.sleep(ROOM_INTERVAL).await;
+            self.key.sleep(RECLAIM_INTERVAL).await;
             if let Ok(times) = self.recent_times(operation).await {
                 break times;
             }
@@ -78,7 +78,7 @@ impl Once {
                 Some(last) => last.last_segment().to_owned(),
                 None => String::new(),
             };
-            self.key.sleep(ROOM_INTERVAL).await;
+            self.key.sleep(RECLAIM_INTERVAL).await;
         }
     }
 

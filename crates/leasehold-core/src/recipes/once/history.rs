@@ -205,7 +205,7 @@ impl Once {
 
     /// Waits for a [pending expiry](crate::backend::Queue::pending_expiry), so that short-lived
     /// monitors do not see a dead runner forever. Returns `true` if it waited.
-    async fn outwait_dead_runner(&self, operation: &'static str) -> Result<bool, Error> {
+    async fn wait_for_runner_expiry(&self, operation: &'static str) -> Result<bool, Error> {
         const MAX_WAIT: Duration = Duration::from_secs(60);
         let path = self.runs.path(operation)?;
         let pending = self.key.read_with_retry(operation, move |live| {
@@ -223,7 +223,7 @@ impl Once {
     async fn runner(&self, operation: &'static str) -> Result<Option<ContenderInfo>, Error> {
         let mut contenders = self.runs.contenders(Recipe::Once).await;
         if contenders.as_ref().is_ok_and(|all| !all.is_empty()) {
-            let has_waited = self.outwait_dead_runner(operation).await?;
+            let has_waited = self.wait_for_runner_expiry(operation).await?;
             if has_waited {
                 contenders = self.runs.contenders(Recipe::Once).await;
             }

@@ -157,7 +157,7 @@ mod tests {
     const BY: &str = "00000000000000070000000000000001";
 
     #[test]
-    fn a_record_round_trips_and_stores_the_result_as_it_is() {
+    fn record_round_trips_and_stores_the_result_verbatim() {
         for expires_at in [None, Some(UNIX_EPOCH + Duration::from_secs(9))] {
             let record = Record {
                 completed_at: UNIX_EPOCH + Duration::from_millis(1500),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_values_are_rejected_and_later_fields_are_ignored() {
+    fn corrupt_records_are_rejected_and_unknown_fields_are_ignored() {
         let valid = format!("at=1&took=2&expires=3&by={BY}&host=h&later=x\n");
         assert!(Record::decode(&valid.clone().into()).is_some());
 

@@ -18,7 +18,7 @@ use std::panic::resume_unwind;
 use super::record::{Completion, Record, stored_time, whole_millis};
 use super::{JobResult, Once};
 use crate::client::held_guard::HeldGuard;
-use crate::client::work::{Ending, report_error, report_panic, run_work};
+use crate::client::work::{WorkOutcome, report_error, report_panic, run_work};
 use crate::contract::session::{RegisterWrite, RegisterWriteOutcome};
 use crate::engine::Engine;
 use crate::engine::held::Held;
@@ -104,7 +104,7 @@ impl Once {
         let recorded = tokio::select! {
             biased;
             recorded = self.write_record(operation, held, record, version) => recorded?,
-            never = Box::pin(self.make_room(operation)) => match never {},
+            never = Box::pin(self.reclaim_space(operation)) => match never {},
         };
         Ok(Ok(Completion { ran_here: recorded.attempt == held.attempt(), record: recorded }))
     }
@@ -186,22 +186,22 @@ where
     W: Future<Output = Result<R, E>>,
 {
     match run_work(held, work).await {
-        Ending::Returned(result) => {
+        WorkOutcome::Returned(result) => {
             if result.is_err() {
                 report_error(engine, held, "the job returned an error to its caller".to_owned());
             }
             Ok(result)
         }
-        Ending::Stopped(result) => {
+        WorkOutcome::Stopped(result) => {
             if result.is_ok() {
                 held.state().reporter().done_after_stop(held.fencing_token());
             }
             Ok(result)
         }
-        Ending::Panicked(panic) => {
+        WorkOutcome::Panicked(panic) => {
             report_panic(engine, held, &*panic);
             resume_unwind(panic)
         }
-        Ending::Lost(lost) => Err(lost),
+        WorkOutcome::Lost(lost) => Err(lost),
     }
 }

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::item_list::lock_of;
 use super::owned_item::OwnedItem;
-use super::runs::Runs;
+use super::run_history::RunHistory;
 use super::task_set::TaskSet;
 use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::run_until_stopped;
@@ -50,7 +50,7 @@ type RunLoop = Box<dyn Fn(ItemLoop) -> BoxFuture<'static, Result<(), Error>> + S
 
 struct RunningItem {
     revoked: CancellationToken,
-    runs: Arc<Mutex<Runs>>,
+    runs: Arc<Mutex<RunHistory>>,
 }
 
 /// The ways an item's task can exit without stopping the partition.
@@ -86,7 +86,7 @@ impl ItemTasks {
     }
 
     /// Returns the runs of each item that is not revoked.
-    pub(super) fn runs(&self) -> Vec<Runs> {
+    pub(super) fn runs(&self) -> Vec<RunHistory> {
         let kept = self.running.values().filter(|item| !item.revoked.is_cancelled());
         kept.map(|item| *item.runs.lock()).collect()
     }
@@ -110,7 +110,7 @@ impl ItemTasks {
 
     fn start(&mut self, item: Arc<str>) {
         let revoked = self.policy.request.child_token();
-        let runs = Arc::new(Mutex::new(Runs::default()));
+        let runs = Arc::new(Mutex::new(RunHistory::default()));
 
         let item_loop = (self.run_loop)(ItemLoop {
             item: item.clone(),
@@ -166,7 +166,7 @@ struct ItemLoop {
     item: Arc<str>,
     lock: KeyHandle,
     policy: StopPolicy,
-    runs: Arc<Mutex<Runs>>,
+    runs: Arc<Mutex<RunHistory>>,
 }
 
 impl ItemLoop {

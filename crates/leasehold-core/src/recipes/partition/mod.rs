@@ -21,6 +21,7 @@
 //!    group, each version divides all the items among its own members, and the locks keep the two
 //!    apart.
 
+mod capacity;
 mod claimant;
 mod health;
 mod item_list;
@@ -32,8 +33,7 @@ mod peers;
 mod plan;
 mod publisher;
 mod report;
-mod room;
-mod runs;
+mod run_history;
 mod task_set;
 
 use std::fmt;

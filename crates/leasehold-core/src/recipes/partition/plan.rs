@@ -29,7 +29,7 @@ pub(super) struct Conditions {
     /// `true` to take offered items even beyond an even share.
     pub(super) accepts_offers: bool,
     /// The largest number of claims that the member has room for.
-    pub(super) room: usize,
+    pub(super) capacity: usize,
 }
 
 /// The input to the planner.
@@ -57,7 +57,7 @@ pub(super) struct Plan {
 }
 
 /// The listed items, grouped by the member that wins them. Each list is sorted.
-struct Division {
+struct Assignment {
     shares: Vec<Vec<ItemKey>>,
     unclaimed: Vec<ItemKey>,
 }
@@ -74,16 +74,16 @@ enum Preference {
 impl Fleet<'_> {
     /// Computes the plan. `open_for` returns how long an item has been unclaimed or offered.
     pub(super) fn plan(&self, open_for: impl Fn(ItemKey) -> Duration) -> Plan {
-        let division = self.divide();
-        let offered = self.acceptable_offers(&division);
-        let kept = division.shares[self.own].clone();
+        let assignment = self.assign();
+        let offered = self.acceptable_offers(&assignment);
+        let kept = assignment.shares[self.own].clone();
 
-        let paired = self.paired_items(&division);
-        let adopted = self.adopted_items(division.unclaimed.iter().chain(&offered), open_for);
+        let paired = self.paired_items(&assignment);
+        let adopted = self.adopted_items(assignment.unclaimed.iter().chain(&offered), open_for);
 
         let mut keys: BTreeSet<_> = kept.iter().copied().collect();
         for key in paired.into_iter().chain(adopted) {
-            if keys.len() < self.conditions.room {
+            if keys.len() < self.conditions.capacity {
                 keys.insert(key);
             }
         }
@@ -93,10 +93,10 @@ impl Fleet<'_> {
             let highest = self.members.iter().map(|member| member.stamp).max();
             claims.stamp = highest.unwrap_or_default().saturating_add(1);
         }
-        if claims.state == MemberState::Healthy && claims.keys.len() >= self.conditions.room {
+        if claims.state == MemberState::Healthy && claims.keys.len() >= self.conditions.capacity {
             claims.state = MemberState::Full;
         }
-        Plan { kept, claims, unclaimed: division.unclaimed, offered }
+        Plan { kept, claims, unclaimed: assignment.unclaimed, offered }
     }
 
     fn indices(&self) -> impl Iterator<Item = usize> {
@@ -120,7 +120,7 @@ impl Fleet<'_> {
         self.indices().all(|member| !self.members[member].state.can_work() || self.is_distrusted(member))
     }
 
-    fn divide(&self) -> Division {
+    fn assign(&self) -> Assignment {
         let mut by_stamp: Vec<_> = self.indices().collect();
         by_stamp.sort_by_key(|member| self.members[*member].stamp);
 
@@ -133,14 +133,15 @@ impl Fleet<'_> {
             }
         }
 
-        let mut division = Division { shares: vec![Vec::new(); self.members.len()], unclaimed: Vec::new() };
+        let mut assignment =
+            Assignment { shares: vec![Vec::new(); self.members.len()], unclaimed: Vec::new() };
         for (key, winner) in self.listed.iter().zip(winners) {
             match winner {
-                Some(member) => division.shares[member].push(*key),
-                None => division.unclaimed.push(*key),
+                Some(member) => assignment.shares[member].push(*key),
+                None => assignment.unclaimed.push(*key),
             }
         }
-        division
+        assignment
     }
 
     /// Returns the maximum quota for a member that has `share` items.
@@ -157,15 +158,15 @@ impl Fleet<'_> {
             limit = limit.min(share);
         }
         if member == self.own {
-            limit = limit.min(self.conditions.room);
+            limit = limit.min(self.conditions.capacity);
         }
         limit
     }
 
     /// Deals the items out like cards, skipping members that have reached their limit.
-    fn quotas(&self, division: &Division) -> Vec<usize> {
+    fn quotas(&self, assignment: &Assignment) -> Vec<usize> {
         let limits: Vec<_> =
-            self.indices().map(|member| self.limit(member, division.shares[member].len())).collect();
+            self.indices().map(|member| self.limit(member, assignment.shares[member].len())).collect();
 
         let mut takers: Vec<_> = self.indices().collect();
         takers.sort_by_key(|member| match self.members[*member].state {
@@ -189,23 +190,23 @@ impl Fleet<'_> {
     }
 
     /// Returns the items that are paired with this member's vacancies.
-    fn paired_items(&self, division: &Division) -> Vec<ItemKey> {
-        let quotas = self.quotas(division);
-        if division.shares[self.own].len() >= quotas[self.own] {
+    fn paired_items(&self, assignment: &Assignment) -> Vec<ItemKey> {
+        let quotas = self.quotas(assignment);
+        if assignment.shares[self.own].len() >= quotas[self.own] {
             return Vec::new();
         }
 
-        let mut items = division.unclaimed.clone();
+        let mut items = assignment.unclaimed.clone();
         if !self.is_settling(self.own) {
             for member in self.indices() {
-                items.extend(self.surplus(member, &division.shares[member], quotas[member]));
+                items.extend(self.surplus(member, &assignment.shares[member], quotas[member]));
             }
         }
 
         // The smallest shares come first, so a newcomer gets the unclaimed items.
         let mut vacancies = Vec::new();
         for member in self.indices() {
-            let levels = division.shares[member].len()..quotas[member];
+            let levels = assignment.shares[member].len()..quotas[member];
             vacancies.extend(levels.map(|level| (level, member)));
         }
         vacancies.sort_unstable();
@@ -226,13 +227,13 @@ impl Fleet<'_> {
         surplus.split_off(quota)
     }
 
-    fn acceptable_offers(&self, division: &Division) -> Vec<ItemKey> {
+    fn acceptable_offers(&self, assignment: &Assignment) -> Vec<ItemKey> {
         if !self.conditions.accepts_offers || self.is_settling(self.own) {
             return Vec::new();
         }
 
         let offering = self.indices().filter(|member| self.members[*member].state == MemberState::Offering);
-        offering.flat_map(|member| &division.shares[member]).copied().collect()
+        offering.flat_map(|member| &assignment.shares[member]).copied().collect()
     }
 
     /// Returns the `open` items that this member is now allowed to adopt.

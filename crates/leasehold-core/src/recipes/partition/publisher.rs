@@ -28,10 +28,10 @@ use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 
 /// The delay between writes, each of which costs every member a read.
-const PACE: Duration = Duration::from_millis(50);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a write may take to appear in our view of the group.
-const ECHO_TIME: Duration = Duration::from_secs(10);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 enum State<'a> {
     Idle,
@@ -68,7 +68,7 @@ impl<'a> Publisher<'a> {
     /// Returns `true` if the claims must be written again. `seen` holds the claims shown in our
     /// view of the group.
     pub(super) fn needs_repair(&self, seen: Option<&Claims>) -> bool {
-        self.published_at.elapsed() >= ECHO_TIME && seen != Some(&self.published)
+        self.published_at.elapsed() >= PROPAGATION_TIMEOUT && seen != Some(&self.published)
     }
 
     /// Starts writing `claims` if they need to be written and the publisher is idle.
@@ -107,11 +107,11 @@ impl<'a> Publisher<'a> {
             self.published = claims;
             self.published_at = Instant::now();
             self.stall.end();
-            self.pause_for(PACE);
+            self.pause_for(WRITE_INTERVAL);
             return Ok(());
         };
 
-        let pause = self.stall.next_pause();
+        let pause = self.stall.next_delay();
         self.pause_for(pause);
 
         match error.kind() {

@@ -28,8 +28,8 @@ use crate::util::acquire_timeout::AcquireTimeout;
 use crate::util::environment::{Backoff, deadline_after};
 
 /// The initial and maximum delay between rounds.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(50);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The channel that carries the result to the caller.
 type Reply = oneshot::Sender<Result<Option<CompositeGuard>, Error>>;
@@ -178,7 +178,7 @@ impl<'a> QuorumAcquire<'a> {
     }
 
     async fn run_rounds(&mut self, place: &mut QueuePlace) -> Result<CompositeGuard, Error> {
-        let mut backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+        let mut backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             self.try_all_members(WhenBusy::AwaitReplies).await;
             self.is_behind_waiters = false;
@@ -194,7 +194,7 @@ impl<'a> QuorumAcquire<'a> {
                 if let Some(guard) = self.take_guard() {
                     return Ok(guard);
                 }
-                backoff = Backoff::new(FIRST_PAUSE, MAX_PAUSE);
+                backoff = Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY);
             }
 
             self.roll_back_in_background();

@@ -25,7 +25,7 @@ use crate::client::register::write::{Precondition, Update, UpdateOutcome, WriteO
 use crate::contract::key_path::KeyKind;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
-use crate::engine::register_view::{Freshness, KeptView};
+use crate::engine::register_view::{CachedView, Freshness};
 use crate::engine::stall::Stall;
 use crate::error::{Error, ErrorKind};
 use crate::recipes::into_value::IntoValue;
@@ -448,7 +448,7 @@ impl<T> Register<T> {
         T: Send + 'static,
     {
         let register = self.clone();
-        let start = (register, KeptView::default(), Seen::Nothing);
+        let start = (register, CachedView::default(), Seen::Nothing);
 
         futures_util::stream::unfold(Some(start), |state| async {
             let (register, mut view, seen) = state?;
@@ -475,7 +475,7 @@ impl<T> Register<T> {
                 }
 
                 // The view may still have the content that caused the error.
-                view = KeptView::default();
+                view = CachedView::default();
             }
         })
     }
@@ -485,7 +485,7 @@ impl<T> Register<T> {
     async fn wait_until_readable(&self, stall: &mut Stall, error: Error) -> Result<(), Error> {
         let mut failure = Some(error);
         while let Some(error) = failure {
-            let pause = stall.pause_after(error)?;
+            let pause = stall.retry_delay(error)?;
             self.key.sleep(pause).await;
             failure = self.key.read_record("watch").await.err();
         }

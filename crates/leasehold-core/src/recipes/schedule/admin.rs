@@ -187,9 +187,9 @@ impl Admin {
             };
 
             if with_lost_runner.as_ref().is_some_and(|earlier| earlier.current == state.current) {
-                state.lose_runner(now, now);
+                state.record_lost_runner(now, now);
             }
-            let skipped = state.call_off(&timetable, now);
+            let skipped = state.cancel_pending(&timetable, now);
             state.resume(now);
             Ok(skipped.map(Skipped::from))
         })

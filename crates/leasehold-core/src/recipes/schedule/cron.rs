@@ -104,7 +104,7 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
     let has_bare_step = list_items(fields).any(|item| item.starts_with('/'));
 
     let parser = CronParser::builder()
-        .fixed_time_rule(summer_time_rule(fields))
+        .fixed_time_rule(dst_rule(fields))
         .dom_and_dow(needs_both_days)
         .sloppy_ranges(!has_bare_step);
     parser.build().parse(&fields.join(" "))
@@ -112,7 +112,7 @@ fn parse(fields: &[&str]) -> Result<Cron, CronError> {
 
 /// Picks the daylight saving rule that matches cron(8). No single croner rule does, because
 /// `2-23/12` has to be treated as a list of fixed times.
-fn summer_time_rule(fields: &[&str]) -> FixedTimeRule {
+fn dst_rule(fields: &[&str]) -> FixedTimeRule {
     let is_wildcard = |item: &str| item.starts_with('*') || item.starts_with("0/");
     match fields {
         [time @ .., _day, _month, _weekday] if !list_items(time).any(is_wildcard) => FixedTimeRule::All,
@@ -150,14 +150,14 @@ fn parse_fields(fields: &[&str]) -> Result<Cron, Error> {
         )));
     }
 
-    parse(fields).map_err(|error| match find_wrong_field(fields) {
+    parse(fields).map_err(|error| match find_invalid_field(fields) {
         Some((name, text)) => invalid(format!("the {name} {text:?} in {expression:?} is invalid: {error}")),
         None => invalid(format!("the expression {expression:?} is invalid: {error}")),
     })
 }
 
 /// Returns the name and text of the first invalid field, which croner's error doesn't identify.
-fn find_wrong_field<'a>(fields: &[&'a str]) -> Option<(&'static str, &'a str)> {
+fn find_invalid_field<'a>(fields: &[&'a str]) -> Option<(&'static str, &'a str)> {
     let is_wrong = |position: &usize| {
         let mut alone = vec!["*"; fields.len()];
         alone[*position] = fields[*position];
@@ -221,7 +221,7 @@ mod tests {
 
     /// Covers situation S16 from the engine's schedule tests.
     #[test]
-    fn weekdays_count_as_in_a_crontab() {
+    fn weekday_field_follows_crontab_semantics() {
         let runs_on = |expression, day| !on(expression, "UTC", &format!("2027-01-{day:02}")).is_empty();
         let days = |expression| (3..=16).filter(|day| runs_on(expression, *day)).collect::<Vec<_>>();
 
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_time_is_due_once_when_the_clocks_change() {
+    fn fixed_time_fires_once_across_dst_changes() {
         assert_eq!(on("30 2 * * *", BERLIN, "2027-03-28"), ["03:00:00+02:00"]);
         assert_eq!(on("30 2 * * *", BERLIN, "2027-10-31"), ["02:30:00+02:00"]);
         assert_eq!(on("30 2,14 * * *", BERLIN, "2027-03-28"), ["03:00:00+02:00", "14:30:00+02:00"]);
@@ -244,15 +244,15 @@ mod tests {
     }
 
     #[test]
-    fn a_wildcard_follows_the_clock() {
+    fn wildcard_keeps_its_interval_across_dst_changes() {
         assert_eq!(on("*/15 * * * *", BERLIN, "2027-03-28").len(), 23 * 4);
         assert_eq!(on("*/15 * * * *", BERLIN, "2027-10-31").len(), 25 * 4);
         assert_eq!(on("@hourly", BERLIN, "2027-10-31").len(), 25);
     }
 
     #[test]
-    fn steps_mean_the_same_as_their_twins_when_the_clocks_change() {
-        for (expression, twin) in [
+    fn step_expressions_match_their_equivalents_across_dst_changes() {
+        for (expression, equivalent) in [
             ("30 2-23/12 * * *", "30 2,14 * * *"),
             ("30 2/12 * * *", "30 2,14 * * *"),
             ("10-50/20 2 * * *", "10,30,50 2 * * *"),
@@ -261,13 +261,17 @@ mod tests {
             ("0 0 0/1 1/1 * ?", "@hourly"),
         ] {
             for date in ["2027-03-28", "2027-10-31"] {
-                assert_eq!(on(expression, BERLIN, date), on(twin, BERLIN, date), "{expression} on {date}");
+                assert_eq!(
+                    on(expression, BERLIN, date),
+                    on(equivalent, BERLIN, date),
+                    "{expression} on {date}"
+                );
             }
         }
     }
 
     #[test]
-    fn an_ambiguous_expression_is_refused_unless_it_is_stored() {
+    fn ambiguous_expression_is_rejected_unless_already_stored() {
         for (expression, remedy) in [
             ("0 0 9 ? * 2-6", "use names"),
             ("0 0 9 * * MON,3", "use names"),
@@ -283,27 +287,27 @@ mod tests {
     }
 
     #[test]
-    fn six_fields_without_a_doubt_mean_the_same_as_their_twins() {
+    fn unambiguous_six_field_expressions_match_their_five_field_forms() {
         let times = |expression| {
             let timetable = Timetable::cron(expression, "UTC").unwrap();
             let times = successors(Some(WallTime::EPOCH), |time| Some(timetable.after(*time)));
             times.take(30).collect::<Vec<_>>()
         };
 
-        for (expression, twin) in [
+        for (expression, equivalent) in [
             ("0 0 9 ? * MON-FRI", "0 9 * * 1-5"),
             ("0 0 9 * * mon-fri/2", "0 9 * * 1,3,5"),
             ("0 0 9 15 * ?", "0 9 15 * *"),
             ("0 0 8 ? * SAT#1", "0 8 * * 6#1"),
             ("0 0 8 1-7 * +SAT", "0 8 * * 6#1"),
         ] {
-            assert_eq!(times(expression), times(twin), "{expression}");
+            assert_eq!(times(expression), times(equivalent), "{expression}");
         }
     }
 
     /// This matters because a replica can take over at any moment.
     #[test]
-    fn the_next_time_does_not_depend_on_the_start_of_the_search() {
+    fn next_due_time_does_not_depend_on_where_the_search_starts() {
         let changes = [
             (BERLIN, "2027-03-28"),
             (BERLIN, "2027-10-31"),
@@ -333,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_names_the_field() {
+    fn parse_error_names_the_invalid_field() {
         for (expression, zone, expected) in [
             ("60 2 * * *", "UTC", "the minute \"60\""),
             ("0 25 * * *", "UTC", "the hour \"25\""),
@@ -365,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn spaces_and_the_case_of_the_zone_do_not_change_the_text() {
+    fn display_normalises_whitespace_and_time_zone_case() {
         let rule = CronRule::new(" 0  0 29\t2 * ", "europe/berlin").unwrap();
         assert_eq!(rule.to_string(), "0 0 29 2 * Europe/Berlin");
     }

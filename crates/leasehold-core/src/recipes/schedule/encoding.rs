@@ -286,7 +286,7 @@ mod tests {
         skip 2000 7000\n";
 
     #[test]
-    fn a_state_with_every_line_reads_back() {
+    fn fully_populated_state_round_trips() {
         let state = State::decode(FULL.as_bytes()).unwrap();
         assert_eq!(state.timetable, "30 2 * * * Europe/Berlin");
         assert_eq!(state.last_failure.as_ref().unwrap().error, "disk\n100% vollü");
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_or_malformed_line_is_damage() {
+    fn unknown_or_malformed_lines_are_rejected() {
         for text in [
             "",
             &FULL[..FULL.len() - 1],

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use super::run::Skipped;
 use super::state::{Claim, RunRecord, State};
-use super::wall_time::{LATE, WallTime};
+use super::wall_time::{LATE_THRESHOLD, WallTime};
 use crate::admin::ContenderInfo;
 
 /// A schedule, as listed by [`Admin::schedules`](crate::admin::Admin::schedules).
@@ -135,7 +135,7 @@ impl ScheduleInfo {
     pub(super) fn new(name: &str, mut state: State, replicas: Vec<ContenderInfo>, now: WallTime) -> Self {
         // A lost runner is normally recorded by its successor, but there may not be one.
         if has_lost_runner(&state, &replicas) {
-            state.lose_runner(now, now);
+            state.record_lost_runner(now, now);
         }
 
         let running = state.running().map(|(occurrence, claim)| StartedRun {
@@ -220,7 +220,7 @@ fn is_unusually_long(state: &State, claim: &Claim, now: WallTime) -> bool {
         Some(run) => run.ended_at.since(run.started_at),
         None => Duration::ZERO,
     };
-    now.since(claim.started_at) > 2 * usual + LATE
+    now.since(claim.started_at) > 2 * usual + LATE_THRESHOLD
 }
 
 fn next_run(state: &State, now: WallTime) -> Option<WallTime> {

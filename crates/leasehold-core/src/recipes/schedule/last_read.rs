@@ -21,9 +21,9 @@ use super::state::State;
 use super::{OPERATION, Schedule};
 use crate::observability::{Reporter, ScheduleEvent};
 
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_FACTOR: u32 = 4;
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const FIRST_READ_INTERVAL: Duration = Duration::from_millis(250);
+const BACKOFF_FACTOR: u32 = 4;
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What a replica knows about the stored state.
 pub(super) struct LastRead {
@@ -57,7 +57,7 @@ impl LastRead {
     /// Reads the state periodically while the replica is on standby.
     pub(super) async fn keep_reading(&mut self, schedule: &Schedule, is_standby: &AtomicBool) -> Infallible {
         let register = &schedule.register;
-        let mut pause = FIRST_PAUSE;
+        let mut pause = FIRST_READ_INTERVAL;
         loop {
             let timer = schedule.engine().driver.spawn(async move { sleep(pause).await });
             let Ok(()) = AbortOnDropHandle::new(timer).await else {
@@ -65,7 +65,7 @@ impl LastRead {
                 return pending().await;
             };
 
-            pause = (pause * PAUSE_FACTOR).min(MAX_PAUSE);
+            pause = (pause * BACKOFF_FACTOR).min(MAX_READ_INTERVAL);
             if !is_standby.load(Ordering::Relaxed) {
                 continue;
             }

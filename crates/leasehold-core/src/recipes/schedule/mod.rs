@@ -38,7 +38,7 @@
 //! 9. **Dropping the future** drops the job and then releases the lock in the background. The
 //!    service may still apply a write that was already sent. A claim that is left behind counts as
 //!    a lost runner.
-//! 10. **A future that isn't polled** [gives up the job](poll_watch), unless it has a claim that
+//! 10. **A future that isn't polled** [gives up the job](watchdog), unless it has a claim that
 //!     hasn't timed out yet.
 
 mod admin;
@@ -48,7 +48,6 @@ mod encoding;
 mod info;
 mod last_read;
 mod plan;
-mod poll_watch;
 mod run;
 mod state;
 mod term;
@@ -56,6 +55,7 @@ mod timeline;
 mod timers;
 mod timetable;
 mod wall_time;
+mod watchdog;
 
 use std::fmt;
 use std::pin::pin;
@@ -72,11 +72,11 @@ use self::encoding::{is_unreadable_state, read_state};
 pub use self::info::{FinishedRun, ReplicaTimetable, ScheduleInfo, ScheduleState, StartedRun};
 use self::last_read::LastRead;
 use self::plan::Policy;
-use self::poll_watch::PollWatch;
 pub use self::run::{Run, Skipped};
 use self::term::Term;
 pub use self::timetable::Timetable;
 use self::wall_time::WallTime;
+use self::watchdog::PollWatchdog;
 use crate::client::coordinator::Coordinator;
 use crate::client::held_guard::HeldGuard;
 use crate::client::key_handle::KeyHandle;
@@ -94,7 +94,7 @@ use crate::rules::FifoRule;
 const OPERATION: &str = "schedule";
 
 /// How long to wait before rereading a state that cannot be decoded.
-const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
+const UNREADABLE_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// A periodic job that runs on one of your replicas each time it is due.
 ///
@@ -388,12 +388,12 @@ impl Schedule {
         W: Future<Output = Result<(), BoxError>>,
     {
         let stop_policy = StopPolicy::new(stop.clone(), self.grace);
-        let poll_watch = PollWatch::start(&self.register, self.timeout, stop_policy.not_polled.clone());
-        let Some(guard) = self.campaign(&stop_policy, &poll_watch, last_read).await? else { return Ok(()) };
+        let watchdog = PollWatchdog::start(&self.register, self.timeout, stop_policy.not_polled.clone());
+        let Some(guard) = self.campaign(&stop_policy, &watchdog, last_read).await? else { return Ok(()) };
 
         let ended = {
-            let mut term = Term::new(self, &guard, &stop_policy, &poll_watch, last_read);
-            poll_watch.observe(pin!(term.lead(work))).await
+            let mut term = Term::new(self, &guard, &stop_policy, &watchdog, last_read);
+            watchdog.observe(pin!(term.lead(work))).await
         };
 
         // A failed release only delays the next leader.
@@ -405,7 +405,7 @@ impl Schedule {
     async fn campaign(
         &self,
         stop_policy: &StopPolicy,
-        poll_watch: &PollWatch,
+        watchdog: &PollWatchdog,
         last_read: &mut LastRead,
     ) -> Result<Option<HeldGuard>, Error> {
         let is_standby = Arc::new(AtomicBool::new(false));
@@ -420,7 +420,7 @@ impl Schedule {
         tokio::select! {
             biased;
             () = stop_policy.request.cancelled() => Ok(None),
-            guard = poll_watch.observe(acquisition) => guard.map(Some),
+            guard = watchdog.observe(acquisition) => guard.map(Some),
             never = last_read.keep_reading(self, &is_standby) => match never {},
         }
     }
@@ -441,9 +441,9 @@ impl Schedule {
         loop {
             let pause = if is_unreadable_state(&error) {
                 stall.record(&error);
-                UNREADABLE_PAUSE
+                UNREADABLE_RETRY_DELAY
             } else {
-                stall.pause_after(error)?
+                stall.retry_delay(error)?
             };
             self.register.sleep(pause).await;
 

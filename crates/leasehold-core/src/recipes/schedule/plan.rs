@@ -26,7 +26,7 @@ pub(super) struct Policy {
 
 impl Policy {
     /// Returns the backoff delay after the given number of failed attempts.
-    fn pause_after(&self, attempts: u32) -> Duration {
+    fn retry_delay(&self, attempts: u32) -> Duration {
         let factor = 2_u32.saturating_pow(attempts.saturating_sub(1));
         self.backoff.saturating_mul(factor).min(MAX_BACKOFF.max(self.backoff))
     }
@@ -112,7 +112,7 @@ impl<'a> Plan<'a> {
             Outcome::Stopped if self.policy.attempts == 1 => {
                 self.fail("the run was stopped, and a job with one attempt never starts again");
             }
-            Outcome::Stopped | Outcome::NotStarted => self.return_attempt(),
+            Outcome::Stopped | Outcome::NotStarted => self.refund_attempt(),
         }
         self.state.ready_since = self.now;
     }
@@ -134,7 +134,7 @@ impl<'a> Plan<'a> {
     /// Returns when to retry if the current attempt fails now.
     fn retry_time(&self) -> WallTime {
         let attempts = self.state.current.as_ref().map_or(0, |current| current.attempts);
-        self.now + self.policy.pause_after(attempts)
+        self.now + self.policy.retry_delay(attempts)
     }
 
     fn succeed(&mut self, run: RunRecord) {
@@ -159,7 +159,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Refunds the running attempt and restores any "run now" request that it was serving.
-    fn return_attempt(&mut self) {
+    fn refund_attempt(&mut self) {
         if self.state.running().is_some_and(|(_, claim)| claim.is_requested) {
             self.state.requested_at.get_or_insert(self.now);
         }
@@ -175,10 +175,10 @@ impl<'a> Plan<'a> {
 
         // A leader records each run before planning again, so the reply to this claim was lost.
         if claim.entry == self.entry {
-            return self.return_attempt();
+            return self.refund_attempt();
         }
 
-        let error = self.state.lose_runner(self.now, self.retry_time());
+        let error = self.state.record_lost_runner(self.now, self.retry_time());
         if let Some(error) = error {
             self.reports.push(Report::RunnerLost(error));
         }
@@ -226,7 +226,7 @@ impl<'a> Plan<'a> {
         let horizon = self.now + CLOCK_TOLERANCE;
 
         if self.state.current.as_ref().is_some_and(|current| current.due > horizon) {
-            self.put_back();
+            self.requeue_current();
         }
         if self.state.retry_at().is_some_and(|time| time > self.retry_time() + CLOCK_TOLERANCE) {
             self.state.set_phase(Phase::Waiting { until: self.now });
@@ -236,11 +236,11 @@ impl<'a> Plan<'a> {
         if self.state.next > self.policy.timetable.after(horizon) {
             self.rewind();
         }
-        self.pass_settled(horizon);
+        self.advance_past_settled(horizon);
     }
 
     /// Puts the current occurrence back so that it is next in line again.
-    fn put_back(&mut self) {
+    fn requeue_current(&mut self) {
         match &self.state.current {
             Some(current) if !current.is_extra => {
                 self.state.next = current.due;
@@ -269,7 +269,7 @@ impl<'a> Plan<'a> {
     /// Moves `next` past occurrences that were settled before a rewind, or before a leader with a
     /// slow clock changed the timetable. Otherwise, a day with the clock set to 1970 would be
     /// followed by decades of catching up.
-    fn pass_settled(&mut self, horizon: WallTime) {
+    fn advance_past_settled(&mut self, horizon: WallTime) {
         let timeline = self.timeline();
         let upcoming = timeline.after(self.now);
         let reached = self.state.rewound.extract_if(.., |time| *time <= upcoming).max();

@@ -2,7 +2,7 @@
 
 use super::timeline::Timeline;
 use super::timetable::Timetable;
-use super::wall_time::{CLOCK_TOLERANCE, LATE, WallTime};
+use super::wall_time::{CLOCK_TOLERANCE, LATE_THRESHOLD, WallTime};
 use crate::contract::contenders::AttemptId;
 
 /// The maximum length of a stored error, in bytes.
@@ -152,7 +152,11 @@ impl State {
     /// Returns the time after which a run that should start at `start` counts as late.
     pub(super) fn late_after(&self, start: WallTime, now: WallTime) -> WallTime {
         let is_from_wrong_clock = self.ready_since > now + CLOCK_TOLERANCE;
-        if is_from_wrong_clock { start + LATE } else { start.max(self.ready_since) + LATE }
+        if is_from_wrong_clock {
+            start + LATE_THRESHOLD
+        } else {
+            start.max(self.ready_since) + LATE_THRESHOLD
+        }
     }
 
     pub(super) fn pause(&mut self) {
@@ -174,7 +178,7 @@ impl State {
 
     /// Discards everything that is waiting to run: a retry, the due occurrences and a "run now"
     /// request. Returns the range of their times.
-    pub(super) fn call_off(&mut self, timetable: &Timetable, now: WallTime) -> Option<SkippedRange> {
+    pub(super) fn cancel_pending(&mut self, timetable: &Timetable, now: WallTime) -> Option<SkippedRange> {
         let mut times = Vec::new();
         if self.retry_at().is_some() {
             let retried = self.current.take();
@@ -210,7 +214,7 @@ impl State {
     }
 
     /// Records that the running attempt has lost its runner. Returns the error.
-    pub(super) fn lose_runner(&mut self, now: WallTime, retry_at: WallTime) -> Option<String> {
+    pub(super) fn record_lost_runner(&mut self, now: WallTime, retry_at: WallTime) -> Option<String> {
         let (_, claim) = self.running()?;
         let runner = claim.entry;
         let error = format!("the runner on {} was lost before the end of the run was recorded", claim.host);

@@ -11,14 +11,14 @@ use tokio::time::Instant;
 use super::encoding::decode_state;
 use super::last_read::LastRead;
 use super::plan::{Outcome, Plan, Report};
-use super::poll_watch::{GivenUp, PollWatch};
 use super::run::Run;
 use super::state::State;
 use super::timers::{LateTimer, Timeout, sleep_until};
-use super::wall_time::{LATE, WallTime};
+use super::wall_time::{LATE_THRESHOLD, WallTime};
+use super::watchdog::{GivenUp, PollWatchdog};
 use super::{OPERATION, Schedule};
 use crate::client::register::write::Update;
-use crate::client::work::{Ending, describe_chain, report_error, report_panic, run_work};
+use crate::client::work::{WorkOutcome, describe_chain, report_error, report_panic, run_work};
 use crate::contract::loss::LossReason;
 use crate::contract::session::VersionedValue;
 use crate::engine::held::Held;
@@ -35,7 +35,7 @@ pub(super) struct Term<'a> {
     /// inside this one.
     held: &'a Held,
     stop_policy: &'a StopPolicy,
-    poll_watch: &'a PollWatch,
+    watchdog: &'a PollWatchdog,
     last_read: &'a mut LastRead,
     stall: Stall,
     late_timer: LateTimer,
@@ -61,7 +61,7 @@ impl<'a> Term<'a> {
         schedule: &'a Schedule,
         held: &'a Held,
         stop_policy: &'a StopPolicy,
-        poll_watch: &'a PollWatch,
+        watchdog: &'a PollWatchdog,
         last_read: &'a mut LastRead,
     ) -> Self {
         let stall = Stall::new(schedule.engine());
@@ -69,7 +69,7 @@ impl<'a> Term<'a> {
             schedule,
             held,
             stop_policy,
-            poll_watch,
+            watchdog,
             last_read,
             stall,
             late_timer: LateTimer::default(),
@@ -87,7 +87,7 @@ impl<'a> Term<'a> {
         F: FnOnce(Run) -> W + Clone,
         W: Future<Output = Result<(), BoxError>>,
     {
-        self.poll_watch.mark_idle(self.held.attempt());
+        self.watchdog.mark_idle(self.held.attempt());
 
         let stop = self.held.cancellation_token();
         while !stop.is_cancelled() {
@@ -96,7 +96,7 @@ impl<'a> Term<'a> {
                 Ok(ControlFlow::Break(())) => return Ok(()),
                 Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::Closed) => break,
                 Err(error) => {
-                    let pause = self.stall.pause_after(error)?;
+                    let pause = self.stall.retry_delay(error)?;
                     stop.run_until_cancelled(self.schedule.queue.sleep(pause)).await;
                 }
             }
@@ -125,7 +125,7 @@ impl<'a> Term<'a> {
         };
 
         let run_hold = run.held.clone();
-        let outcome = match self.poll_watch.begin_work() {
+        let outcome = match self.watchdog.begin_work() {
             Ok(()) => self.attempt(run, work).await,
             Err(GivenUp) => Outcome::NotStarted,
         };
@@ -133,7 +133,7 @@ impl<'a> Term<'a> {
         let has_no_pending_write = run_hold.state().end_writes();
         let reason = run_hold.state().end_reason().unwrap_or(LossReason::Released);
         run_hold.state().end(reason);
-        self.poll_watch.mark_idle(self.held.attempt());
+        self.watchdog.mark_idle(self.held.attempt());
 
         let is_recorded = self.record(&outcome).await?;
         let may_go_on = outcome == Outcome::Succeeded && is_recorded && has_no_pending_write;
@@ -206,32 +206,34 @@ impl<'a> Term<'a> {
 
         // The error's methods are application code, so they count as part of the job.
         let work = async move |_| work(run).await.map_err(|error| describe_chain(&*error));
-        let ending = match run_work(&run_hold, work).await {
-            Ending::Stopped(result) if has_failed.load(Ordering::SeqCst) => Ending::Returned(result),
-            ending => ending,
+        let outcome = match run_work(&run_hold, work).await {
+            WorkOutcome::Stopped(result) if has_failed.load(Ordering::SeqCst) => {
+                WorkOutcome::Returned(result)
+            }
+            outcome => outcome,
         };
-        self.judge(ending, &timeout)
+        self.classify_outcome(outcome, &timeout)
     }
 
-    fn judge(&self, ending: Ending<(), String>, timeout: &Timeout) -> Outcome {
+    fn classify_outcome(&self, outcome: WorkOutcome<(), String>, timeout: &Timeout) -> Outcome {
         let reporter = self.held.state().reporter();
         let token = self.held.fencing_token();
-        let error = match ending {
-            Ending::Returned(Ok(())) => return Outcome::Succeeded,
-            Ending::Stopped(Ok(())) => {
+        let error = match outcome {
+            WorkOutcome::Returned(Ok(())) => return Outcome::Succeeded,
+            WorkOutcome::Stopped(Ok(())) => {
                 reporter.done_after_stop(token);
                 return Outcome::Succeeded;
             }
-            Ending::Stopped(Err(error)) if !timeout.has_passed() => {
+            WorkOutcome::Stopped(Err(error)) if !timeout.has_passed() => {
                 reporter.work_stopped(token, error);
                 return Outcome::Stopped;
             }
-            Ending::Panicked(panic) => {
+            WorkOutcome::Panicked(panic) => {
                 report_panic(self.schedule.engine(), self.held, &*panic);
                 return Outcome::Failed(format!("the work has panicked: {}", panic_message(&*panic)));
             }
-            Ending::Returned(Err(error)) | Ending::Stopped(Err(error)) => error,
-            Ending::Lost(lost) => lost.detail().to_owned(),
+            WorkOutcome::Returned(Err(error)) | WorkOutcome::Stopped(Err(error)) => error,
+            WorkOutcome::Lost(lost) => lost.detail().to_owned(),
         };
 
         let error = if timeout.has_passed() {
@@ -255,11 +257,12 @@ impl<'a> Term<'a> {
                 Err(error) if error.kind() == ErrorKind::Closed => return Ok(false),
                 Err(error) => error,
             };
-            let pause = self.stall.pause_after(error)?;
+            let pause = self.stall.retry_delay(error)?;
 
             // The session can stay alive while writes are rejected, as when the service is full.
-            let is_patient = self.held.is_held() && begun.elapsed() < self.schedule.engine().options.ttl;
-            if shutdown.is_cancelled() && !is_patient {
+            let can_keep_retrying =
+                self.held.is_held() && begun.elapsed() < self.schedule.engine().options.ttl;
+            if shutdown.is_cancelled() && !can_keep_retrying {
                 return Ok(false);
             }
             self.schedule.queue.sleep(pause).await;
@@ -314,7 +317,7 @@ impl<'a> Term<'a> {
 
     fn report_start(&self, run: &Run) {
         let delay = WallTime::now(&self.schedule.queue).since(run.due.into());
-        let is_late = run.attempt == 1 && !run.is_requested && delay > LATE;
+        let is_late = run.attempt == 1 && !run.is_requested && delay > LATE_THRESHOLD;
         self.emit(ScheduleEvent::Started {
             token: run.fencing_token(),
             due: run.due,

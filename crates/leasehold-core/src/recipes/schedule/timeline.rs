@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_searches_agree_with_an_enumeration(
+        fn search_matches_brute_force_enumeration(
             periods in [1..300_u64, 1..300_u64],
             change in 0..2000_u64,
             end in 0..2000_u64,
@@ -124,7 +124,7 @@ mod tests {
 
     /// Enumerating these due times would take forever.
     #[test]
-    fn thousands_of_years_of_milliseconds_are_not_enumerated() {
+    fn search_handles_huge_ranges_without_enumerating_them() {
         let timetable = every(1);
         let timeline = Timeline::new(&timetable, &[]);
         let first = WallTime::from_millis(1);
@@ -138,7 +138,7 @@ mod tests {
     /// of years.
     #[cfg(feature = "cron")]
     #[test]
-    fn a_dense_burst_before_a_long_gap_is_not_enumerated() {
+    fn search_handles_bursty_timetables_without_enumerating_them() {
         let timetable = Timetable::cron("* * * * 1 *", "UTC").unwrap();
         let timeline = Timeline::new(&timetable, &[]);
         let at = |text| WallTime::from(humantime::parse_rfc3339(text).unwrap());

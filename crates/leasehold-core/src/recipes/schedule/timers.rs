@@ -17,7 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::OPERATION;
 use super::encoding::read_state;
-use super::wall_time::{LATE, WallTime};
+use super::wall_time::{LATE_THRESHOLD, WallTime};
 use crate::client::key_handle::KeyHandle;
 use crate::client::work_loop::DEFAULT_GRACE;
 use crate::engine::Engine;
@@ -95,7 +95,7 @@ impl LateTimer {
 async fn report_when_late(register: KeyHandle, held: Held, mut start: WallTime) {
     let engine = register.coordinator().engine();
     let reporter = held.state().reporter();
-    (start + LATE).wait(engine.options.clock.clone(), WallTime::EPOCH).await;
+    (start + LATE_THRESHOLD).wait(engine.options.clock.clone(), WallTime::EPOCH).await;
 
     let mut report = None;
     loop {
@@ -105,12 +105,12 @@ async fn report_when_late(register: KeyHandle, held: Held, mut start: WallTime) 
             start = state.next_start().unwrap_or(WallTime::NEVER);
         }
 
-        if WallTime::now(&register) < start + LATE {
+        if WallTime::now(&register) < start + LATE_THRESHOLD {
             report = None;
         } else if report.is_none() {
             report = Some(reporter.track_late_schedule());
             reporter.schedule_event(&engine.alerts, ScheduleEvent::Late { due: start.into() });
         }
-        sleep(LATE).await;
+        sleep(LATE_THRESHOLD).await;
     }
 }

@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_reads_back_from_its_text() {
+    fn period_round_trips_through_text() {
         for (millis, text) in [
             (250, "every 250ms"),
             (5_400_000, "every 1h 30m"),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_period_is_refused_by_name() {
+    fn invalid_period_is_rejected_with_a_clear_error() {
         for period in [Duration::ZERO, Duration::from_micros(1500), Duration::from_secs(u64::MAX)] {
             let error = Timetable::every(period).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidArgument);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn no_time_of_the_system_makes_a_timetable_fail() {
+    fn timetable_handles_out_of_range_system_times() {
         let second = Duration::from_secs(1);
         let timetable = Timetable::every(second).unwrap();
         let far = UNIX_EPOCH + Duration::from_secs(1 << 39);

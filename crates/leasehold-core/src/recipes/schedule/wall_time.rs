@@ -11,7 +11,7 @@ use crate::client::key_handle::KeyHandle;
 use crate::util::environment::Clock;
 
 /// The delay after which a run counts as late. It allows for a takeover and minor clock skew.
-pub(super) const LATE: Duration = Duration::from_secs(60);
+pub(super) const LATE_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// If a stored time is further ahead than this, either our clock or an earlier leader's is wrong.
 pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_secs(5 * 60);

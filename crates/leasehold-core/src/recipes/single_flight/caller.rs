@@ -4,9 +4,9 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use super::patience::Patience;
+use super::detach::DroppedAfter;
 use super::requests::{Requests, Task};
-use crate::client::flights::{Events, Flight, Phase, Seat};
+use crate::client::flights::{EventCounts, Flight, FlightHandle, Phase};
 use crate::client::held_guard::HeldGuard;
 use crate::client::key_handle::KeyHandle;
 use crate::contract::key_path::KeyPath;
@@ -41,12 +41,12 @@ pub(super) struct Caller<'a> {
     lock: &'a KeyHandle,
     operation: &'static str,
     deadline: Deadline,
-    patience: &'a Patience,
-    seat: Seat<'a>,
+    dropped_after: &'a DroppedAfter,
+    handle: FlightHandle<'a>,
     ticket: u64,
     has_recent_reply: bool,
-    at_start: Events,
-    at_last_lookup: Events,
+    at_start: EventCounts,
+    at_last_lookup: EventCounts,
     /// The number of retries so far. A lookup is a retry if a hold has ended since the previous
     /// lookup.
     retries: u64,
@@ -59,14 +59,14 @@ impl<'a> Caller<'a> {
         operation: &'static str,
         path: KeyPath,
         timeout: AcquireTimeout,
-        patience: &'a Patience,
+        dropped_after: &'a DroppedAfter,
     ) -> Self {
-        let seat = lock.coordinator().flights().join(path);
+        let handle = lock.coordinator().flights().join(path);
 
         let mut ticket = 0;
-        let mut at_start = Events::default();
+        let mut at_start = EventCounts::default();
         let mut last_reply = None;
-        seat.flight.send_if_modified(|flight| {
+        handle.flight.send_if_modified(|flight| {
             ticket = flight.next_ticket;
             at_start = flight.events;
             last_reply = flight.last_reply;
@@ -78,8 +78,8 @@ impl<'a> Caller<'a> {
             lock,
             operation,
             deadline: Deadline::new(timeout),
-            patience,
-            seat,
+            dropped_after,
+            handle,
             ticket,
             has_recent_reply: last_reply.is_some_and(|reply| reply.elapsed() < MAX_REPLY_AGE),
             at_start,
@@ -110,10 +110,10 @@ impl<'a> Caller<'a> {
         while !engine.draining.is_cancelled() {
             let mut step = None;
             let mut task = None;
-            let mut events = Events::default();
-            let is_dropped = self.patience.initialized();
-            self.seat.changes.mark_unchanged();
-            self.seat.flight.send_if_modified(|flight| {
+            let mut events = EventCounts::default();
+            let is_dropped = self.dropped_after.initialized();
+            self.handle.changes.mark_unchanged();
+            self.handle.flight.send_if_modified(|flight| {
                 step = self.decide(flight, is_expired);
                 events = flight.events;
                 if step.is_none() {
@@ -137,8 +137,8 @@ impl<'a> Caller<'a> {
             if let Some(task) = task {
                 let lock = self.lock.clone();
                 let operation = self.operation;
-                let path = self.seat.path.clone();
-                let flight = self.seat.flight.clone();
+                let path = self.handle.path.clone();
+                let flight = self.handle.flight.clone();
                 Requests { lock, operation, path, flight }.spawn(task);
             }
 
@@ -147,9 +147,9 @@ impl<'a> Caller<'a> {
                 () = engine.draining.cancelled() => {}
                 // If this channel is closed, the driver has stopped and dropped the flight's tasks.
                 changed = sessions.changed() => if changed.is_err() { break },
-                _ = self.patience.wait(), if !is_dropped => {}
+                _ = self.dropped_after.wait(), if !is_dropped => {}
                 () = &mut timer => is_expired = true,
-                _ = self.seat.changes.changed() => {}
+                _ = self.handle.changes.changed() => {}
             }
         }
 
@@ -176,15 +176,15 @@ impl<'a> Caller<'a> {
             return Some(Ok(Step::Load(guard)));
         }
 
-        let is_dropped = self.patience.initialized();
+        let is_dropped = self.dropped_after.initialized();
         let awaits_running_try = is_oldest && flight.phase == Phase::Trying;
         if is_dropped && !awaits_running_try {
             return Some(Ok(Step::GiveUp));
         }
 
-        let is_try = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
-        let is_busy_try = is_try && flight.phase == Phase::Held;
-        if self.has_reply(flight) && (is_expired || is_busy_try) {
+        let is_non_blocking = self.deadline.remaining() == Some(AcquireTimeout::Immediate);
+        let would_block = is_non_blocking && flight.phase == Phase::Held;
+        if self.has_reply(flight) && (is_expired || would_block) {
             return Some(Ok(Step::GiveUp));
         }
         if is_expired {
@@ -223,7 +223,7 @@ impl<'a> Caller<'a> {
     /// Leaves an offered grant to the next waiter, or releases it if there is none.
     fn stop_waiting(&self) {
         let mut unwanted_grant = None;
-        self.seat.flight.send_if_modified(|flight| {
+        self.handle.flight.send_if_modified(|flight| {
             flight.waiters.remove(&self.ticket);
             flight.overdue.remove(&self.ticket);
             if flight.waiters.is_empty() {
@@ -235,22 +235,22 @@ impl<'a> Caller<'a> {
 
     /// Returns how long the flight waited for its last grant.
     pub(super) fn waited(&self) -> Duration {
-        self.seat.flight.borrow().waited
+        self.handle.flight.borrow().waited
     }
 
     /// Makes the waiters read the cache.
     pub(super) fn record_hit(&self) {
-        self.seat.flight.send_if_modified(|flight| {
+        self.handle.flight.send_if_modified(|flight| {
             flight.events.hits += 1;
             if flight.overdue.is_empty() {
-                flight.busy_tries = 0;
+                flight.busy_attempts = 0;
             }
             !flight.waiters.is_empty()
         });
     }
 
     pub(super) fn record_failed_load(&self) {
-        self.seat.flight.send_modify(|flight| flight.events.failed_loads += 1);
+        self.handle.flight.send_modify(|flight| flight.events.failed_loads += 1);
     }
 }
 

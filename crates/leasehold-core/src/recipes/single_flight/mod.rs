@@ -44,14 +44,15 @@
 //!    the whole flight. Timing out without any such reply is an error.
 //! 8. **A load gets as much time as it would without the lock.** The oldest waiter has the least
 //!    time left, so if callers have timeouts, every load would be cancelled along with its caller.
-//!    To avoid that, a dropped call moves to a task ([`patience`]). Its *patience* is how long it
+//!    To avoid that, a dropped call moves to a task ([`detach`]). Its *time budget* is how long it
 //!    ran before being dropped, and the final lookup and the load get that much time again,
-//!    starting from the grant. A more patient caller may time out in the queue behind processes
-//!    whose loads are cancelled, but in that case every flight waits longer than that caller did.
-//!    This is why a load also gets as much time as its flight spent waiting, up to one TTL.
+//!    starting from the grant. A caller with a longer timeout may time out in the queue behind
+//!    processes whose loads are cancelled, but in that case every flight waits longer than that
+//!    caller did. This is why a load also gets as much time as its flight spent waiting, up to one
+//!    TTL.
 //! 9. **Cancellation.** A dropped call that doesn't hold the lock stops immediately, except that
 //!    the oldest waiter first awaits the reply to a non-blocking attempt in flight. A loader
-//!    releases the lock when its patience runs out, which ends the round. When the last call
+//!    releases the lock when its budget runs out, which ends the round. When the last call
 //!    finishes, the requests are cancelled and their entry is withdrawn, as with a mutex. The
 //!    timeout only applies to waiting. If the caller's runtime doesn't poll a dropped call, the
 //!    driver drops it after the longest time it could need.
@@ -68,8 +69,8 @@
 //!     most, and then leaves the withdrawal to the hold's task, just as a dropped guard would.
 
 mod caller;
+mod detach;
 mod holder_gone;
-mod patience;
 mod requests;
 
 use std::fmt;
@@ -86,7 +87,7 @@ use crate::engine::hold::work_ignoring_stop;
 use crate::error::{Error, ErrorKind};
 use crate::util::acquire_timeout::AcquireTimeout;
 use caller::{Caller, Step};
-use patience::{Patience, detach_on_drop};
+use detach::{DroppedAfter, detach_on_drop};
 
 /// How long a loader waits for the service to confirm its release.
 const MAX_RELEASE_WAIT: Duration = Duration::from_millis(250);
@@ -321,10 +322,16 @@ impl SingleFlight {
         }
 
         let flight = self.clone();
-        let patience = Arc::<Patience>::default();
-        let call =
-            flight.after_miss(operation, path, timeout, patience.clone(), move || lookup.clone()(), load);
-        detach_on_drop(self.lock.coordinator().engine(), Box::pin(call), patience, begun).await
+        let dropped_after = Arc::<DroppedAfter>::default();
+        let call = flight.after_miss(
+            operation,
+            path,
+            timeout,
+            dropped_after.clone(),
+            move || lookup.clone()(),
+            load,
+        );
+        detach_on_drop(self.lock.coordinator().engine(), Box::pin(call), dropped_after, begun).await
     }
 
     /// Like [`SingleFlight::try_get_or_load_for`], but the closures are dropped with the future and
@@ -361,7 +368,7 @@ impl SingleFlight {
         operation: &'static str,
         path: KeyPath,
         timeout: AcquireTimeout,
-        patience: Arc<Patience>,
+        dropped_after: Arc<DroppedAfter>,
         mut lookup: L,
         load: F,
     ) -> Result<Result<T, E>, Error>
@@ -371,7 +378,7 @@ impl SingleFlight {
         F: FnOnce(Held) -> W,
         W: Future<Output = Result<T, E>>,
     {
-        let mut caller = Caller::join(&self.lock, operation, path, timeout, &patience);
+        let mut caller = Caller::join(&self.lock, operation, path, timeout, &dropped_after);
         let guard = loop {
             let failure = match caller.next_step().await {
                 Ok(Step::Load(guard)) => break guard,
@@ -382,7 +389,7 @@ impl SingleFlight {
 
             let found = tokio::select! {
                 biased;
-                _ = patience.wait() => return Err(self.busy_error(operation)),
+                _ = dropped_after.wait() => return Err(self.busy_error(operation)),
                 found = async { lookup().await } => found,
             };
             match found {
@@ -416,8 +423,8 @@ impl SingleFlight {
 
         let granted = Instant::now();
         let exhausted = async {
-            let limit = min_time.max(*patience.wait().await);
-            self.lock.sleep(limit.saturating_sub(granted.elapsed())).await;
+            let time_limit = min_time.max(*dropped_after.wait().await);
+            self.lock.sleep(time_limit.saturating_sub(granted.elapsed())).await;
         };
         let value = tokio::select! {
             biased;

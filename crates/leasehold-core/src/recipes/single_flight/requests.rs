@@ -20,7 +20,7 @@ use crate::rules::FifoRule;
 use crate::util::acquire_timeout::AcquireTimeout;
 
 /// How many times a flight finds the lock busy before it joins the queue.
-const MAX_BUSY_TRIES: u32 = 3;
+const MAX_BUSY_ATTEMPTS: u32 = 3;
 
 /// How long a flight waits behind a single hold before it joins the queue.
 const LONG_WAIT: Duration = Duration::from_secs(3);
@@ -102,18 +102,18 @@ impl Requests {
     /// getting the lock.
     async fn wait_behind_holder(&self, parent: CallerSpan) -> Result<Option<HeldGuard>, Error> {
         let now = Instant::now();
-        let mut busy_tries = 0;
+        let mut busy_attempts = 0;
         self.flight.send_modify(|flight| {
             record_reply(flight);
             flight.phase = Phase::Held;
-            if flight.busy_tries == 0 {
+            if flight.busy_attempts == 0 {
                 flight.busy_since = Some(now);
             }
-            flight.busy_tries += 1;
-            busy_tries = flight.busy_tries;
+            flight.busy_attempts += 1;
+            busy_attempts = flight.busy_attempts;
         });
 
-        if busy_tries >= MAX_BUSY_TRIES {
+        if busy_attempts >= MAX_BUSY_ATTEMPTS {
             return parent.apply(self.acquire(AcquireTimeout::Never, None)).await;
         }
 
@@ -139,10 +139,10 @@ impl Requests {
             flight.phase = Phase::Held;
 
             flight.waited = match flight.busy_since {
-                Some(since) if flight.busy_tries > 0 => since.elapsed(),
+                Some(since) if flight.busy_attempts > 0 => since.elapsed(),
                 _ => Duration::ZERO,
             };
-            flight.busy_tries = 0;
+            flight.busy_attempts = 0;
 
             if !flight.waiters.is_empty() {
                 flight.grant = unwanted.take();

@@ -11,7 +11,7 @@ fn fails(url: &str) -> String {
 }
 
 #[test]
-fn every_part_is_read() {
+fn all_url_components_are_parsed() {
     let url = ServiceUrl::parse("ETCD://me%40x:p%3Aw%2F@a:1,b,[::1]:3/team/prod?ttl=500ms&epoch=7").unwrap();
     assert_eq!(url.scheme, "etcd");
     assert_eq!(url.user_and_password().unwrap(), Some(("me@x", "p:w/".into())));
@@ -22,7 +22,7 @@ fn every_part_is_read() {
 }
 
 #[test]
-fn a_segment_is_taken_off_the_namespace() {
+fn take_segment_removes_the_first_path_segment() {
     let taken = |url: &str| {
         let mut url = ServiceUrl::parse(url).unwrap();
         let first = url.take_segment("master").unwrap();
@@ -37,7 +37,7 @@ fn a_segment_is_taken_off_the_namespace() {
 }
 
 #[test]
-fn a_number_is_taken_off_the_path_and_nothing_else_is() {
+fn take_number_removes_only_a_numeric_first_segment() {
     for (path, number, namespace) in [
         ("3/prod", Some(3), Some("prod")),
         ("3", Some(3), None),
@@ -51,7 +51,7 @@ fn a_number_is_taken_off_the_path_and_nothing_else_is() {
 }
 
 #[test]
-fn a_password_may_stand_alone_and_a_user_too() {
+fn user_or_password_can_be_omitted() {
     let alone = ServiceUrl::parse("redis://:secret@a").unwrap();
     assert_eq!((alone.user(), alone.password()), (None, Some(&"secret".into())));
     let refused = alone.user_and_password().unwrap_err();
@@ -140,12 +140,12 @@ fn password_can_come_from_outside_the_url() {
 }
 
 #[test]
-fn a_slip_does_not_name_other_locks() {
-    for slip in ["&ttl=5s", ";ttl=5s", ",ttl=5s", " ttl=5s", "&sslmode=require?read_only=true"] {
-        assert!(fails(&format!("etcd://a/prod{slip}")).contains("after a ?"), "{slip}");
+fn url_typos_are_rejected_instead_of_changing_the_namespace() {
+    for typo in ["&ttl=5s", ";ttl=5s", ",ttl=5s", " ttl=5s", "&sslmode=require?read_only=true"] {
+        assert!(fails(&format!("etcd://a/prod{typo}")).contains("after a ?"), "{typo}");
     }
-    for slip in [" ", " ?ttl=5s", "?root=/app ", "?root=/app &ttl=5s"] {
-        assert!(fails(&format!("etcd://a/prod{slip}")).contains("space"), "{slip}");
+    for typo in [" ", " ?ttl=5s", "?root=/app ", "?root=/app &ttl=5s"] {
+        assert!(fails(&format!("etcd://a/prod{typo}")).contains("space"), "{typo}");
     }
     for (path, name) in [("env=prod", "env=prod"), ("r&d", "r&d"), ("a&b%3Dc%20", "a&b=c ")] {
         let url = ServiceUrl::parse(&format!("etcd://me:a&b=c@a,b/{path}")).unwrap();
@@ -174,7 +174,7 @@ fn error_names_the_invalid_part() {
 }
 
 #[test]
-fn hosts_get_their_port_or_an_error() {
+fn hosts_get_the_default_port_and_invalid_hosts_are_rejected() {
     let hosts = |hosts: &str| ServiceUrl::parse(&format!("etcd://{hosts}")).unwrap().hosts_with_port(2379);
     assert_eq!(hosts("a,b:1,[::1],[::1]:7").unwrap(), ["a:2379", "b:1", "[::1]:2379", "[::1]:7"]);
     for bad in ["", ",", "a:", "a:0", "a:+1", "a:99999", "::1", "a:b:1", "[]:1", "a b", "a[0]:1"] {
@@ -197,7 +197,7 @@ fn millis() -> impl Strategy<Value = Duration> {
 
 proptest! {
     #[test]
-    fn arbitrary_text_is_parsed_or_refused(text in texts(), scheme in "(etcd|redis|zookeeper)://") {
+    fn arbitrary_text_is_parsed_or_rejected_cleanly(text in texts(), scheme in "(etcd|redis|zookeeper)://") {
         for text in [text.clone(), format!("{scheme}{text}")] {
             match ServiceUrl::parse(&text) {
                 Ok(url) => {
@@ -216,7 +216,7 @@ proptest! {
     }
 
     #[test]
-    fn every_part_reads_back(
+    fn all_url_components_round_trip(
         user in "\\PC{1,12}",
         password in "\\PC{1,12}",
         hosts in vec("[a-z0-9.-]{1,9}(:[1-9][0-9]{0,3})?", 1..4),
@@ -242,7 +242,7 @@ proptest! {
 
     /// Corrupts each part in turn. The error must name the part and hide the password.
     #[test]
-    fn the_part_that_is_wrong_is_named_and_the_password_is_not(junk in "[g-zG-Z]{1,9}", secret in "S[0-9]{12}") {
+    fn errors_name_the_invalid_part_without_leaking_the_password(junk in "[g-zG-Z]{1,9}", secret in "S[0-9]{12}") {
         let whole = |scheme: &str, user: &str, path: &str, option: &str| {
             format!("{scheme}://{user}:{secret}@a:1/{path}?{option}")
         };
@@ -272,7 +272,7 @@ proptest! {
 }
 
 #[test]
-fn a_file_path_is_relative_or_absolute_and_leaves_the_namespace_to_an_option() {
+fn file_urls_take_relative_or_absolute_paths_and_a_namespace_option() {
     for (text, path, namespace) in [
         ("f://a.db", "a.db", None),
         ("f://../x/a.db?namespace=team/prod", "../x/a.db", Some("team/prod")),

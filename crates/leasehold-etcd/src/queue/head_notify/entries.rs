@@ -81,16 +81,16 @@ impl Predecessor {
 impl WaiterTable {
     /// Returns `true` if the entry was in the table.
     pub(super) fn remove(&mut self, attempt: AttemptId) -> bool {
-        let was_here = self.entries.remove(&attempt).is_some();
-        if was_here {
+        let was_present = self.entries.remove(&attempt).is_some();
+        if was_present {
             self.last_used = Some(Instant::now());
         }
-        was_here
+        was_present
     }
 
     pub(super) fn remove_and_wake(&mut self, attempt: AttemptId, wake_list: &mut WakeList) {
-        let was_here = self.remove(attempt);
-        if was_here {
+        let was_present = self.remove(attempt);
+        if was_present {
             self.waiters.mark_changed(&attempt, wake_list);
         }
     }

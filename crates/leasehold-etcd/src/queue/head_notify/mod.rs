@@ -332,14 +332,14 @@ impl HeadWaiters {
             return Err(failure.duplicate());
         }
 
-        let is_as_seen = match state.entries.get(&attempt) {
+        let is_unchanged = match state.entries.get(&attempt) {
             Some(own) if seen.attempt == attempt => {
                 own.mode == seen.mode && seen.version.is_none_or(|version| own.version == version)
             }
             Some(own) => own.predecessor.is(seen.attempt),
             None => false,
         };
-        if !is_as_seen {
+        if !is_unchanged {
             return Ok(None);
         }
 

@@ -96,7 +96,7 @@ impl HeadWaiters {
     }
 
     async fn handle_notification(&self, notification: HeadNotification) {
-        let addressee = notification.head.attempt;
+        let recipient = notification.head.attempt;
         let mut is_delivered = false;
         self.update_state(|state, wake_list| {
             is_delivered = state.apply_notification(notification, wake_list)
@@ -105,7 +105,7 @@ impl HeadWaiters {
         if !is_delivered {
             // The entry was withdrawn without notifying its successor. If forwarding fails, the
             // successors detect the deletion themselves.
-            let _ = self.forward_notification(addressee).await;
+            let _ = self.forward_notification(recipient).await;
         }
     }
 

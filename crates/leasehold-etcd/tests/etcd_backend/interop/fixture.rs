@@ -28,9 +28,9 @@ pub(crate) async fn foreign_path(server: &EtcdServer) -> ForeignPath {
 
 /// Returns the mutex at the shared path, and an administrator in the same session.
 pub(crate) async fn foreign_mutex_with_admin(server: &EtcdServer) -> (Mutex, Admin) {
-    let node = connect(server).await;
-    let mutex = node.at(ClientLayout::EtcdV3, PATH).mutex().unwrap();
-    (mutex, node.admin().layout(ClientLayout::EtcdV3))
+    let coordinator = connect(server).await;
+    let mutex = coordinator.at(ClientLayout::EtcdV3, PATH).mutex().unwrap();
+    (mutex, coordinator.admin().layout(ClientLayout::EtcdV3))
 }
 
 async fn connect(server: &EtcdServer) -> Coordinator {
@@ -40,11 +40,11 @@ async fn connect(server: &EtcdServer) -> Coordinator {
 
 /// Starts the Go peer and waits until it is connected.
 pub(crate) async fn go(server: &EtcdServer) -> Worker {
-    go_in(server, None).await
+    go_with_prefix(server, None).await
 }
 
 /// Like `go`, but with a prefix for the Go client's `namespace` package.
-pub(crate) async fn go_in(server: &EtcdServer, prefix: Option<&str>) -> Worker {
+pub(crate) async fn go_with_prefix(server: &EtcdServer, prefix: Option<&str>) -> Worker {
     let mut command = Command::new(build_peer("go-peer.sh", &[]).await);
     command.args([server.endpoint(), TTL.as_secs().to_string()]).args(prefix);
     let mut worker = Worker::spawn(command);

@@ -1,7 +1,7 @@
 //! Locks and elections shared with etcd's own clients: the Go `concurrency` package, `etcdctl`, and
 //! the server's lock and election APIs.
 
-mod deaths;
+mod crashes;
+mod elections_and_tools;
 mod fixture;
 mod mutex;
-mod others;

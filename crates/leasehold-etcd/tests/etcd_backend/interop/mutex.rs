@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::LossReason;
 use leasehold::interop::ClientLayout;
 use leasehold_core::admin::Recipe;
-use leasehold_fixtures::interop::handover_rounds;
+use leasehold_fixtures::interop::handoff_rounds;
 use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -16,8 +16,8 @@ const SOON: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 #[ignore = "needs the Go client"]
-async fn clients_exclude_each_other_and_token_is_the_revision() {
-    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
+async fn go_and_leasehold_exclude_each_other_and_agree_on_tokens() {
+    let (mut interop, server, mut go) = start_sharing_with_go("mutex").await;
     let (mutex, admin) = foreign_mutex_with_admin(&server).await;
 
     let mut last = 0;
@@ -40,15 +40,15 @@ async fn clients_exclude_each_other_and_token_is_the_revision() {
         assert_eq!(holder.fencing_token.order(), revision);
 
         assert_eq!(request(&mut go, &format!("unlock {PATH}")).await, "unlocked");
-        met.add_acquisitions(2);
+        interop.add_acquisitions(2);
     }
 }
 
 #[tokio::test]
 #[ignore = "needs the Go client"]
-async fn no_increment_is_lost_between_both() {
-    let times = handover_rounds() / 2;
-    let mut met = record_go_interop("mutex");
+async fn no_increment_is_lost_when_sharing_a_mutex_with_go() {
+    let times = handoff_rounds() / 2;
+    let mut interop = record_go_interop("mutex");
     let server = server().await;
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("number");
@@ -83,13 +83,13 @@ async fn no_increment_is_lost_between_both() {
         assert_eq!(peer.line().await.as_deref(), Some("done"));
     }
     assert_eq!(std::fs::read_to_string(&file).unwrap(), (4 * times).to_string());
-    met.add_acquisitions(4 * times);
+    interop.add_acquisitions(4 * times);
 }
 
 #[tokio::test]
 #[ignore = "needs the Go client"]
-async fn holds_of_both_clients_can_be_removed_by_force() {
-    let (mut met, server, mut go) = start_sharing_with_go("mutex").await;
+async fn locks_held_by_either_client_can_be_force_released() {
+    let (mut interop, server, mut go) = start_sharing_with_go("mutex").await;
     let (mutex, admin) = foreign_mutex_with_admin(&server).await;
     go.request(&format!("lock {PATH}"), "locked ").await;
     assert_eq!(request(&mut go, &format!("owner {PATH}")).await, "true");
@@ -100,15 +100,15 @@ async fn holds_of_both_clients_can_be_removed_by_force() {
     assert!(deleted.status.success());
     let reason = timeout(SOON, guard.lost()).await.unwrap();
     assert_eq!(reason, LossReason::EntryRemoved);
-    met.add_acquisitions(2);
+    interop.add_acquisitions(2);
 }
 
 #[tokio::test]
 #[ignore = "needs the Go client"]
-async fn a_root_is_the_prefix_of_the_package_namespace() {
+async fn the_root_option_matches_the_go_namespace_prefix() {
     let server = server().await;
     for root in ["/app/", "team-"] {
-        let mut go = go_in(&server, Some(root)).await;
+        let mut go = go_with_prefix(&server, Some(root)).await;
         let ours = leasehold::connect(&format!("etcd://{}?root={root}", server.endpoint())).await.unwrap();
         let mutex = ours.at(ClientLayout::EtcdV3, PATH).mutex().unwrap();
         let guard = mutex.lock().await.unwrap();

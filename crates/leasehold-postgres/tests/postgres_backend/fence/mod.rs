@@ -1,8 +1,8 @@
 //! The fence that the database enforces.
 
 mod paused_holder;
-mod rule;
 mod stopped_processes;
+mod token_checks;
 mod trigger;
 
 use leasehold::FencingToken;

@@ -8,7 +8,7 @@ use super::*;
 
 const WRITE: &str = "; INSERT INTO ledger VALUES ('old')";
 
-async fn check_paused_holders_are_ended(database: &Database, endpoint: &str) {
+async fn check_paused_holders_are_terminated(database: &Database, endpoint: &str) {
     let new = connect(endpoint, "app").await;
     for (level, pause) in LEVELS.into_iter().zip(["idle", "long statement", "COPY"]) {
         let old = connect(endpoint, "app").await;
@@ -37,20 +37,20 @@ async fn check_paused_holders_are_ended(database: &Database, endpoint: &str) {
 }
 
 #[tokio::test]
-async fn a_paused_holder_is_ended() {
+async fn a_claim_terminates_a_paused_holder() {
     let database = Database::start().await;
-    check_paused_holders_are_ended(&database, &database.server.endpoint()).await;
+    check_paused_holders_are_terminated(&database, &database.server.endpoint()).await;
 }
 
 #[tokio::test]
-async fn a_paused_holder_is_ended_behind_a_pooler() {
+async fn a_claim_terminates_a_paused_holder_behind_a_pooler() {
     let database = Database::start().await;
     let pooler = PgBouncerServer::in_front_of(&database.server.endpoint(), PoolMode::Transaction, 5).await;
-    check_paused_holders_are_ended(&database, &pooler.endpoint()).await;
+    check_paused_holders_are_terminated(&database, &pooler.endpoint()).await;
 }
 
 #[tokio::test]
-async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
+async fn a_newer_token_aborts_an_older_transaction_with_or_without_a_claim() {
     let database = Database::start().await;
     // The words of these tokens have different signs.
     let older = FencingToken::new(0, (1 << 31) + 5, 0);
@@ -77,7 +77,7 @@ async fn a_newer_token_ends_an_older_transaction_with_or_without_a_claim() {
 }
 
 #[tokio::test]
-async fn a_valid_holder_is_never_ended() {
+async fn a_valid_holder_is_never_terminated() {
     let database = Database::start().await;
     let first = database.connect().await;
     let second = database.connect().await;
@@ -107,7 +107,7 @@ async fn a_valid_holder_is_never_ended() {
 }
 
 #[tokio::test]
-async fn a_successor_without_the_right_gets_a_remedy_that_works() {
+async fn a_missing_terminate_permission_is_reported_with_a_working_fix() {
     let database = Database::start().await;
     let old = database.connect().await;
     let new = connect(&database.server.endpoint(), "colleague").await;
@@ -127,7 +127,7 @@ async fn a_successor_without_the_right_gets_a_remedy_that_works() {
 }
 
 #[tokio::test]
-async fn a_prepared_transaction_is_named() {
+async fn a_claim_blocked_by_a_prepared_transaction_fails() {
     let database = Database::start_with(ServerOptions::default().arg("--max_prepared_transactions=1")).await;
     let client = database.connect().await;
     run(&client, &(begin(LEVELS[0], "a", token(1), false) + WRITE + "; PREPARE TRANSACTION 'old'")).await;

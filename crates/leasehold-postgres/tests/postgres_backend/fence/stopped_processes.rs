@@ -145,12 +145,12 @@ async fn lost_updates_by_level(is_fenced: bool) -> Vec<i64> {
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn stopped_holders_lose_no_update() {
+async fn the_fence_prevents_lost_updates_from_paused_holders() {
     assert_eq!(lost_updates_by_level(true).await, [0; 3]);
 }
 
 #[tokio::test]
-async fn stopped_holders_lose_updates_without_the_fence() {
+async fn paused_holders_cause_lost_updates_without_the_fence() {
     let lost = lost_updates_by_level(false).await;
     assert!(!lost.contains(&0), "{lost:?}");
 }

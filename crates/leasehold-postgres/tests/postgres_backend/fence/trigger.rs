@@ -1,4 +1,4 @@
-//! The trigger against unfenced writes.
+//! The trigger that rejects unfenced writes.
 
 use super::*;
 
@@ -37,9 +37,9 @@ async fn only_a_transaction_with_the_exclusive_token_can_write() {
     }
 }
 
-/// A partition inherits a trigger for each row, but no trigger for each statement.
+/// Partitions inherit row-level triggers, but not statement-level ones.
 #[tokio::test]
-async fn a_trigger_for_each_row_covers_partitions_and_skips_no_row() {
+async fn a_row_level_trigger_covers_partitions_without_skipping_rows() {
     let database = Database::start().await;
     let table = "DROP TABLE ledger; CREATE TABLE ledger (entry text) PARTITION BY LIST (entry);
         CREATE TABLE part PARTITION OF ledger DEFAULT;

@@ -54,13 +54,13 @@ impl Cluster {
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<Host, BackendError> {
         if let Some(hint) = self.discovered.lock().redirect.take() {
             return Ok(hint);
         }
 
-        let ranges = self.slots(dialer, what, limit).await?;
+        let ranges = self.slots(dialer, what, time_limit).await?;
         let found = ranges.into_iter().find(|range| (range.from..=range.to).contains(&self.slot));
         let Some(range) = found else {
             let error = unavailable(format!("{what}: no Redis cluster node serves slot {}", self.slot));
@@ -74,9 +74,9 @@ impl Cluster {
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Host>, BackendError> {
-        let ranges = self.slots(dialer, what, limit).await?;
+        let ranges = self.slots(dialer, what, time_limit).await?;
 
         let mut seen = HashSet::new();
         let mut primaries = Vec::new();
@@ -93,7 +93,7 @@ impl Cluster {
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<SlotRange>, BackendError> {
         let mut nodes = dialer.configured().resolve_all().await?;
         let discovered = self.discovered.lock().nodes.clone();
@@ -110,7 +110,7 @@ impl Cluster {
         nodes.retain(|node| seen.insert(node.address()));
 
         let queries = nodes.iter().map(|node| query_slots(dialer, what, node));
-        let ranges = majority_response(queries, limit).await?;
+        let ranges = majority_response(queries, time_limit).await?;
 
         let primaries = ranges.iter().map(|range| range.primary.clone());
         self.discovered.lock().nodes = primaries.take(MAX_DISCOVERED_NODES).collect();
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_read_whatever_form_the_hosts_have() {
+    fn slot_replies_parse_with_ipv4_ipv6_and_missing_hosts() {
         let answer = Value::Array(vec![
             slot_reply(0, 100, text("10.0.0.1"), 1),
             slot_reply(101, 200, text("::1"), 2),
@@ -236,9 +236,9 @@ mod tests {
             [("MOVED 1 b:2", "b:2"), ("MOVED 1 :3", "a:3"), ("MOVED 1 fe80::1:4", "[fe80::1]:4")]
         {
             cluster.on_moved("a", refusal);
-            let limit = Duration::from_secs(5);
-            assert_eq!(cluster.primary(&dialer, "test", limit).await.unwrap().to_string(), hint);
-            let error = cluster.primary(&dialer, "test", limit).await.unwrap_err();
+            let time_limit = Duration::from_secs(5);
+            assert_eq!(cluster.primary(&dialer, "test", time_limit).await.unwrap().to_string(), hint);
+            let error = cluster.primary(&dialer, "test", time_limit).await.unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Unavailable, "no server listens there");
         }
 

@@ -17,18 +17,18 @@ struct Tally<T> {
 
 /// Returns the most common reply, as soon as more than half of all servers agree.
 ///
-/// Without such a majority, counts the replies received within `limit`. The earlier reply wins a
+/// Without such a majority, counts the replies received within `timeout`. The earlier reply wins a
 /// tie. If no request has completed by then, waits for the first. The caller sets the timeout.
 ///
 /// # Errors
 /// Fails if no server replies, preferring a permanent error over a transient one.
 pub(super) async fn majority_response<T: PartialEq>(
     requests: impl IntoIterator<Item = impl Future<Output = Result<T, BackendError>>>,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<T, BackendError> {
     let mut requests: FuturesUnordered<_> = requests.into_iter().collect();
     let voters = requests.len();
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     let mut tallies = Vec::new();
     let mut failure = None;
 
@@ -89,17 +89,17 @@ mod tests {
         ready(Err(BackendError::new(kind, "no"))).boxed()
     }
 
-    const LIMIT: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
 
     #[tokio::test(start_paused = true)]
     async fn the_majority_outvotes_a_lagging_server() {
         let began = Instant::now();
         assert_eq!(
-            majority_response([responds("old"), responds("new"), responds("new")], LIMIT).await.unwrap(),
+            majority_response([responds("old"), responds("new"), responds("new")], TIMEOUT).await.unwrap(),
             "new"
         );
         assert_eq!(
-            majority_response([pending().boxed(), responds("new"), responds("new")], LIMIT).await.unwrap(),
+            majority_response([pending().boxed(), responds("new"), responds("new")], TIMEOUT).await.unwrap(),
             "new"
         );
         assert_eq!(began.elapsed(), Duration::ZERO, "the last server is not awaited");
@@ -111,21 +111,21 @@ mod tests {
         let silent = || pending().boxed();
 
         let began = Instant::now();
-        assert_eq!(majority_response([silent(), responds("one"), silent()], LIMIT).await.unwrap(), "one");
-        assert_eq!(began.elapsed(), LIMIT);
+        assert_eq!(majority_response([silent(), responds("one"), silent()], TIMEOUT).await.unwrap(), "one");
+        assert_eq!(began.elapsed(), TIMEOUT);
 
         assert_eq!(
-            majority_response([fails(Unavailable), responds("one"), fails(Unavailable)], LIMIT)
+            majority_response([fails(Unavailable), responds("one"), fails(Unavailable)], TIMEOUT)
                 .await
                 .unwrap(),
             "one"
         );
 
-        let slow = tokio::time::sleep(LIMIT * 2).then(|()| responds("late")).boxed();
-        assert_eq!(majority_response([silent(), slow], LIMIT).await.unwrap(), "late");
+        let slow = tokio::time::sleep(TIMEOUT * 2).then(|()| responds("late")).boxed();
+        assert_eq!(majority_response([silent(), slow], TIMEOUT).await.unwrap(), "late");
 
         let no_servers: [BoxFuture<Result<&str, _>>; 0] = [];
-        let error = majority_response(no_servers, LIMIT).await.unwrap_err();
+        let error = majority_response(no_servers, TIMEOUT).await.unwrap_err();
         assert_eq!(error.kind(), Unavailable);
     }
 
@@ -134,7 +134,7 @@ mod tests {
         use BackendErrorKind::{InvalidConfig, Unavailable};
         for failures in [[Unavailable, InvalidConfig, Unavailable], [InvalidConfig, Unavailable, Unavailable]]
         {
-            let error = majority_response(failures.map(fails), LIMIT).await.unwrap_err();
+            let error = majority_response(failures.map(fails), TIMEOUT).await.unwrap_err();
             assert_eq!(error.kind(), InvalidConfig);
         }
     }

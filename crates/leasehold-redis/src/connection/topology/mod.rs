@@ -44,16 +44,16 @@ impl Topology {
     }
 
     /// Connects to the primary, and returns the endpoints of its host and the chosen endpoint.
-    /// `limit` is the caller's timeout.
+    /// `time_limit` is the caller's timeout.
     pub(super) async fn connect(
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<(Endpoints, Endpoint, OpenClient), BackendError> {
         let begun = Instant::now();
         // A silent sentinel or node must not use up the whole timeout.
-        let candidates = self.primary(dialer, what, limit / 3).await?;
+        let candidates = self.primary(dialer, what, time_limit / 3).await?;
 
         let connecting = candidates.connect(|endpoint| self.open(dialer, what, &candidates, endpoint));
         let (endpoint, opened) = if matches!(self, Self::Single) {
@@ -61,7 +61,7 @@ impl Topology {
         } else {
             // The advertised primary may be unreachable. A shorter timeout lets the error name the
             // primary instead of the servers that replied.
-            let connected = match timeout_at(begun + limit * 5 / 6, connecting).await {
+            let connected = match timeout_at(begun + time_limit * 5 / 6, connecting).await {
                 Ok(connected) => connected,
                 Err(_) => Err(unavailable(format!("{what}: Redis at {candidates} did not answer"))),
             };
@@ -70,19 +70,20 @@ impl Topology {
         Ok((candidates, endpoint, opened))
     }
 
-    /// Reads the settings of all primaries, for every namespace. `limit` is the caller's timeout.
+    /// Reads the settings of all primaries, for every namespace. `time_limit` is the caller's
+    /// timeout.
     pub(crate) async fn inspect(
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<ServerSettings>, BackendError> {
         let hosts = match self {
             Self::Cluster(cluster) => {
-                let primaries = cluster.primaries(dialer, what, limit / 2).await?;
+                let primaries = cluster.primaries(dialer, what, time_limit / 2).await?;
                 primaries.into_iter().map(|host| dialer.endpoints_of(host)).collect()
             }
-            Self::Single | Self::Sentinel(_) => vec![self.primary(dialer, what, limit / 2).await?],
+            Self::Single | Self::Sentinel(_) => vec![self.primary(dialer, what, time_limit / 2).await?],
         };
 
         let inspect = |host: Endpoints| async move {
@@ -93,12 +94,17 @@ impl Topology {
         try_join_all(hosts.into_iter().map(inspect)).await
     }
 
-    /// Returns the endpoints of the primary's host. Skips voters slower than `limit`.
-    async fn primary(&self, dialer: &Dialer, what: &str, limit: Duration) -> Result<Endpoints, BackendError> {
+    /// Returns the endpoints of the primary's host. Skips voters slower than `time_limit`.
+    async fn primary(
+        &self,
+        dialer: &Dialer,
+        what: &str,
+        time_limit: Duration,
+    ) -> Result<Endpoints, BackendError> {
         let advertised = match self {
             Self::Single => return Ok(dialer.configured().clone()),
-            Self::Sentinel(sentinels) => sentinels.primary(dialer, what, limit).await?,
-            Self::Cluster(cluster) => cluster.primary(dialer, what, limit).await?,
+            Self::Sentinel(sentinels) => sentinels.primary(dialer, what, time_limit).await?,
+            Self::Cluster(cluster) => cluster.primary(dialer, what, time_limit).await?,
         };
         Ok(dialer.endpoints_of(advertised))
     }
@@ -152,14 +158,15 @@ impl Topology {
     }
 }
 
-/// Fails if a server behind `host` other than `chosen` also answers as a primary within `limit`.
+/// Fails if a server behind `host` other than `chosen` also answers as a primary within
+/// `time_limit`.
 pub(super) async fn check_single_primary(
     dialer: &Dialer,
     what: &str,
     host: &Endpoints,
     chosen: &Endpoint,
     settings: &ServerSettings,
-    limit: Duration,
+    time_limit: Duration,
 ) -> Result<(), BackendError> {
     let rival = async |endpoint: Endpoint| {
         let opened = dialer.open(what, &endpoint).await.ok()?;
@@ -172,7 +179,7 @@ pub(super) async fn check_single_primary(
     };
 
     let others = host.known().into_iter().filter(|endpoint| endpoint != chosen);
-    let rivals = join_all(others.map(|endpoint| timeout(limit, rival(endpoint)))).await;
+    let rivals = join_all(others.map(|endpoint| timeout(time_limit, rival(endpoint)))).await;
     let Some(rival) = rivals.into_iter().flatten().flatten().next() else { return Ok(()) };
 
     // Transient: a former primary is reconfigured soon after its restart.

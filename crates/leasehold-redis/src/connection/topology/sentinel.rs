@@ -33,11 +33,11 @@ impl Sentinels {
         &self,
         dialer: &Dialer,
         what: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<Host, BackendError> {
         let sentinels = dialer.configured().resolve_all().await?;
         let queries = sentinels.iter().map(|sentinel| self.query_primary(dialer, what, sentinel));
-        let primary = majority_response(queries, limit).await?;
+        let primary = majority_response(queries, time_limit).await?;
 
         let needs_dns = primary.name().parse::<IpAddr>().is_err();
         if needs_dns {

@@ -26,7 +26,7 @@ async fn on_a_thread<T: Send + 'static>(
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
-async fn a_thread_and_python_keep_each_other_out() {
+async fn the_blocking_lock_and_redis_py_exclude_each_other() {
     let server = server().await;
     let mut python = python(&server, 0).await;
     let guard = on_a_thread(&server, |lock| lock.lock().unwrap()).await;
@@ -90,7 +90,7 @@ async fn threads_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn a_hold_is_awaited_without_a_runtime() {
+async fn waiting_for_lock_loss_works_without_a_runtime() {
     let server = server().await;
     let guard = on_a_thread(&server, |lock| lock.lock().unwrap()).await;
     let held = guard.held();

@@ -9,7 +9,7 @@ use leasehold_redis::SingleKeyLock;
 use leasehold_testkit::is_busy;
 use leasehold_testkit::polls::drop_at_every_poll;
 use leasehold_testkit::proxy::Proxy;
-use leasehold_testkit::recipes::guards::{Disturbance, GuardTrial, assert_free_after_each_drop};
+use leasehold_testkit::recipes::guards::{GuardFault, GuardHarness, assert_free_after_each_drop};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -102,7 +102,7 @@ async fn a_dropped_acquisition_leaves_no_key() {
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
-async fn a_silent_server_loses_the_hold_before_the_key_expires() {
+async fn a_partitioned_holder_is_notified_before_the_key_expires() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let lock = lock(&proxy.endpoint()).await;
@@ -154,7 +154,7 @@ async fn unconfirmed_release_is_reported() {
 
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn a_hundred_waiters_of_one_process_poll_as_one() {
+async fn waiters_in_one_process_share_a_single_poller() {
     const WAITERS: u64 = 100;
     let server = server().await;
     let holder = lock(&server.endpoint()).await.ttl(LONG_TTL).lock().await.unwrap();
@@ -179,32 +179,32 @@ async fn a_hundred_waiters_of_one_process_poll_as_one() {
 }
 
 #[tokio::test]
-async fn the_guard_behaves_like_every_guard() {
+async fn the_single_key_guard_meets_the_guard_contract() {
     let server = server().await;
-    for disturbance in [Disturbance::None, Disturbance::Loss, Disturbance::Silence] {
+    for fault in [GuardFault::None, GuardFault::Loss, GuardFault::Outage] {
         let proxy = Proxy::start(&server.endpoint()).await;
         let client = single_key_client(&proxy.endpoint()).await;
         // Only a renewal notices the deletion during the work.
-        let ttl = if disturbance == Disturbance::Loss { TTL * 3 } else { LONG_TTL };
-        let mut trial = GuardTrial::new(disturbance);
-        trial.add(async |name| Lock::lock(&client.lock(name).ttl(ttl)).await).await;
+        let ttl = if fault == GuardFault::Loss { TTL * 3 } else { LONG_TTL };
+        let mut harness = GuardHarness::new(fault);
+        harness.add(async |name| Lock::lock(&client.lock(name).ttl(ttl)).await).await;
 
-        match disturbance {
-            Disturbance::None => {
+        match fault {
+            GuardFault::None => {
                 assert_free_after_each_drop(async || client.lock("tried").try_lock().await).await
             }
-            Disturbance::Loss => drop(server.command(&["FLUSHALL"]).await),
-            Disturbance::Silence => proxy.black_hole(),
+            GuardFault::Loss => drop(server.command(&["FLUSHALL"]).await),
+            GuardFault::Outage => proxy.black_hole(),
         }
 
-        for reason in trial.finish().await {
+        for reason in harness.finish().await {
             assert_eq!(reason, LossReason::EntryRemoved);
         }
     }
 }
 
 #[tokio::test]
-async fn a_mutex_does_not_exclude_a_key_of_the_same_name() {
+async fn a_mutex_and_a_single_key_lock_with_the_same_name_are_independent() {
     let server = server().await;
     let coordinator = leasehold::connect(&format!("redis://{}", server.endpoint())).await.unwrap();
     let _mutex = coordinator.mutex(KEY).lock().await.unwrap();
@@ -212,7 +212,7 @@ async fn a_mutex_does_not_exclude_a_key_of_the_same_name() {
 }
 
 #[tokio::test]
-async fn a_loss_stops_the_work() {
+async fn losing_the_lock_cancels_the_work() {
     let server = server().await;
     let guard = lock(&server.endpoint()).await.lock().await.unwrap();
     assert!(guard.check_stop().is_ok());

@@ -1,7 +1,7 @@
 //! Single-key Redis locks: sharing with redis-py and Redlock clients, and behaviour under faults.
 
 mod blocking;
-mod deaths;
+mod crashes;
 mod faults;
 mod fixture;
 mod redlock;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_fixtures::interop::{self, handover_rounds};
+use leasehold_fixtures::interop::{self, handoff_rounds};
 use leasehold_fixtures::process::Worker;
 use leasehold_testkit::is_busy;
 
@@ -32,7 +32,7 @@ async fn share_with(client: &str, version: &str, program: &str) {
     let lock = lock(&server.endpoint()).await.ttl(Duration::from_secs(60));
     let mut peer = Worker::start(program, [server.endpoint(), KEY.to_owned()]);
     peer.expect("ready").await;
-    for _ in 0..handover_rounds() {
+    for _ in 0..handoff_rounds() {
         let guard = lock.try_lock().await.expect("the peer has released the lock");
         assert_eq!(request(&mut peer, "acquire").await, "refused");
         guard.release().await.unwrap();
@@ -55,5 +55,5 @@ async fn share_with(client: &str, version: &str, program: &str) {
         assert_eq!(request(&mut peer, command).await, "refused", "{command}");
     }
     guard.release().await.unwrap();
-    record.add_acquisitions(2 * handover_rounds() + 3);
+    record.add_acquisitions(2 * handoff_rounds() + 3);
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold::{ErrorKind, LossReason};
-use leasehold_fixtures::interop::handover_rounds;
+use leasehold_fixtures::interop::handoff_rounds;
 use leasehold_redis::{RedisConfig, SingleKeyClient};
 use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
@@ -45,11 +45,11 @@ async fn clients_exclude_each_other() {
 #[tokio::test]
 #[ignore = "needs redis-py"]
 async fn lock_alternates_between_clients() {
-    let mut met = record_interop();
+    let mut record = record_interop();
     let server = server().await;
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;
-    for _ in 0..handover_rounds() {
+    for _ in 0..handoff_rounds() {
         let guard = lock.try_lock().await.expect("Python has released the lock");
         assert_eq!(request(&mut python, &format!("acquire {KEY} 10 0")).await, "busy");
         guard.release().await.unwrap();
@@ -57,13 +57,13 @@ async fn lock_alternates_between_clients() {
         assert!(is_busy(lock.try_lock().await));
         assert_eq!(request(&mut python, "release").await, "released");
     }
-    met.add_acquisitions(2 * handover_rounds());
+    record.add_acquisitions(2 * handoff_rounds());
 }
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
 async fn no_increment_is_lost_across_many_clients() {
-    let mut met = record_interop();
+    let mut record = record_interop();
     const TIMES: usize = 100;
     let server = server().await;
     let dir = tempfile::tempdir().unwrap();
@@ -101,7 +101,7 @@ async fn no_increment_is_lost_across_many_clients() {
         assert_eq!(python.line().await.as_deref(), Some("incremented"));
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap(), (6 * TIMES).to_string());
-    met.add_acquisitions(6 * TIMES as u64);
+    record.add_acquisitions(6 * TIMES as u64);
 }
 
 #[tokio::test]
@@ -140,7 +140,7 @@ async fn waiter_respects_python_extend_and_reacquire() {
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
-async fn a_hold_outlasts_its_ttl_and_python_waits() {
+async fn renewals_keep_python_locked_out_beyond_the_ttl() {
     let ttl = Duration::from_millis(600);
     let server = server().await;
     let lock = lock(&server.endpoint()).await.ttl(ttl);
@@ -155,7 +155,7 @@ async fn a_hold_outlasts_its_ttl_and_python_waits() {
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
-async fn a_key_that_python_took_by_force_is_lost_and_stays_pythons() {
+async fn a_key_stolen_by_python_is_reported_lost_and_not_deleted() {
     let server = server().await;
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;
@@ -203,7 +203,7 @@ async fn databases_are_separate_and_unknown_database_is_refused() {
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
-async fn a_key_of_another_type_is_named() {
+async fn a_key_of_the_wrong_type_is_reported_as_corrupt() {
     let server = server().await;
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;

@@ -13,12 +13,12 @@ client = redis.Redis(host="127.0.0.1", port=int(sys.argv[1]), db=int(sys.argv[2]
 lock = None
 
 
-def acquire(key, timeout, patience):
-    """Locks for `timeout` seconds, waiting `patience` seconds at most."""
+def acquire(key, timeout, max_wait):
+    """Locks for `timeout` seconds, waiting `max_wait` seconds at most."""
     global lock
     lock = client.lock(key, timeout=float(timeout), sleep=0.01)
-    waits = float(patience) > 0
-    got = lock.acquire(blocking=waits, blocking_timeout=float(patience) if waits else None)
+    waits = float(max_wait) > 0
+    got = lock.acquire(blocking=waits, blocking_timeout=float(max_wait) if waits else None)
     return "got" if got else "busy"
 
 

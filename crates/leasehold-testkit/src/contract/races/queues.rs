@@ -35,7 +35,7 @@ async fn is_first(client: &QueueClient, scope: QueueScope, attempt: AttemptId) -
 
 /// Enqueues an entry, and immediately reads the queue in every way that a grant can depend on.
 /// Returns `None` if the queue was busy.
-async fn enqueue_and_look(client: &QueueClient, mode: Mode, only_if_free: bool) -> Option<Placement> {
+async fn enqueue_and_read(client: &QueueClient, mode: Mode, only_if_free: bool) -> Option<Placement> {
     let attempt = new_attempt();
     let enqueue = || client.queue.enqueue(NewEntry { only_if_free, ..entry(attempt, mode) });
     let outcome = retry_transient("an enqueue succeeds", enqueue).await;
@@ -80,7 +80,7 @@ fn assert_not_overtaken(placements: Vec<Option<Placement>>) {
     }
 }
 
-pub(crate) async fn no_entry_appears_ahead_of_a_placed_entry(fixture: Fixture) {
+pub(crate) async fn concurrent_enqueues_become_visible_in_order(fixture: Fixture) {
     let clients = competitors(&fixture, 8).await;
 
     // The mode and `only_if_free` for each half of the sessions.
@@ -98,18 +98,18 @@ pub(crate) async fn no_entry_appears_ahead_of_a_placed_entry(fixture: Fixture) {
         let enqueues = clients.iter().enumerate().map(async |(index, client)| {
             let client = QueueClient::new(client.session.clone(), &path);
             let (mode, only_if_free) = mix[(round + index) % mix.len()];
-            enqueue_and_look(&client, mode, only_if_free).await
+            enqueue_and_read(&client, mode, only_if_free).await
         });
 
         assert_not_overtaken(join_all(enqueues).await);
     }
 }
 
-pub(crate) async fn a_stalled_enqueue_does_not_overtake(fixture: Fixture) {
+pub(crate) async fn a_stalled_enqueue_does_not_jump_the_queue(fixture: Fixture) {
     let fixture = fixture.without_faults();
     let stalled = fixture.client().await;
     let rival = fixture.direct_client().await;
-    let enqueue = |client| enqueue_and_look(client, Mode::Exclusive, false);
+    let enqueue = |client| enqueue_and_read(client, Mode::Exclusive, false);
 
     // A backend may need extra requests to create the queue, so get those out of the way.
     let head = enqueue(&stalled).await;
@@ -275,7 +275,7 @@ pub(crate) async fn a_reload_does_not_hide_a_concurrent_change(fixture: Fixture)
 
 /// A change that wakes a waiter, but must not give it the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum FalseAlarm {
+enum SpuriousWakeUp {
     /// The waiter is evicted just before the holder leaves.
     Eviction,
     /// The waiter's predecessor gives up, while the holder stays.
@@ -284,7 +284,7 @@ enum FalseAlarm {
     Downgrade,
 }
 
-pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixture) {
+pub(crate) async fn a_waiter_is_never_falsely_reported_as_first(fixture: Fixture) {
     let session = fixture.direct_session().await;
     let other = fixture.direct_session().await;
 
@@ -293,15 +293,17 @@ pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixtu
         let waiter = QueueClient::new(session.clone(), &path);
         let rival = QueueClient::new(other.clone(), &path);
 
-        let alarm = [FalseAlarm::Eviction, FalseAlarm::Cancellation, FalseAlarm::Downgrade][round % 3];
+        let wake_up =
+            [SpuriousWakeUp::Eviction, SpuriousWakeUp::Cancellation, SpuriousWakeUp::Downgrade][round % 3];
         let head = rival.enqueue_new().await;
-        let predecessor = if alarm == FalseAlarm::Cancellation { rival.enqueue_new().await } else { head };
+        let predecessor =
+            if wake_up == SpuriousWakeUp::Cancellation { rival.enqueue_new().await } else { head };
         let attempt = waiter.enqueue_new().await;
 
         let scope = if round % 2 == 0 { QueueScope::Own(attempt) } else { QueueScope::Whole };
         let check = async || {
             let is_granted = is_first(&waiter, scope, attempt).await;
-            assert!(!is_granted, "{alarm:?}: a view shows an entry first that never reached the head");
+            assert!(!is_granted, "{wake_up:?}: a view shows an entry first that never reached the head");
         };
         check().await;
 
@@ -309,18 +311,18 @@ pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixtu
         let waiting = async {
             let outcome =
                 waiter.queue.wait(scope, deletion_of(predecessor)).await.expect("the wait succeeds");
-            assert_ne!(outcome, WaitOutcome::First, "{alarm:?}: the entry never reached the head");
+            assert_ne!(outcome, WaitOutcome::First, "{wake_up:?}: the entry never reached the head");
         };
         let changing = async {
-            match alarm {
-                FalseAlarm::Eviction => {
+            match wake_up {
+                SpuriousWakeUp::Eviction => {
                     rival.withdraw(attempt).await;
                     rival.withdraw(head).await;
                 }
-                FalseAlarm::Cancellation => {
+                SpuriousWakeUp::Cancellation => {
                     rival.withdraw(predecessor).await;
                 }
-                FalseAlarm::Downgrade => {
+                SpuriousWakeUp::Downgrade => {
                     rival.update_entry(head, Mode::Shared, "").await;
                 }
             }
@@ -331,7 +333,7 @@ pub(crate) async fn a_waiter_is_only_first_if_it_reached_the_head(fixture: Fixtu
     }
 }
 
-pub(crate) async fn a_closing_session_gains_no_entry(fixture: Fixture) {
+pub(crate) async fn enqueues_racing_with_close_leave_no_entries(fixture: Fixture) {
     let observer = fixture.direct_client().await;
 
     for round in rounds(10) {
@@ -347,7 +349,7 @@ pub(crate) async fn a_closing_session_gains_no_entry(fixture: Fixture) {
     }
 }
 
-pub(crate) async fn a_closing_session_is_lost_before_its_entries_go(fixture: Fixture) {
+pub(crate) async fn close_marks_the_session_lost_before_removing_its_entries(fixture: Fixture) {
     let observer = fixture.direct_client().await;
     let check = async |holder: &QueueClient, attempt| {
         let is_queued = observer.entries().await.iter().any(|entry| entry.attempt == attempt);

@@ -13,7 +13,7 @@ use crate::contract::guarded_writes::place;
 use crate::contract::queue_client::*;
 use crate::contract::registers::{apply, put, read, read_confirmed};
 
-pub(crate) async fn only_one_change_to_a_version_succeeds(fixture: Fixture) {
+pub(crate) async fn exactly_one_conditional_change_succeeds_per_version(fixture: Fixture) {
     let clients = competitors(&fixture, 4).await;
     let held = place(&fixture, &clients[0], new_attempt(), Mode::Shared).await;
 
@@ -48,7 +48,7 @@ pub(crate) async fn only_one_change_to_a_version_succeeds(fixture: Fixture) {
     }
 }
 
-pub(crate) async fn a_register_never_goes_back_in_time(fixture: Fixture) {
+pub(crate) async fn register_reads_are_monotonic(fixture: Fixture) {
     let clients = competitors(&fixture, 4).await;
     let has_fresh_reads = fixture.service.backend().capabilities().fresh_reads;
     let register = fixture.register("r");

@@ -9,13 +9,13 @@ use leasehold_core::config::MAX_NAME_BYTES;
 
 use super::ids;
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, new_attempt, soon};
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
-pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let admin = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+pub(super) async fn release_request_notifies_the_holder_without_revoking_the_lock(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     assert!(!guard.is_asked_to_release());
@@ -34,18 +34,18 @@ pub(super) async fn an_asked_holder_is_notified_once_and_keeps_the_lock(fixture:
     assert!(!waiting.is_finished());
 
     guard.release().await.expect("released");
-    let next = granted("the next is granted", waiting).await;
+    let next = granted("the next waiter acquires", waiting).await;
     assert!(next.is_held() && !next.is_asked_to_release(), "the next holder was not asked");
     next.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: Fixture) {
-    let node = fixture.node().await;
-    let admin = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
 
     for round in 0..5 {
-        let guard = node.mutex("one").lock().await.expect("locked");
+        let guard = coordinator.mutex("one").lock().await.expect("locked");
         assert_eq!(
             admin.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked"),
             1,
@@ -54,7 +54,7 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: 
         assert_eq!(soon("the request arrives", guard.asked_to_release()).await, "a test");
         guard.release().await.expect("released");
 
-        let guard = node.mutex("one").lock().await.expect("locked");
+        let guard = coordinator.mutex("one").lock().await.expect("locked");
         let admin = admin.admin().grace(TEST_TIMEOUT);
         let asking = admin.force_release(Recipe::Mutex, "one", "a test");
         let hearing = async {
@@ -71,10 +71,10 @@ pub(super) async fn release_request_right_after_the_grant_is_delivered(fixture: 
 }
 
 pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let admin = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let waiter = ids(&admin, "one").await[1];
@@ -82,7 +82,7 @@ pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(fix
     assert!(asked.expect("asked"));
     assert!(!guard.is_asked_to_release(), "only the waiter was asked");
     guard.release().await.expect("released");
-    let next = granted("the next is granted", waiting).await;
+    let next = granted("the next waiter acquires", waiting).await;
     assert_eq!(soon("the new holder receives the request", next.asked_to_release()).await, "a test");
     assert!(next.is_held());
     next.release().await.expect("released");
@@ -93,13 +93,13 @@ pub(super) async fn release_request_to_a_waiter_is_delivered_after_the_grant(fix
 pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture: Fixture) {
     const ROUNDS: usize = 6;
     const WRITES: usize = 8;
-    let node = fixture.node().await;
-    let admin = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
     let observer = fixture.observer().await;
     let queue = observer.queue("one");
 
     for round in 0..ROUNDS {
-        let guard = node.mutex("one").lock().await.expect("locked");
+        let guard = coordinator.mutex("one").lock().await.expect("locked");
         let attempt = queue.entries().await.expect("listed").first().expect("the entry exists").attempt;
         let read = async || queue.entry(attempt).await.expect("read").expect("the entry exists");
 
@@ -141,12 +141,12 @@ pub(super) async fn release_request_merges_with_concurrent_entry_updates(fixture
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixture: Fixture) {
+pub(super) async fn release_request_does_not_change_entry_ownership(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let admin = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     assert_eq!(admin.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("asked"), 1);
     soon("the request arrives", guard.asked_to_release()).await;
     let before = fixture.list_keys().await;
@@ -154,19 +154,22 @@ pub(super) async fn release_request_keeps_the_entry_in_its_owners_session(fixtur
     assert_eq!(fixture.list_keys().await, before, "the entry outlives the requester's session");
     let lost = tokio::time::timeout(fixture.longer_than_the_ttl(), guard.lost()).await;
     assert!(lost.is_err(), "{lost:?}");
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     acquire_and_release("the entry is deleted with its owner's session", other.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: Fixture) {
-    let node = fixture.node().await;
-    let admin = node.admin();
+    let coordinator = fixture.coordinator().await;
+    let admin = coordinator.admin();
 
-    assert_eq!(node.admin().contenders(Recipe::Mutex, "free").await.expect("listed"), []);
-    assert_eq!(node.admin().ask_to_release(Recipe::Mutex, "free", "a test").await.expect("answered"), 0);
+    assert_eq!(coordinator.admin().contenders(Recipe::Mutex, "free").await.expect("listed"), []);
     assert_eq!(
-        node.admin().force_release(Recipe::Mutex, "free", "a test").await.expect("answered"),
+        coordinator.admin().ask_to_release(Recipe::Mutex, "free", "a test").await.expect("answered"),
+        0
+    );
+    assert_eq!(
+        coordinator.admin().force_release(Recipe::Mutex, "free", "a test").await.expect("answered"),
         Released::WasFree
     );
 
@@ -178,22 +181,40 @@ pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: 
 
     for bad in ["", "a\0b", &"x".repeat(MAX_NAME_BYTES + 1)] {
         let errors = [
-            node.admin().contenders(Recipe::Mutex, bad).await.map(drop).expect_err("refused"),
-            node.admin().ask_to_release(Recipe::Mutex, bad, "a test").await.map(drop).expect_err("refused"),
-            node.admin().force_release(Recipe::Mutex, bad, "a test").await.map(drop).expect_err("refused"),
+            coordinator.admin().contenders(Recipe::Mutex, bad).await.map(drop).expect_err("refused"),
+            coordinator
+                .admin()
+                .ask_to_release(Recipe::Mutex, bad, "a test")
+                .await
+                .map(drop)
+                .expect_err("refused"),
+            coordinator
+                .admin()
+                .force_release(Recipe::Mutex, bad, "a test")
+                .await
+                .map(drop)
+                .expect_err("refused"),
         ];
         assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidName; 3]);
     }
 
-    let guard = node.mutex("held").lock().await.expect("locked");
+    let guard = coordinator.mutex("held").lock().await.expect("locked");
     let long = "x".repeat(MAX_NAME_BYTES + 1);
     let errors = [
-        node.admin().ask_to_release(Recipe::Mutex, "held", &long).await.map(drop).expect_err("refused"),
-        node.admin().force_release(Recipe::Mutex, "held", &long).await.map(drop).expect_err("refused"),
+        coordinator
+            .admin()
+            .ask_to_release(Recipe::Mutex, "held", &long)
+            .await
+            .map(drop)
+            .expect_err("refused"),
+        coordinator.admin().force_release(Recipe::Mutex, "held", &long).await.map(drop).expect_err("refused"),
     ];
     assert_eq!(errors.map(|error| error.kind()), [ErrorKind::InvalidArgument; 2]);
 
-    assert_eq!(node.admin().ask_to_release(Recipe::Mutex, "held", &long[1..]).await.expect("asked"), 1);
+    assert_eq!(
+        coordinator.admin().ask_to_release(Recipe::Mutex, "held", &long[1..]).await.expect("asked"),
+        1
+    );
     assert_eq!(soon("the full requester name arrives", guard.asked_to_release()).await, long[1..]);
     guard.release().await.expect("released");
     fixture.wait_until_empty().await;

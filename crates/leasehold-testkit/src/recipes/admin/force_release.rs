@@ -10,15 +10,15 @@ use crate::fixture::{
     Fixture, TEST_TIMEOUT, acquire_and_release, granted, joined, release_when_granted, soon, spawn,
     wait_until,
 };
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
-pub(super) async fn an_asked_holder_ends_its_work(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+pub(super) async fn force_release_lets_the_holder_finish_within_the_grace_period(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     // Allow enough time for a busy machine.
-    let admin = fixture.node().await.admin().grace(TEST_TIMEOUT);
+    let admin = fixture.coordinator().await.admin().grace(TEST_TIMEOUT);
 
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
@@ -35,7 +35,7 @@ pub(super) async fn an_asked_holder_ends_its_work(fixture: Fixture) {
     assert_eq!(released.expect("released"), Released::ByHolder);
     assert_eq!(held.lost().await, LossReason::Released);
 
-    release_when_granted("the next is granted", waiting).await;
+    release_when_granted("the next waiter acquires", waiting).await;
     fixture.wait_until_empty().await;
 }
 
@@ -45,12 +45,12 @@ fn is_forced_loss(reason: LossReason) -> bool {
     matches!(reason, LossReason::ForceReleased | LossReason::EntryRemoved)
 }
 
-pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let admin = fixture.node().await;
+pub(super) async fn force_release_evicts_a_live_holder(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
 
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     let waiting = spawn_lock(other.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
@@ -66,27 +66,27 @@ pub(super) async fn a_live_holder_is_released_by_force(fixture: Fixture) {
     assert_eq!(worked.expect_err("lost").loss(), Some(&loss));
     assert!(!held.is_held());
 
-    let next = granted("the next is granted", waiting).await;
+    let next = granted("the next waiter acquires", waiting).await;
     assert!(next.fencing_token() > held.fencing_token());
     let error = guard.release().await.expect_err("lost");
     assert_eq!(error.loss(), Some(&loss));
     assert!(next.is_held() && next.fencing_token() > held.fencing_token());
     next.release().await.expect("released");
 
-    let again = soon("its session lives", node.mutex("one").lock()).await.expect("locked");
+    let again = soon("its session is still alive", coordinator.mutex("one").lock()).await.expect("locked");
     assert!(again.is_held());
     again.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let admin = fixture.node().await;
-    let mut killable = fixture.killable_node().await;
+pub(super) async fn force_release_evicts_a_crashed_holder(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let admin = fixture.coordinator().await;
+    let mut killable = fixture.killable_coordinator().await;
 
     let guard = killable.coordinator.mutex("one").lock().await.expect("locked");
-    let waiting = spawn_lock(node.mutex("one"));
+    let waiting = spawn_lock(coordinator.mutex("one"));
     fixture.observer().await.wait_for_len("one", 2).await;
     let entry = ids(&admin, "one").await[0];
 
@@ -96,7 +96,7 @@ pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
 
-    let next = granted("the next is granted", waiting).await;
+    let next = granted("the next waiter acquires", waiting).await;
     assert!(next.fencing_token() > guard.fencing_token());
 
     let again = admin.force_release_entry(Recipe::Mutex, "one", entry, "a test").await.expect("answered");
@@ -106,11 +106,11 @@ pub(super) async fn a_dead_holder_is_released_by_force(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let cut = fixture.node().await;
-    let node = fixture.direct_node().await;
-    let admin = fixture.direct_node().await;
+pub(super) async fn force_release_evicts_a_disconnected_holder(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let cut = fixture.coordinator().await;
+    let coordinator = fixture.direct_coordinator().await;
+    let admin = fixture.direct_coordinator().await;
     let guard = cut.mutex("one").lock().await.expect("locked");
 
     fixture.service.cut().await;
@@ -118,7 +118,7 @@ pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
     let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
 
-    let next = soon("the next is granted", node.mutex("one").lock()).await.expect("locked");
+    let next = soon("the next waiter acquires", coordinator.mutex("one").lock()).await.expect("locked");
     assert!(next.fencing_token() > guard.fencing_token(), "the higher token fences off the old holder");
 
     fixture.service.heal().await;
@@ -132,19 +132,19 @@ pub(super) async fn a_cut_holder_is_released_by_force(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn force_races_the_release(fixture: Fixture) {
+pub(super) async fn force_release_racing_with_release_does_not_evict_the_next_holder(fixture: Fixture) {
     const ROUNDS: usize = 20;
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let admin = fixture.node().await.admin();
+    let admin = fixture.coordinator().await.admin();
 
     for round in 0..ROUNDS {
-        let guard = node.mutex("one").lock().await.expect("locked");
+        let guard = coordinator.mutex("one").lock().await.expect("locked");
         let token = guard.fencing_token();
         let waiting = spawn_lock(other.mutex("one"));
         observer.wait_for_len("one", 2).await;
-        let entry = ids(&node, "one").await[0];
+        let entry = ids(&coordinator, "one").await[0];
 
         // The normal and the forced release take turns going first.
         let head_start = Duration::from_micros(100 * round as u64);
@@ -176,7 +176,7 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
             Err(error) => panic!("round {round}: {error}"),
         }
 
-        let next = granted("the next is granted", waiting).await;
+        let next = granted("the next waiter acquires", waiting).await;
         assert!(next.fencing_token() > token);
         let listed = other.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
         let details = listed[0].details.as_ref().expect("created by leasehold");
@@ -188,25 +188,25 @@ pub(super) async fn force_races_the_release(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiter_is_removed_and_queues_again(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn an_evicted_waiter_rejoins_the_back_of_the_queue(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let one = fixture.node().await;
-    let other = fixture.node().await;
+    let one = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
 
-    let held = node.mutex("one").lock().await.expect("locked");
+    let held = coordinator.mutex("one").lock().await.expect("locked");
     let first = spawn_lock(one.mutex("one"));
     observer.wait_for_len("one", 2).await;
     let second = spawn_lock(other.mutex("one"));
     observer.wait_for_len("one", 3).await;
 
-    let before = ids(&node, "one").await;
+    let before = ids(&coordinator, "one").await;
     let removed = before[1];
-    let released = node.admin().force_release_entry(Recipe::Mutex, "one", removed, "a test").await;
+    let released = coordinator.admin().force_release_entry(Recipe::Mutex, "one", removed, "a test").await;
     assert_eq!(released.expect("removed"), Released::ByForce);
 
-    wait_until("the waiter enqueues again", async || ids(&node, "one").await.len() == 3).await;
-    let after = ids(&node, "one").await;
+    wait_until("the waiter enqueues again", async || ids(&coordinator, "one").await.len() == 3).await;
+    let after = ids(&coordinator, "one").await;
     assert_eq!(after[..2], [before[0], before[2]], "the others stay in their places");
     assert!(!before.contains(&after[2]), "the waiter has a new entry at the end");
     assert!(held.is_held());

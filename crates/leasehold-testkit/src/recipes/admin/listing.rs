@@ -12,7 +12,7 @@ use crate::fixture::{
     Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, granted, new_attempt, next_matching,
     release_when_granted, soon,
 };
-use crate::recipes::common::{spawn_lock, spawn_read, spawn_write};
+use crate::recipes::helpers::{spawn_lock, spawn_read, spawn_write};
 
 pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     let observer = fixture.observer().await;
@@ -22,7 +22,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     };
     let holder = named("first & = %").await;
     let waiter = named("").await;
-    let admin = fixture.node().await;
+    let admin = fixture.coordinator().await;
 
     let begin = SystemTime::now() - Duration::from_secs(1);
     let guard = holder.mutex("one").lock().await.expect("locked");
@@ -52,7 +52,7 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
     );
 
     guard.release().await.expect("released");
-    let next = granted("the next is granted", waiting).await;
+    let next = granted("the next waiter acquires", waiting).await;
     let listed = admin.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     assert_eq!((listed.len(), listed[0].entry, listed[0].state), (1, second.entry, ContenderState::Holding));
     assert_eq!(listed[0].fencing_token, next.fencing_token(), "the grant does not change the token");
@@ -63,23 +63,23 @@ pub(super) async fn contenders_are_listed_with_their_details(fixture: Fixture) {
 }
 
 pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let lock = node.rw_lock("one");
+    let lock = coordinator.rw_lock("one");
     let readers = [lock.read().await.expect("locked"), lock.read().await.expect("locked")];
     let writing = spawn_write(lock.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     let reading = spawn_read(lock.clone());
     observer.wait_for_len_of(KeyKind::RwLock, "one", 4).await;
 
-    let admin = node.admin();
+    let admin = coordinator.admin();
     let listed = admin.contenders(Recipe::RwLock, "one").await.expect("listed");
-    let standings: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.state)).collect();
+    let states: Vec<_> = listed.iter().map(|contender| (contender.mode, contender.state)).collect();
     let shared = Mode::Shared;
     let exclusive = Mode::Exclusive;
     let holds = ContenderState::Holding;
     let waits = ContenderState::Waiting;
-    assert_eq!(standings, [(shared, holds), (shared, holds), (exclusive, waits), (shared, waits)]);
+    assert_eq!(states, [(shared, holds), (shared, holds), (exclusive, waits), (shared, waits)]);
 
     assert_eq!(
         admin.contenders(Recipe::Mutex, "one").await.expect("listed"),
@@ -106,16 +106,16 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
 }
 
 pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let looking = fixture.node().await;
-    let admin = looking.admin();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let watcher = fixture.coordinator().await;
+    let admin = watcher.admin();
     assert_fails(admin.watch(Recipe::Mutex, ""), ErrorKind::InvalidName);
     let mut stream = admin.watch(Recipe::Mutex, "one").expect("a good name");
     assert_eq!(stream.name(), "one");
     next_matching(&mut stream, "the queue is empty", Vec::is_empty).await;
 
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let waiting = spawn_lock(other.mutex("one"));
     let seen = next_matching(&mut stream, "a holder and a waiter are listed", |queue| queue.len() == 2).await;
     assert_eq!((seen[0].state, seen[1].state), (ContenderState::Holding, ContenderState::Waiting));
@@ -130,7 +130,7 @@ pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
 
     let second = seen[1].entry;
     guard.release().await.expect("released");
-    let next = granted("the next is granted", waiting).await;
+    let next = granted("the next waiter acquires", waiting).await;
     let alone = |queue: &Vec<ContenderInfo>| {
         queue.len() == 1 && (queue[0].entry, queue[0].state) == (second, ContenderState::Holding)
     };
@@ -138,23 +138,23 @@ pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
     next.release().await.expect("released");
     next_matching(&mut stream, "the queue is empty again", Vec::is_empty).await;
 
-    looking.shutdown(TEST_TIMEOUT).await.expect("shut down");
+    watcher.shutdown(TEST_TIMEOUT).await.expect("shut down");
     soon("the stream ends", async { while stream.next().await.is_some() {} }).await;
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
-    let node = fixture.node().await;
-    let admin = node.admin();
+    let coordinator = fixture.coordinator().await;
+    let admin = coordinator.admin();
     assert_eq!(admin.names(Recipe::Mutex, "").await.expect("listed"), Vec::<String>::new());
 
     let names = ["cache", "cache/a", "cache/ä b", "cachet", "..", "%2F", "/", "Cache/a", "锁"];
     let mut guards = Vec::new();
     for name in names {
-        guards.push(node.mutex(name).lock().await.expect("locked"));
+        guards.push(coordinator.mutex(name).lock().await.expect("locked"));
     }
-    let reader = node.rw_lock("cache/read").read().await.expect("locked");
-    let left = node.mutex("cache/left").lock().await.expect("locked");
+    let reader = coordinator.rw_lock("cache/read").read().await.expect("locked");
+    let left = coordinator.mutex("cache/left").lock().await.expect("locked");
     left.release().await.expect("released");
 
     let mut all = names;
@@ -176,7 +176,7 @@ pub(super) async fn names_are_listed_by_recipe_and_prefix(fixture: Fixture) {
 }
 
 pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
     // Insert foreign data next to the entries, and an entry with a foreign value.
@@ -186,10 +186,10 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     let value = Bytes::from_static(b"\xff\0 not of leasehold's making");
     let entry = NewEntry { attempt, mode: Mode::Exclusive, value: value.clone(), only_if_free: false };
     observer.queue("one").enqueue(entry).await.expect("placed");
-    let waiting = spawn_lock(node.mutex("one"));
+    let waiting = spawn_lock(coordinator.mutex("one"));
     observer.wait_for_len("one", 2).await;
 
-    let listed = node.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
+    let listed = coordinator.admin().contenders(Recipe::Mutex, "one").await.expect("listed");
     let [foreign_client, ours] = &listed[..] else { panic!("two: {listed:?}") };
     assert_eq!(
         (foreign_client.state, &foreign_client.details, &foreign_client.raw_value),
@@ -199,18 +199,18 @@ pub(super) async fn foreign_entries_are_listed_as_foreign(fixture: Fixture) {
     assert!(ours.details.is_some() && ours.state == ContenderState::Waiting);
 
     assert_fails_for(
-        node.admin().ask_to_release(Recipe::Mutex, "one", "a test").await,
+        coordinator.admin().ask_to_release(Recipe::Mutex, "one", "a test").await,
         ErrorKind::Corrupt,
         "one",
     );
     assert_eq!(
-        node.admin().contenders(Recipe::Mutex, "one").await.expect("listed").len(),
+        coordinator.admin().contenders(Recipe::Mutex, "one").await.expect("listed").len(),
         2,
         "nothing was changed"
     );
 
-    let released = node.admin().force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
+    let released = coordinator.admin().force_release(Recipe::Mutex, "one", "a test").await.expect("broken");
     assert_eq!(released, Released::ByForce);
-    release_when_granted("the next is granted", waiting).await;
+    release_when_granted("the next waiter acquires", waiting).await;
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }

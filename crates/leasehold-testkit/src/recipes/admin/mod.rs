@@ -37,23 +37,23 @@ table! {
     listing::watch_streams_queue_changes
     listing::names_are_listed_by_recipe_and_prefix
     listing::foreign_entries_are_listed_as_foreign [13]
-    ask_to_release::an_asked_holder_is_notified_once_and_keeps_the_lock
+    ask_to_release::release_request_notifies_the_holder_without_revoking_the_lock
     ask_to_release::release_request_right_after_the_grant_is_delivered
     ask_to_release::release_request_to_a_waiter_is_delivered_after_the_grant
     ask_to_release::release_request_merges_with_concurrent_entry_updates
-    ask_to_release::release_request_keeps_the_entry_in_its_owners_session
+    ask_to_release::release_request_does_not_change_entry_ownership
     ask_to_release::admin_reports_free_locks_and_rejects_bad_arguments
-    force_release::an_asked_holder_ends_its_work
-    force_release::a_live_holder_is_released_by_force
-    force_release::a_dead_holder_is_released_by_force [5]
-    force_release::a_cut_holder_is_released_by_force [5]
-    force_release::force_races_the_release
-    force_release::a_waiter_is_removed_and_queues_again
-    why::why_follows_a_chain_and_finds_its_cycle [106]
+    force_release::force_release_lets_the_holder_finish_within_the_grace_period
+    force_release::force_release_evicts_a_live_holder
+    force_release::force_release_evicts_a_crashed_holder [5]
+    force_release::force_release_evicts_a_disconnected_holder [5]
+    force_release::force_release_racing_with_release_does_not_evict_the_next_holder
+    force_release::an_evicted_waiter_rejoins_the_back_of_the_queue
+    why::why_reports_wait_chains_and_deadlocks [106]
 }
 
 /// Returns the entry ids of a lock, in queue order.
-async fn ids(node: &Coordinator, name: &str) -> Vec<EntryId> {
-    let contenders = node.admin().contenders(Recipe::Mutex, name).await.expect("listed");
+async fn ids(coordinator: &Coordinator, name: &str) -> Vec<EntryId> {
+    let contenders = coordinator.admin().contenders(Recipe::Mutex, name).await.expect("listed");
     contenders.iter().map(|contender| contender.entry).collect()
 }

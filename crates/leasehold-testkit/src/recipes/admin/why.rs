@@ -5,7 +5,7 @@ use leasehold_core::admin::{Recipe, WaitLink};
 use leasehold_core::config::HolderInfo;
 
 use crate::fixture::{Fixture, soon};
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
 /// Connects a coordinator that identifies itself as process `pid`.
 async fn process(fixture: &Fixture, pid: u32) -> Coordinator {
@@ -18,17 +18,17 @@ fn summary(links: &[WaitLink]) -> Vec<String> {
     links.iter().map(|link| format!("{}:{}", link.name, pid(link))).collect()
 }
 
-pub(super) async fn why_follows_a_chain_and_finds_its_cycle(fixture: Fixture) {
+pub(super) async fn why_reports_wait_chains_and_deadlocks(fixture: Fixture) {
     let observer = fixture.observer().await;
-    let admin = fixture.node().await.admin();
+    let admin = fixture.coordinator().await.admin();
     let why = async |name| soon("the wait is explained", admin.why(Recipe::Mutex, name)).await.expect("read");
     assert!(why("a").await.links.is_empty());
     let one = process(&fixture, 1).await;
     let two = process(&fixture, 2).await;
     let three = process(&fixture, 3).await;
     let mut guards = Vec::new();
-    for (node, name) in [(&one, "a"), (&two, "b"), (&three, "c")] {
-        guards.push(node.mutex(name).lock().await.expect("locked"));
+    for (coordinator, name) in [(&one, "a"), (&two, "b"), (&three, "c")] {
+        guards.push(coordinator.mutex(name).lock().await.expect("locked"));
     }
     let waits = [spawn_lock(one.mutex("b")), spawn_lock(two.mutex("c"))];
     observer.wait_for_len("b", 2).await;

@@ -8,23 +8,23 @@ use tokio::task::JoinSet;
 use super::unlimited_cohort;
 use crate::fixture::{Fixture, acquire_and_release, joined, soon, spawn};
 use crate::polls::poll_times;
-use crate::recipes::common;
+use crate::recipes::helpers;
 
-pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mutex = node.mutex("one").cohort(CohortConfig::new());
+pub(super) async fn the_lock_future_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(CohortConfig::new());
     let plain = other.mutex("one");
     let acquire = async || mutex.lock().await.expect("locked");
     let probe = || acquire_and_release("the lock is available", plain.lock());
     let block = async || plain.lock().await.expect("locked");
-    common::dropped_at_every_poll(&fixture, acquire, probe, block).await;
+    helpers::assert_cancel_safe(&fixture, acquire, probe, block).await;
 }
 
 /// Cancels a task while the lock is handed to it, with another task waiting behind.
-pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
+pub(super) async fn a_handoff_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
     let entry = async || mutex.lock().await.expect("locked").fencing_token().order();
     let first_entry = entry().await;
 
@@ -58,17 +58,17 @@ pub(super) async fn handovers_dropped_at_every_poll(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn nothing_is_left_behind(fixture: Fixture) {
+pub(super) async fn timeouts_and_cancellations_leave_no_entries(fixture: Fixture) {
     let mut workers = JoinSet::new();
-    for node in 0..3_u64 {
-        let cohort = CohortConfig::new().max_turns(3).linger(Duration::from_millis(node));
-        let mutex = fixture.node().await.mutex("one").cohort(cohort);
+    for process in 0..3_u64 {
+        let cohort = CohortConfig::new().max_turns(3).linger(Duration::from_millis(process));
+        let mutex = fixture.coordinator().await.mutex("one").cohort(cohort);
         for task in 0..4 {
             let mutex = mutex.clone();
             workers.spawn(async move {
                 for round in 0..12_u64 {
                     let acquire_timeout = Duration::from_millis(1 + 2 * ((task + round) % 5));
-                    match (node + round) % 4 {
+                    match (process + round) % 4 {
                         0 => drop(tokio::time::timeout(acquire_timeout, mutex.lock()).await),
                         1 => drop(mutex.try_lock_for(acquire_timeout).await),
                         2 => drop(mutex.try_lock().await),
@@ -82,7 +82,7 @@ pub(super) async fn nothing_is_left_behind(fixture: Fixture) {
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
 
-    let mutex = fixture.node().await.mutex("one");
+    let mutex = fixture.coordinator().await.mutex("one");
     acquire_and_release("the lock is free", mutex.lock()).await;
     fixture.wait_until_empty().await;
 }

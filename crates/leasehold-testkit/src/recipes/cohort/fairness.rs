@@ -13,18 +13,19 @@ use tokio::time::sleep;
 
 use super::{LONG, spawn_turn, unlimited_cohort};
 use crate::fixture::{Fixture, acquire_and_release, granted, soon};
-use crate::recipes::common::ForeignEntry;
+use crate::recipes::helpers::ForeignEntry;
 
 /// Counts the turns that begin after an outside contender's enqueue returns and before its entry
 /// reaches the head.
 pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
     const MAX_TURNS: u32 = 5;
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
     for linger in [Duration::ZERO, LONG] {
-        let mutex =
-            node.mutex("one").cohort(CohortConfig::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
+        let mutex = coordinator
+            .mutex("one")
+            .cohort(CohortConfig::new().max_turns(MAX_TURNS).max_time(LONG).linger(linger));
         // With a single task, the lock sometimes lingers. With four, a task is always waiting.
         for tasks in [1, 4] {
             let (turns, mut turn_count) = watch::channel(0_u32);
@@ -67,9 +68,9 @@ pub(super) async fn other_contenders_wait_at_most_max_turns(fixture: Fixture) {
 }
 
 pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
     let plain = other.mutex("one");
 
     let mut last = None;
@@ -89,14 +90,14 @@ pub(super) async fn lingering_ends_when_another_contender_enqueues(fixture: Fixt
 
     // The cohort also stops lingering for an outside task in the same process.
     drop(mutex.lock().await.expect("locked"));
-    acquire_and_release("the cohort releases", node.mutex("one").lock()).await;
+    acquire_and_release("the cohort releases", coordinator.mutex("one").lock()).await;
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
 
     drop(mutex.lock().await.expect("locked"));
     assert_eq!(other.admin().ask_to_release(Recipe::Mutex, "one", "a test").await.expect("answered"), 1);
@@ -112,7 +113,7 @@ pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
 
     let asked = guard.fencing_token();
     guard.release().await.expect("released");
-    let next = granted("the wait goes on", waiting).await;
+    let next = granted("the waiter succeeds", waiting).await;
     assert!(next.fencing_token().order() > asked.order() && !next.is_asked_to_release());
 
     drop((next, mutex));
@@ -121,8 +122,8 @@ pub(super) async fn lingering_ends_on_a_release_request(fixture: Fixture) {
 
 pub(super) async fn an_uncontended_cohort_lingers_beyond_max_time(fixture: Fixture) {
     const MAX_TIME: Duration = Duration::from_millis(600);
-    let node = fixture.node().await;
-    let mutex = node.mutex("one").cohort(CohortConfig::new().max_time(MAX_TIME).linger(LONG));
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(CohortConfig::new().max_time(MAX_TIME).linger(LONG));
 
     let lingers = async {
         loop {

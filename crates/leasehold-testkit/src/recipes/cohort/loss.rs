@@ -12,9 +12,9 @@ use super::{spawn_turn, unlimited_cohort};
 use crate::fixture::{ExclusionChecker, Fixture, assert_fails, granted, joined, soon, spawn};
 use crate::is_busy;
 
-pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fixture) {
-    let node = fixture.node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
+pub(super) async fn lock_loss_is_reported_to_the_current_holder(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
 
     for by_force in [false, true] {
         let first = mutex.lock().await.expect("locked").held();
@@ -23,7 +23,7 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
 
         match by_force {
             true => {
-                let admin = fixture.node().await.admin().grace(Duration::ZERO);
+                let admin = fixture.coordinator().await.admin().grace(Duration::ZERO);
                 admin.force_release(Recipe::Mutex, "one", "a test").await.expect("released");
             }
             false => fixture.service.remove_queue(&fixture.path("one")).await,
@@ -34,7 +34,7 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
         assert_eq!(soon("the first turn ended before the loss", first.lost()).await, LossReason::Released);
 
         // A waiting task does not wait for the guard of a lost hold.
-        let third = granted("the wait goes on", waiting).await;
+        let third = granted("the waiter succeeds", waiting).await;
         assert!(third.fencing_token().order() > second.fencing_token().order());
 
         // Releasing the lost guard does not affect the next hold.
@@ -48,11 +48,11 @@ pub(super) async fn a_loss_is_reported_to_the_task_that_has_the_turn(fixture: Fi
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
+pub(super) async fn waiting_tasks_survive_session_expiry(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let checker = ExclusionChecker::default();
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
 
     for _ in 0..3 {
         let guard = soon("granted", mutex.lock()).await.expect("locked");
@@ -60,11 +60,12 @@ pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
         // The order of the tasks depends on thread scheduling.
         let mut waiting: FuturesUnordered<_> = (0..5).map(|_| spawn_turn(&mutex)).collect();
 
-        fixture.expire(&node).await;
+        fixture.expire(&coordinator).await;
         soon("the loss is reported", guard.lost()).await;
 
         while !waiting.is_empty() {
-            let next = soon("the wait went on", waiting.next()).await.expect("a task is waiting");
+            let next =
+                soon("the waiter eventually acquires", waiting.next()).await.expect("a task is waiting");
             checker.hold_briefly(&next.expect("no panic").expect("locked")).await;
         }
         assert!(guard.release().await.expect_err("lost").loss_reason().is_some());
@@ -75,9 +76,9 @@ pub(super) async fn waiting_tasks_outlive_a_lost_session(fixture: Fixture) {
 }
 
 pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fixture) {
-    let node = fixture.node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
-    let register = node.register("one");
+    let coordinator = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
+    let register = coordinator.register("one");
 
     // A confirmed write does not prevent a handoff within the cohort.
     let guard = mutex.lock().await.expect("locked");
@@ -119,18 +120,18 @@ pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fix
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_shutdown_ends_the_lingering(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
-    let idle = node.mutex("two").cohort(unlimited_cohort());
+pub(super) async fn shutdown_releases_lingering_locks(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
+    let idle = coordinator.mutex("two").cohort(unlimited_cohort());
     drop(idle.lock().await.expect("locked"));
     let guard = mutex.lock().await.expect("locked");
     let waiting = spawn_turn(&mutex);
 
     let shutdown = spawn({
-        let node = node.clone();
-        async move { node.shutdown(Duration::from_secs(20)).await }
+        let coordinator = coordinator.clone();
+        async move { coordinator.shutdown(Duration::from_secs(20)).await }
     });
     assert_fails(joined("the wait is ended", waiting).await, ErrorKind::Closed);
     assert!(guard.is_held(), "the holder may finish its work");

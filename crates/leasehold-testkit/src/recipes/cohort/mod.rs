@@ -27,19 +27,19 @@ use super::table;
 use crate::fixture::spawn;
 
 table! {
-    turns::many_tasks_of_two_nodes_one_holder [1, 34]
+    turns::mutual_exclusion_holds_within_and_across_cohorts [1, 34]
     fairness::other_contenders_wait_at_most_max_turns
-    turns::a_lock_that_lingers_takes_no_request
+    turns::reacquiring_a_lingering_lock_reuses_its_entry
     fairness::lingering_ends_when_another_contender_enqueues
     fairness::lingering_ends_on_a_release_request
     fairness::an_uncontended_cohort_lingers_beyond_max_time
-    loss::a_loss_is_reported_to_the_task_that_has_the_turn [16, 24]
-    loss::waiting_tasks_outlive_a_lost_session [3]
+    loss::lock_loss_is_reported_to_the_current_holder [16, 24]
+    loss::waiting_tasks_survive_session_expiry [3]
     loss::a_pending_write_is_not_applied_in_the_next_turn
-    cancel::handovers_dropped_at_every_poll [10]
-    cancel::dropped_at_every_poll [10]
-    cancel::nothing_is_left_behind
-    loss::a_shutdown_ends_the_lingering
+    cancel::a_handoff_can_be_dropped_at_every_poll [10]
+    cancel::the_lock_future_can_be_dropped_at_every_poll [10]
+    cancel::timeouts_and_cancellations_leave_no_entries
+    loss::shutdown_releases_lingering_locks
 }
 
 /// Longer than any case.

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use super::unlimited_cohort;
 use crate::fixture::{ExclusionChecker, Fixture, soon};
 
-pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
+pub(super) async fn mutual_exclusion_holds_within_and_across_cohorts(fixture: Fixture) {
     const TASKS: usize = 6;
     const ROUNDS: usize = 8;
     let checker = ExclusionChecker::default();
@@ -16,8 +16,8 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
     let cohorts =
         [CohortConfig::new().max_turns(4), CohortConfig::new().max_turns(7).linger(Duration::from_millis(5))];
 
-    for (node, cohort) in cohorts.into_iter().enumerate() {
-        let mutex = fixture.node().await.mutex("one").cohort(cohort);
+    for (process, cohort) in cohorts.into_iter().enumerate() {
+        let mutex = fixture.coordinator().await.mutex("one").cohort(cohort);
         for _ in 0..TASKS {
             let mutex = mutex.clone();
             let checker = checker.clone();
@@ -32,20 +32,20 @@ pub(super) async fn many_tasks_of_two_nodes_one_holder(fixture: Fixture) {
                         _ => guard.release().await.expect("released"),
                     }
                 }
-                shared_an_entry.then_some(node)
+                shared_an_entry.then_some(process)
             });
         }
     }
 
     let sharing = soon("all workers finish", workers.join_all()).await;
     assert_eq!(checker.hold_count(), 2 * TASKS * ROUNDS);
-    assert!(sharing.contains(&Some(0)) && sharing.contains(&Some(1)), "a cohort had no local handover");
+    assert!(sharing.contains(&Some(0)) && sharing.contains(&Some(1)), "a cohort had no local handoff");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_lock_that_lingers_takes_no_request(fixture: Fixture) {
-    let (node, counts) = fixture.counting_node().await;
-    let mutex = node.mutex("one").cohort(unlimited_cohort());
+pub(super) async fn reacquiring_a_lingering_lock_reuses_its_entry(fixture: Fixture) {
+    let (coordinator, counts) = fixture.counting_coordinator().await;
+    let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
     let checker = ExclusionChecker::default();
 
     for _ in 0..500 {

@@ -29,25 +29,25 @@ use crate::fixture::{assert_fails_for, granted, joined, spawn};
 
 table! {
     rounds::parties_enter_and_leave_together_in_every_round
-    rounds::a_restart_while_waiting [61]
+    rounds::parties_do_not_hang_after_a_server_restart [61]
     rounds::extra_parties_wait_for_the_next_round [62, 65]
-    loss::a_party_that_dies_inside [63]
-    loss::a_party_that_dies_while_it_waits [63]
-    loss::a_party_that_gives_up [63]
-    loss::the_barrier_is_usable_after_all_parties_die_inside [63]
+    loss::peers_are_notified_when_a_party_crashes_after_entering [63]
+    loss::peers_are_notified_when_a_waiting_party_crashes [63]
+    loss::peers_are_notified_when_a_party_is_cancelled [63]
+    loss::the_barrier_is_reusable_after_all_parties_crash [63]
     loss::a_lost_session_is_reported_to_the_party_and_its_peers
-    foreign_data::foreign_data_and_spurious_wake_ups_let_no_party_pass [64]
+    foreign_data::foreign_data_and_spurious_wake_ups_do_not_open_the_barrier [64]
     foreign_data::foreign_round_data_is_reported_as_corrupt
-    foreign_data::invalid_or_differing_party_counts_are_refused
-    foreign_data::dropped_at_every_poll
+    foreign_data::invalid_or_mismatched_party_counts_are_rejected
+    foreign_data::enter_and_leave_can_be_dropped_at_every_poll
 }
 
 const KIND: KeyKind = KeyKind::DoubleBarrier;
 
 type Entering = JoinHandle<Result<DoubleBarrierGuard, Error>>;
 
-fn spawn_enter(node: &Coordinator, parties: u32) -> Entering {
-    let barrier = node.double_barrier("one", parties);
+fn spawn_enter(coordinator: &Coordinator, parties: u32) -> Entering {
+    let barrier = coordinator.double_barrier("one", parties);
     spawn(async move { barrier.enter().await })
 }
 
@@ -61,13 +61,13 @@ fn abort_party(party: Entering) {
     party.abort();
 }
 
-/// Enters with a party for each node, and returns the guards.
-async fn enter_all<const N: usize>(nodes: [&Coordinator; N]) -> [DoubleBarrierGuard; N] {
-    expect_let_in(nodes.map(|node| spawn_enter(node, N as u32))).await
+/// Enters with a party for each coordinator, and returns the guards.
+async fn enter_all<const N: usize>(coordinators: [&Coordinator; N]) -> [DoubleBarrierGuard; N] {
+    expect_entered(coordinators.map(|coordinator| spawn_enter(coordinator, N as u32))).await
 }
 
 /// Waits until all parties are inside in the same round, and returns the guards.
-async fn expect_let_in<const N: usize>(tasks: [Entering; N]) -> [DoubleBarrierGuard; N] {
+async fn expect_entered<const N: usize>(tasks: [Entering; N]) -> [DoubleBarrierGuard; N] {
     let mut inside = Vec::new();
     for task in tasks {
         inside.push(granted("all are let in", task).await);

@@ -7,29 +7,32 @@ use std::time::Duration;
 use leasehold_core::{Error, ErrorKind};
 use tokio::time::sleep;
 
-use super::{KIND, abort_party, expect_let_in, leave_all, spawn_enter, spawn_leave};
+use super::{KIND, abort_party, expect_entered, leave_all, spawn_enter, spawn_leave};
 use crate::fixture::{Fixture, joined, soon, spawn};
 
 pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fixture) {
     const PARTIES: usize = 3;
     const ROUNDS: usize = 12;
-    let nodes = [fixture.node().await, fixture.node().await];
-    let come = Arc::new(AtomicUsize::new(0));
+    let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+    let arrived = Arc::new(AtomicUsize::new(0));
     let out = Arc::new(AtomicUsize::new(0));
 
     let parties: Vec<_> = (0..PARTIES)
         .map(|party| {
             // Two of the parties share a session.
-            let barrier = nodes[party % 2].double_barrier("one", PARTIES as u32);
-            let come = come.clone();
+            let barrier = coordinators[party % 2].double_barrier("one", PARTIES as u32);
+            let arrived = arrived.clone();
             let out = out.clone();
 
             spawn(async move {
                 let mut last = 0;
                 for round in 1..=ROUNDS {
-                    come.fetch_add(1, Ordering::SeqCst);
+                    arrived.fetch_add(1, Ordering::SeqCst);
                     let inside = barrier.enter().await.expect("let in");
-                    assert!(come.load(Ordering::SeqCst) >= round * PARTIES, "let in before all have come");
+                    assert!(
+                        arrived.load(Ordering::SeqCst) >= round * PARTIES,
+                        "entered before all parties arrived"
+                    );
                     assert!(inside.round() > last && inside.is_held());
                     last = inside.round();
 
@@ -38,7 +41,7 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
                     }
                     out.fetch_add(1, Ordering::SeqCst);
                     inside.leave().await.expect("left");
-                    assert!(out.load(Ordering::SeqCst) >= round * PARTIES, "out before all leave");
+                    assert!(out.load(Ordering::SeqCst) >= round * PARTIES, "left before its peers");
                 }
                 last
             })
@@ -51,16 +54,16 @@ pub(super) async fn parties_enter_and_leave_together_in_every_round(fixture: Fix
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+pub(super) async fn parties_do_not_hang_after_a_server_restart(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
 
     let mut passed = 0;
     for round in 0..2 {
         // Use a new observer, because the restart may also end its session.
         let observer = fixture.observer().await;
-        let first = spawn_enter(&node, 2);
+        let first = spawn_enter(&coordinator, 2);
         observer.wait_for_len_of(KIND, "one", 1).await;
 
         if round == 0 {
@@ -126,20 +129,20 @@ pub(super) async fn a_restart_while_waiting(fixture: Fixture) {
 }
 
 pub(super) async fn extra_parties_wait_for_the_next_round(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
-    let first = spawn_enter(&node, 2);
+    let first = spawn_enter(&coordinator, 2);
     observer.wait_for_len_of(KIND, "one", 1).await;
-    let [first, second] = expect_let_in([first, spawn_enter(&other, 2)]).await;
+    let [first, second] = expect_entered([first, spawn_enter(&other, 2)]).await;
 
     // Three more parties arrive while the first two are inside.
-    let third = spawn_enter(&node, 2);
+    let third = spawn_enter(&coordinator, 2);
     observer.wait_for_len_of(KIND, "one", 3).await;
     let fourth = spawn_enter(&other, 2);
     observer.wait_for_len_of(KIND, "one", 4).await;
-    let fifth = spawn_enter(&node, 2);
+    let fifth = spawn_enter(&coordinator, 2);
     observer.wait_for_len_of(KIND, "one", 5).await;
     sleep(fixture.service.ttl() / 4).await;
     assert!(!third.is_finished() && !fourth.is_finished() && !fifth.is_finished(), "the round is not over");
@@ -151,17 +154,17 @@ pub(super) async fn extra_parties_wait_for_the_next_round(fixture: Fixture) {
 
     joined("out", spawn_leave(second)).await.expect("left");
     joined("out", out).await.expect("left");
-    let [third, fourth] = expect_let_in([third, fourth]).await;
+    let [third, fourth] = expect_entered([third, fourth]).await;
     assert!(third.round() == fourth.round() && third.round() > round);
     assert!(!fifth.is_finished(), "the fifth party waits for the next round");
 
     leave_all([third, fourth]).await;
     observer.wait_for_len_of(KIND, "one", 1).await;
-    leave_all(expect_let_in([fifth, spawn_enter(&other, 2)]).await).await;
+    leave_all(expect_entered([fifth, spawn_enter(&other, 2)]).await).await;
 
     // Eight at once: four rounds of two.
-    let crowd = [[&node, &other]; 4].concat().into_iter().map(|node| {
-        let barrier = node.double_barrier("one", 2);
+    let crowd = [[&coordinator, &other]; 4].concat().into_iter().map(|coordinator| {
+        let barrier = coordinator.double_barrier("one", 2);
         spawn(async move {
             let inside = barrier.enter().await?;
             let round = inside.round();

@@ -18,19 +18,19 @@ use crate::polls::poll_times;
 pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
-    let mut killable = fixture.killable_node().await;
-    let second = fixture.node().await;
-    let third = fixture.node().await;
-    let fourth = fixture.node().await;
+    let mut killable = fixture.killable_coordinator().await;
+    let second = fixture.coordinator().await;
+    let third = fixture.coordinator().await;
+    let fourth = fixture.coordinator().await;
     let leaders = LeaderHistory::default();
 
     let dies = become_leader(&killable.coordinator, "first").await;
     leaders.record(&dies);
-    let second_stands = spawn_campaign(&second, "second");
+    let second_campaign = spawn_campaign(&second, "second");
     wait_for_candidates(&observer, 2).await;
-    let third_stands = spawn_campaign(&third, "third");
+    let third_campaign = spawn_campaign(&third, "third");
     wait_for_candidates(&observer, 3).await;
-    let fourth_stands = spawn_campaign(&fourth, "fourth");
+    let fourth_campaign = spawn_campaign(&fourth, "fourth");
     wait_for_candidates(&observer, 4).await;
 
     let listed = election(&fourth).candidates().await.expect("answered");
@@ -40,11 +40,11 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     assert_eq!(listed[0].holder().pid, std::process::id());
 
     killable.kill();
-    let expires = wait_until_elected(second_stands).await;
+    let expires = wait_until_elected(second_campaign).await;
     leaders.record(&expires);
 
     fixture.expire(&second).await;
-    let releases = wait_until_elected(third_stands).await;
+    let releases = wait_until_elected(third_campaign).await;
     // The session was ended externally, not by its deadline, so the notification takes some time.
     let reason = soon("the loss is reported", expires.lost()).await.reason();
     leaders.record(&releases);
@@ -52,16 +52,16 @@ pub(super) async fn next_candidate_leads_after_crash_expiry_or_release(fixture: 
     assert!(expires.release().await.expect_err("lost").loss_reason().is_some());
 
     releases.release().await.expect("released");
-    let last = wait_until_elected(fourth_stands).await;
+    let last = wait_until_elected(fourth_campaign).await;
     leaders.record(&last);
     drop(last);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_candidates_lost_session_grants_no_leadership(fixture: Fixture) {
+pub(super) async fn a_candidate_requeues_after_its_session_expires(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let leader = fixture.node().await;
-    let loser = fixture.node().await;
+    let leader = fixture.coordinator().await;
+    let loser = fixture.coordinator().await;
     let observer = fixture.observer().await;
     let leads = become_leader(&leader, "leader").await;
     let losing = spawn_campaign(&loser, "loser");
@@ -76,30 +76,34 @@ pub(super) async fn a_candidates_lost_session_grants_no_leadership(fixture: Fixt
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+pub(super) async fn a_failed_campaign_leaves_no_entry(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    assert_fails_for(election(&node).value(too_large.clone()).campaign().await, ErrorKind::TooLarge, NAME);
-    assert_fails_for(election(&node).value(too_large).try_campaign().await, ErrorKind::TooLarge, NAME);
-    let unnamed = node.election("").value("x");
+    let too_large = vec![b'x'; coordinator.capabilities().max_value_bytes + 1];
+    assert_fails_for(
+        election(&coordinator).value(too_large.clone()).campaign().await,
+        ErrorKind::TooLarge,
+        NAME,
+    );
+    assert_fails_for(election(&coordinator).value(too_large).try_campaign().await, ErrorKind::TooLarge, NAME);
+    let unnamed = coordinator.election("").value("x");
     assert_fails(unnamed.campaign().await, ErrorKind::InvalidName);
     assert_fails(unnamed.leader().await, ErrorKind::InvalidName);
     assert_fails(unnamed.watch(), ErrorKind::InvalidName);
     fixture.wait_until_empty().await;
 
     let leads = become_leader(&other, "leader").await;
-    assert!(is_busy(election(&node).value("x").try_campaign().await));
-    assert_timed_out(election(&node).value("x").try_campaign_for(SHORT_TIMEOUT).await);
+    assert!(is_busy(election(&coordinator).value("x").try_campaign().await));
+    assert_timed_out(election(&coordinator).value("x").try_campaign_for(SHORT_TIMEOUT).await);
     wait_for_candidates(&observer, 1).await;
-    let cancelled = spawn_campaign(&node, "x");
+    let cancelled = spawn_campaign(&coordinator, "x");
     wait_for_candidates(&observer, 2).await;
     cancelled.abort();
     wait_for_candidates(&observer, 1).await;
-    let shut_down = spawn_campaign(&node, "x");
+    let shut_down = spawn_campaign(&coordinator, "x");
     wait_for_candidates(&observer, 2).await;
-    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     assert_fails(shut_down.await.expect("no panic"), ErrorKind::Closed);
     wait_for_candidates(&observer, 1).await;
     assert!(leads.is_held());
@@ -108,18 +112,19 @@ pub(super) async fn a_campaign_that_fails_leaves_nothing(fixture: Fixture) {
 }
 
 /// Drops the future after a growing number of polls. The short poll interval reaches every stage.
-pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let pace = Duration::from_micros(150);
-    let campaign = async || election(&node).value("dropped").campaign().await.expect("elected");
+pub(super) async fn a_campaign_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let poll_interval = Duration::from_micros(150);
+    let campaign = async || election(&coordinator).value("dropped").campaign().await.expect("elected");
     let probe = async || become_leader(&other, "next").await.release().await.expect("released");
-    fixture.drop_acquisition_at_every_poll(pace, campaign, probe).await;
+    fixture.drop_acquisition_at_every_poll(poll_interval, campaign, probe).await;
     for polls in (1..30).chain([60, 120, 240, 480]) {
         let leads = become_leader(&other, "leader").await;
-        let dropped = poll_times(election(&node).value("dropped").campaign(), polls, pace).await;
+        let dropped =
+            poll_times(election(&coordinator).value("dropped").campaign(), polls, poll_interval).await;
         assert!(dropped.is_none(), "elected while another leads");
-        let next = spawn_campaign(&node, "next");
+        let next = spawn_campaign(&coordinator, "next");
         leads.release().await.expect("released");
         wait_until_elected(next).await.release().await.expect("released");
     }
@@ -127,14 +132,14 @@ pub(super) async fn campaigns_dropped_at_every_poll(fixture: Fixture) {
 }
 
 pub(super) async fn release_succeeds_after_a_failed_set_value(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let leads = become_leader(&node, "leader").await;
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let leads = become_leader(&coordinator, "leader").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
 
-    let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
+    let too_large = vec![b'x'; coordinator.capabilities().max_value_bytes + 1];
     let error = leads.set_value(too_large).await.expect_err("too large");
     assert_eq!(error.kind(), ErrorKind::TooLarge, "{error}");
     assert!(error.to_string().starts_with("set_value \"one\" on "), "{error}");
@@ -142,10 +147,10 @@ pub(super) async fn release_succeeds_after_a_failed_set_value(fixture: Fixture) 
 
     fixture.service.cut().await;
     let hung = tokio::time::timeout(fixture.service.ttl() / 8, leads.set_value("unheard")).await;
-    assert!(hung.is_err(), "the new value stays pending during the cut: {hung:?}");
+    assert!(hung.is_err(), "the new value stays pending during the outage: {hung:?}");
 
     fixture.service.heal().await;
-    assert!(leads.is_held(), "the cut is shorter than the TTL");
+    assert!(leads.is_held(), "the outage is shorter than the TTL");
     let leader = election(&other).leader().await.expect("answered").expect("a leader exists");
     assert_eq!(leader.fencing_token(), leads.fencing_token());
 
@@ -154,12 +159,12 @@ pub(super) async fn release_succeeds_after_a_failed_set_value(fixture: Fixture) 
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture) {
+pub(super) async fn a_manually_removed_leader_can_campaign_again(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let session = node.status().borrow().session.clone();
+    let coordinator = fixture.coordinator().await;
+    let session = coordinator.status().borrow().session.clone();
 
-    let mut before = become_leader(&node, "leader").await;
+    let mut before = become_leader(&coordinator, "leader").await;
     for _ in 0..3 {
         wait_for_candidates(&fixture.observer().await, 1).await;
         fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
@@ -168,14 +173,14 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
         let error = before.set_value("x").await.expect_err("lost");
         assert_eq!(error.loss_reason(), Some(LossReason::EntryRemoved));
 
-        let again = become_leader(&node, "again").await;
+        let again = become_leader(&coordinator, "again").await;
         assert!(again.fencing_token() > before.fencing_token());
         assert!(before.release().await.expect_err("lost").loss_reason().is_some());
         assert!(again.is_held(), "the stale release does not affect the new leader");
         before = again;
     }
 
-    assert_eq!(node.status().borrow().session, session, "all on one session");
+    assert_eq!(coordinator.status().borrow().session, session, "all on one session");
     before.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
@@ -185,19 +190,20 @@ pub(super) async fn a_leader_removed_by_hand_can_campaign_again(fixture: Fixture
 ///
 /// The case never kills a session as an administrator, because the leader would only find out
 /// afterwards.
-pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
+pub(super) async fn network_partitions_never_produce_two_leaders(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let leaders = LeaderHistory::default();
     let stop = CancellationToken::new();
 
     let mut candidates = Vec::new();
     for nth in 0_u32..4 {
-        let node = if nth < 3 { fixture.node().await } else { fixture.direct_node().await };
+        let coordinator =
+            if nth < 3 { fixture.coordinator().await } else { fixture.direct_coordinator().await };
         let leaders = leaders.clone();
         let stop = stop.clone();
 
         candidates.push(spawn(async move {
-            let election = election(&node).value("candidate");
+            let election = election(&coordinator).value("candidate");
             while !stop.is_cancelled() {
                 let leadership = tokio::select! {
                     leadership = election.campaign() => leadership.expect("elected"),
@@ -219,7 +225,7 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
             }
 
             drop(election);
-            node
+            coordinator
         }));
     }
 
@@ -237,8 +243,8 @@ pub(super) async fn never_two_leaders_at_once_across_cuts(fixture: Fixture) {
 
     stop.cancel();
     for candidate in candidates {
-        let node = soon("the candidate ends", candidate).await.expect("no two leaders");
-        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+        let coordinator = soon("the candidate ends", candidate).await.expect("no two leaders");
+        coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     assert!(leaders.count() > 6, "too few leaders for a meaningful test: {}", leaders.count());
     fixture.wait_until_empty().await;

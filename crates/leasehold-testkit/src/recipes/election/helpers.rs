@@ -13,24 +13,24 @@ use crate::fixture::{Observer, granted, next_matching, soon, spawn};
 /// The name of the election in all cases.
 pub(super) const NAME: &str = "one";
 
-pub(super) fn election(node: &Coordinator) -> Election {
-    node.election(NAME)
+pub(super) fn election(coordinator: &Coordinator) -> Election {
+    coordinator.election(NAME)
 }
 
-pub(super) async fn become_leader(node: &Coordinator, value: &'static str) -> Leadership {
-    soon("the candidate is elected", election(node).value(value).campaign()).await.expect("elected")
+pub(super) async fn become_leader(coordinator: &Coordinator, value: &'static str) -> Leadership {
+    soon("the candidate is elected", election(coordinator).value(value).campaign()).await.expect("elected")
 }
 
 pub(super) fn spawn_campaign(
-    node: &Coordinator,
+    coordinator: &Coordinator,
     value: &'static str,
 ) -> JoinHandle<Result<Leadership, Error>> {
-    let election = election(node);
+    let election = election(coordinator);
     spawn(async move { election.clone().value(value).campaign().await })
 }
 
-pub(super) async fn wait_until_elected(standing: JoinHandle<Result<Leadership, Error>>) -> Leadership {
-    granted("the next leads", standing).await
+pub(super) async fn wait_until_elected(campaigning: JoinHandle<Result<Leadership, Error>>) -> Leadership {
+    granted("the next leads", campaigning).await
 }
 
 pub(super) async fn wait_for_candidates(observer: &Observer, count: usize) {
@@ -39,7 +39,7 @@ pub(super) async fn wait_for_candidates(observer: &Observer, count: usize) {
 
 /// Returns the next state. Panics if the stream has ended.
 pub(super) async fn next(stream: &mut LeaderStream) -> Option<Candidate> {
-    soon("a state is delivered", stream.next()).await.expect("the stream goes on")
+    soon("a state is delivered", stream.next()).await.expect("the stream is still open")
 }
 
 /// Waits until the stream yields a leader with `value`, or no leader if `value` is `None`.
@@ -62,7 +62,7 @@ impl LeaderHistory {
         let mut before = self.0.lock();
         for (nth, held) in before.iter().enumerate() {
             assert!(!held.is_held(), "leadership {nth} of {} is still held", before.len());
-            assert!(leadership.fencing_token() > held.fencing_token(), "tokens rise");
+            assert!(leadership.fencing_token() > held.fencing_token(), "tokens increase");
         }
         before.push(leadership.held());
     }

@@ -24,16 +24,16 @@ fn spawn_lead<W: Future<Output = Result<(), BoxError>> + Send + 'static>(
     spawn(async move { election.grace(Duration::MAX).lead(stop.cancelled(), |held| work.lock()(held)).await })
 }
 
-pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
+pub(super) async fn lead_campaigns_again_after_losing_leadership(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let (begun, mut terms) = mpsc::unbounded_channel();
     let stop = CancellationToken::new();
 
-    let leading = spawn_lead(election(&node).value("leader"), &stop, move |held| {
+    let leading = spawn_lead(election(&coordinator).value("leader"), &stop, move |held| {
         let begun = begun.clone();
         async move {
-            begun.send(held.clone()).expect("the case listens");
+            begun.send(held.clone()).expect("the receiver is alive");
             held.unless_stopped(pending()).await?
         }
     });
@@ -46,12 +46,12 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
         }
 
         wait_for_candidates(&fixture.observer().await, 1).await;
-        let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
+        let leader = election(&coordinator).leader().await.expect("answered").expect("a leader exists");
         assert_eq!(leader.value(), "leader");
 
         match nth {
             0 => fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await,
-            1 => fixture.expire(&node).await,
+            1 => fixture.expire(&coordinator).await,
             2 => {
                 fixture.service.cut().await;
                 soon("the local deadline", held.lost()).await;
@@ -68,10 +68,10 @@ pub(super) async fn lead_campaigns_again_after_a_loss(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
+pub(super) async fn lead_waits_for_running_work_on_shutdown(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
 
     // Stop first through the shutdown future, then through the coordinator's shutdown.
     for by_coordinator in [false, true] {
@@ -79,12 +79,12 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
         let (begun, beginning) = oneshot::channel();
         let (finish, finishing) = oneshot::channel::<()>();
         let mut channels = Some((begun, finishing));
-        let leading = spawn_lead(election(&node), &stop, move |held| {
+        let leading = spawn_lead(election(&coordinator), &stop, move |held| {
             let (begun, finishing) = channels.take().expect("there is one term");
             async move {
-                begun.send(held.clone()).expect("the case listens");
+                begun.send(held.clone()).expect("the receiver is alive");
                 held.cancellation_token().cancelled().await;
-                finishing.await.expect("the case goes on");
+                finishing.await.expect("the sender is alive");
                 Ok(())
             }
         });
@@ -94,8 +94,8 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
         wait_for_candidates(&fixture.observer().await, 2).await;
 
         let shutdown = by_coordinator.then(|| {
-            let node = node.clone();
-            spawn(async move { node.shutdown(TEST_TIMEOUT).await })
+            let coordinator = coordinator.clone();
+            spawn(async move { coordinator.shutdown(TEST_TIMEOUT).await })
         });
         if !by_coordinator {
             stop.cancel();
@@ -120,38 +120,38 @@ pub(super) async fn lead_waits_for_the_work_at_its_shutdown(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+pub(super) async fn lead_returns_on_shutdown_or_invalid_configuration(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
     let never = pending::<()>;
 
     // The shutdown comes before the campaign, and then during the campaign.
     let work = async |_held: Held| panic!("the work ran without a leadership");
-    election(&node).lead(ready(()), work).await.expect("no error");
+    election(&coordinator).lead(ready(()), work).await.expect("no error");
 
     let leads = become_leader(&other, "leader").await;
     let stop = CancellationToken::new();
-    let standing = spawn_lead(election(&node), &stop, work);
+    let campaigning = spawn_lead(election(&coordinator), &stop, work);
     wait_for_candidates(&observer, 2).await;
 
     stop.cancel();
-    joined("`lead` ends", standing).await.expect("no error");
-    assert_eq!(node.status().borrow().last_failure, None, "the work has not run");
+    joined("`lead` ends", campaigning).await.expect("no error");
+    assert_eq!(coordinator.status().borrow().last_failure, None, "the work has not run");
     wait_for_candidates(&observer, 1).await;
     leads.release().await.expect("released");
 
     // The value is refused.
-    let too_large = vec![b'x'; node.capabilities().max_value_bytes + 1];
-    let refused = election(&node).value(too_large).lead(never(), work).await;
+    let too_large = vec![b'x'; coordinator.capabilities().max_value_bytes + 1];
+    let refused = election(&coordinator).value(too_large).lead(never(), work).await;
     assert_fails(refused, ErrorKind::TooLarge);
 
     // The leadership is lost while the work is stopping.
     let begin_endless_work = async |stop: &CancellationToken| {
         let (begun, beginning) = oneshot::channel();
         let mut begun = Some(begun);
-        let leading = spawn_lead(election(&node), stop, move |held| {
-            begun.take().expect("there is one term").send(held).expect("the case listens");
+        let leading = spawn_lead(election(&coordinator), stop, move |held| {
+            begun.take().expect("there is one term").send(held).expect("the receiver is alive");
             pending()
         });
         (leading, soon("the work begins", beginning).await.expect("begun"))
@@ -162,7 +162,7 @@ pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: 
     stop.cancel();
     wait_for_candidates(&observer, 1).await;
     fixture.service.remove_queue(&fixture.path_of(KeyKind::Election, NAME)).await;
-    joined("`lead` ends", leading).await.expect("a shutdown is no error");
+    joined("`lead` ends", leading).await.expect("shutting down is not an error");
     assert_eq!(held.lost().await, LossReason::EntryRemoved);
 
     // The future is dropped.
@@ -171,5 +171,5 @@ pub(super) async fn lead_ends_with_a_shutdown_or_a_wrong_configuration(fixture: 
     assert_eq!(soon("released", held.lost()).await, LossReason::Released);
 
     fixture.wait_until_empty().await;
-    node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
 }

@@ -30,30 +30,30 @@ use super::table;
 
 table! {
     campaigning::next_candidate_leads_after_crash_expiry_or_release [50]
-    campaigning::a_candidates_lost_session_grants_no_leadership [52]
-    campaigning::a_campaign_that_fails_leaves_nothing [53]
-    campaigning::campaigns_dropped_at_every_poll [53]
+    campaigning::a_candidate_requeues_after_its_session_expires [52]
+    campaigning::a_failed_campaign_leaves_no_entry [53]
+    campaigning::a_campaign_can_be_dropped_at_every_poll [53]
     campaigning::release_succeeds_after_a_failed_set_value [54]
-    campaigning::a_leader_removed_by_hand_can_campaign_again [55]
-    campaigning::never_two_leaders_at_once_across_cuts [56]
+    campaigning::a_manually_removed_leader_can_campaign_again [55]
+    campaigning::network_partitions_never_produce_two_leaders [56]
     values::set_value_keeps_leadership_and_token
     values::values_are_published_in_order
-    values::set_value_tolerates_cuts_and_lost_replies
-    values::set_value_does_not_keep_a_release_waiting
-    values::set_value_and_release_dropped_at_every_poll
+    values::set_value_tolerates_disconnects_and_lost_replies
+    values::a_pending_set_value_does_not_block_release
+    values::set_value_and_release_can_be_dropped_at_every_poll
     watching::an_election_without_candidates_has_no_leader [59]
-    watching::the_newest_of_a_burst_is_delivered
-    watching::watchers_tolerate_a_compaction [51]
-    watching::watchers_tolerate_the_loss_of_their_session [52]
-    watching::watchers_tolerate_a_restart_of_the_service
-    watching::a_release_during_a_cut_is_not_missed [58]
-    watching::candidates_that_vanish_while_they_are_read [57]
-    watching::a_stream_ends_with_its_coordinator
-    leading::lead_campaigns_again_after_a_loss
-    leading::lead_waits_for_the_work_at_its_shutdown
-    leading::lead_ends_with_a_shutdown_or_a_wrong_configuration
-    local::every_handle_knows_the_leadership_of_its_coordinator
-    local::a_lost_guard_does_not_hide_the_next_leadership
-    local::an_unfinished_campaign_does_not_lead
-    local::the_wait_for_the_leadership_ends_at_a_shutdown
+    watching::watchers_see_the_latest_value_after_a_burst_of_changes
+    watching::watchers_survive_compaction [51]
+    watching::watchers_survive_session_expiry [52]
+    watching::watchers_survive_a_server_restart
+    watching::a_release_during_a_network_partition_is_not_missed [58]
+    watching::reads_tolerate_candidates_leaving_concurrently [57]
+    watching::the_leader_stream_ends_on_shutdown
+    leading::lead_campaigns_again_after_losing_leadership
+    leading::lead_waits_for_running_work_on_shutdown
+    leading::lead_returns_on_shutdown_or_invalid_configuration
+    local::all_handles_on_a_coordinator_share_its_leadership_state
+    local::a_stale_guard_does_not_affect_the_next_term
+    local::is_leader_is_false_until_campaign_returns
+    local::wait_until_leader_fails_on_shutdown
 }

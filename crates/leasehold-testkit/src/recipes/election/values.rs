@@ -12,16 +12,16 @@ use super::helpers::*;
 use crate::fixture::{Fixture, assert_fails, joined, soon, spawn};
 use crate::polls::{poll_counts, poll_times};
 
-async fn value(node: &Coordinator) -> Vec<u8> {
-    let leader = soon("an answer", election(node).leader()).await.expect("answered");
+async fn value(coordinator: &Coordinator) -> Vec<u8> {
+    let leader = soon("an answer", election(coordinator).leader()).await.expect("answered");
     leader.expect("a leader exists").value().to_vec()
 }
 
 pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let leads = become_leader(&node, "").await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let leads = become_leader(&coordinator, "").await;
     let next = spawn_campaign(&other, "next");
     wait_for_candidates(&fixture.observer().await, 2).await;
 
@@ -31,7 +31,7 @@ pub(super) async fn set_value_keeps_leadership_and_token(fixture: Fixture) {
 
     for value in [&b"plain"[..], b"", b"\0\xff&value=x=\n%", &[b'x'; 10_000]] {
         leads.set_value(value.to_vec()).await.expect("published");
-        let leader = election(&node).leader().await.expect("answered").expect("a leader exists");
+        let leader = election(&coordinator).leader().await.expect("answered").expect("a leader exists");
         assert_eq!((&leader.value()[..], leader.fencing_token()), (value, token));
         assert_eq!(next_value(&mut stream).await, value);
     }
@@ -56,15 +56,15 @@ async fn next_value(stream: &mut LeaderStream) -> Vec<u8> {
 
 pub(super) async fn values_are_published_in_order(fixture: Fixture) {
     const MANY: usize = 40;
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let leads = become_leader(&node, "0").await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let leads = become_leader(&coordinator, "0").await;
 
     let mut stream = election(&other).watch().expect("a valid name");
     let watching = spawn(async move {
         let mut seen = Vec::new();
         while seen.last() != Some(&MANY) {
-            let leader = stream.next().await.expect("the stream goes on").expect("a leader exists");
+            let leader = stream.next().await.expect("the stream is still open").expect("a leader exists");
             seen.push(String::from_utf8_lossy(leader.value()).parse::<usize>().expect("a number"));
         }
         seen
@@ -76,7 +76,7 @@ pub(super) async fn values_are_published_in_order(fixture: Fixture) {
         outcome.expect("published");
     }
 
-    assert_eq!(value(&node).await, MANY.to_string().as_bytes());
+    assert_eq!(value(&coordinator).await, MANY.to_string().as_bytes());
     let seen = joined("the last is seen", watching).await;
     assert!(seen.is_sorted_by(|a, b| a < b), "the values arrive in order: {seen:?}");
 
@@ -84,11 +84,11 @@ pub(super) async fn values_are_published_in_order(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let leads = Arc::new(become_leader(&node, "first").await);
+pub(super) async fn set_value_tolerates_disconnects_and_lost_replies(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let leads = Arc::new(become_leader(&coordinator, "first").await);
     let set_value = |value: &'static str| {
         let leads = leads.clone();
         spawn(async move { leads.set_value(value).await })
@@ -115,14 +115,14 @@ pub(super) async fn set_value_tolerates_cuts_and_lost_replies(fixture: Fixture) 
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn set_value_does_not_keep_a_release_waiting(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let leads = become_leader(&node, "first").await;
+pub(super) async fn a_pending_set_value_does_not_block_release(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let leads = become_leader(&coordinator, "first").await;
     fixture.service.cut().await;
-    let pace = Duration::from_millis(20);
-    assert!(poll_times(leads.set_value("unheard"), 3, pace).await.is_none(), "no reply");
+    let poll_interval = Duration::from_millis(20);
+    assert!(poll_times(leads.set_value("unheard"), 3, poll_interval).await.is_none(), "no reply");
     let held = leads.held();
     let begun = std::time::Instant::now();
     let error = soon("an answer", leads.release()).await.expect_err("no reply");
@@ -135,23 +135,23 @@ pub(super) async fn set_value_does_not_keep_a_release_waiting(fixture: Fixture) 
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let pace = Duration::from_micros(150);
+pub(super) async fn set_value_and_release_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let poll_interval = Duration::from_micros(150);
 
-    let leads = become_leader(&node, "start").await;
+    let leads = become_leader(&coordinator, "start").await;
     for polls in poll_counts() {
-        let before = value(&node).await;
+        let before = value(&coordinator).await;
         let dropped = format!("dropped at {polls}");
-        let done = poll_times(leads.set_value(dropped.clone()), polls, pace).await;
-        let now = value(&node).await;
+        let done = poll_times(leads.set_value(dropped.clone()), polls, poll_interval).await;
+        let now = value(&coordinator).await;
         assert!(now == before || now == dropped.as_bytes(), "{:?}", String::from_utf8_lossy(&now));
 
         // A polled call continues, but never overwrites a later value.
         let later = format!("after {polls}");
         leads.set_value(later.clone()).await.expect("published");
-        assert_eq!(value(&node).await, later.as_bytes());
+        assert_eq!(value(&coordinator).await, later.as_bytes());
         if let Some(done) = done {
             done.expect("published");
             break;
@@ -162,7 +162,7 @@ pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture
     // in its first poll does not show this, so retry then.
     let mut stream = election(&other).watch().expect("a valid name");
     let mut unwatched = String::from("unwatched");
-    while let Some(done) = poll_times(leads.set_value(unwatched.clone()), 1, pace).await {
+    while let Some(done) = poll_times(leads.set_value(unwatched.clone()), 1, poll_interval).await {
         done.expect("published");
         unwatched.push('!');
     }
@@ -171,9 +171,9 @@ pub(super) async fn set_value_and_release_dropped_at_every_poll(fixture: Fixture
     leads.release().await.expect("released");
 
     for polls in poll_counts() {
-        let leads = become_leader(&node, "releases").await;
+        let leads = become_leader(&coordinator, "releases").await;
         // Dropping the unpolled future drops the guard.
-        let released = poll_times(leads.release(), polls, pace).await;
+        let released = poll_times(leads.release(), polls, poll_interval).await;
         become_leader(&other, "next").await.release().await.expect("released");
         if let Some(released) = released {
             released.expect("released");

@@ -12,12 +12,12 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 use crate::polls::poll_times;
 
 pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    assert!(election(&node).leader().await.expect("answered").is_none());
-    assert!(election(&node).candidates().await.expect("answered").is_empty());
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    assert!(election(&coordinator).leader().await.expect("answered").is_none());
+    assert!(election(&coordinator).candidates().await.expect("answered").is_empty());
 
-    let mut stream = election(&node).watch().expect("a valid name");
+    let mut stream = election(&coordinator).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none(), "the first state has no leader");
     let quiet = tokio::time::timeout(fixture.service.ttl() / 8, stream.next()).await;
     assert!(quiet.is_err(), "nothing has changed: {quiet:?}");
@@ -35,10 +35,10 @@ pub(super) async fn an_election_without_candidates_has_no_leader(fixture: Fixtur
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
+pub(super) async fn watchers_see_the_latest_value_after_a_burst_of_changes(fixture: Fixture) {
     const BURST: usize = 30;
-    let node = fixture.node().await;
-    let watcher = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let watcher = fixture.coordinator().await;
     let mut lazy = election(&watcher).watch().expect("a valid name");
     let mut eager = election(&watcher).watch().expect("a valid name");
 
@@ -46,7 +46,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
         let mut tokens: Vec<FencingToken> = Vec::new();
         let mut last = None;
         while last.as_deref() != Some(&b"newest"[..]) {
-            let leader = eager.next().await.expect("the stream goes on");
+            let leader = eager.next().await.expect("the stream is still open");
             tokens.extend(leader.as_ref().map(Candidate::fencing_token));
             last = leader.map(|leader| leader.value().to_vec());
         }
@@ -55,7 +55,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
 
     let mut last = None;
     for nth in 0..BURST {
-        let leads = become_leader(&node, "one of many").await;
+        let leads = become_leader(&coordinator, "one of many").await;
         leads.set_value(format!("value {nth}")).await.expect("published");
         if nth + 1 == BURST {
             leads.set_value("newest").await.expect("published");
@@ -77,7 +77,7 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     let seen = loop {
         polls += 1;
         if let Some(seen) = poll_times(lazy.next(), polls, fixture.service.ttl() / 100).await {
-            break seen.expect("the stream goes on");
+            break seen.expect("the stream is still open");
         }
     };
     assert_eq!(seen.expect("a leader exists").value(), "one more");
@@ -86,10 +86,10 @@ pub(super) async fn the_newest_of_a_burst_is_delivered(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let watcher = fixture.node().await;
-    let leader = fixture.direct_node().await;
+pub(super) async fn watchers_survive_compaction(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let watcher = fixture.coordinator().await;
+    let leader = fixture.direct_coordinator().await;
     let session = watcher.status().borrow().session.clone();
     let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
@@ -131,10 +131,10 @@ pub(super) async fn watchers_tolerate_a_compaction(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture) {
+pub(super) async fn watchers_survive_session_expiry(fixture: Fixture) {
     let fixture = fixture.with_expiry();
-    let watcher = fixture.node().await;
-    let leader = fixture.direct_node().await;
+    let watcher = fixture.coordinator().await;
+    let leader = fixture.direct_coordinator().await;
     let mut stream = election(&watcher).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
 
@@ -142,7 +142,7 @@ pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture
     let leads = become_leader(&leader, "first").await;
     wait_for_leader(&mut stream, Some("first")).await;
 
-    // Cut for longer than the TTL.
+    // Disconnect for longer than the TTL.
     let mut status = watcher.status();
     fixture.service.cut().await;
     soon("lost", status.wait_for(|s| s.session.is_none())).await.expect("reported");
@@ -150,7 +150,7 @@ pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture
     fixture.service.heal().await;
     wait_for_leader(&mut stream, Some("second")).await;
 
-    // End the leader's session. There is no leader until the node campaigns again.
+    // End the leader's session. There is no leader until the coordinator campaigns again.
     fixture.expire(&leader).await;
     wait_for_leader(&mut stream, None).await;
     drop(leads);
@@ -162,10 +162,10 @@ pub(super) async fn watchers_tolerate_the_loss_of_their_session(fixture: Fixture
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn watchers_tolerate_a_restart_of_the_service(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let watcher = fixture.node().await;
-    let leader = fixture.node().await;
+pub(super) async fn watchers_survive_a_server_restart(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let watcher = fixture.coordinator().await;
+    let leader = fixture.coordinator().await;
     let mut stream = election(&watcher).watch().expect("a valid name");
     let leads = become_leader(&leader, "before").await;
     wait_for_leader(&mut stream, Some("before")).await;
@@ -178,17 +178,17 @@ pub(super) async fn watchers_tolerate_a_restart_of_the_service(fixture: Fixture)
 
     drop(leads);
     wait_for_leader(&mut stream, None).await;
-    for node in [watcher, leader] {
-        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    for coordinator in [watcher, leader] {
+        coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     drop(stream);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_release_during_a_cut_is_not_missed(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let cut_off = fixture.node().await;
-    let leader = fixture.direct_node().await;
+pub(super) async fn a_release_during_a_network_partition_is_not_missed(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let cut_off = fixture.coordinator().await;
+    let leader = fixture.direct_coordinator().await;
     let session = cut_off.status().borrow().session.clone();
     let mut stream = election(&cut_off).watch().expect("a valid name");
     let leaders = LeaderHistory::default();
@@ -211,16 +211,16 @@ pub(super) async fn a_release_during_a_cut_is_not_missed(fixture: Fixture) {
         wait_for_leader(&mut stream, None).await;
     }
 
-    assert_eq!(cut_off.status().borrow().session, session, "the cut is shorter than the TTL");
+    assert_eq!(cut_off.status().borrow().session, session, "the outage is shorter than the TTL");
     drop(stream);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture) {
-    const LEAST_ROUNDS: usize = 60;
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let reader = fixture.node().await;
+pub(super) async fn reads_tolerate_candidates_leaving_concurrently(fixture: Fixture) {
+    const MIN_ROUNDS: usize = 60;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let reader = fixture.coordinator().await;
 
     let seen = Arc::new(AtomicBool::new(false));
     let done = Arc::new(AtomicBool::new(false));
@@ -231,10 +231,10 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
         async move {
             let mut tokens = Vec::new();
             while !done.load(Ordering::SeqCst) {
-                let leader = election.leader().await.expect("a vanished candidate is no error");
+                let leader = election.leader().await.expect("a departed candidate is not an error");
                 seen.fetch_or(leader.is_some(), Ordering::SeqCst);
                 tokens.extend(leader.map(|leader| leader.fencing_token()));
-                let candidates = election.candidates().await.expect("a vanished candidate is no error");
+                let candidates = election.candidates().await.expect("a departed candidate is not an error");
                 let order: Vec<_> = candidates.iter().map(|c| c.fencing_token()).collect();
                 assert!(order.is_sorted(), "{order:?}");
             }
@@ -242,17 +242,17 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
         }
     });
 
-    let come_and_go = async |node: &Coordinator| {
+    let come_and_go = async |coordinator: &Coordinator| {
         let mut rounds = 0;
-        while rounds < LEAST_ROUNDS || !(seen.load(Ordering::SeqCst) || reading.is_finished()) {
+        while rounds < MIN_ROUNDS || !(seen.load(Ordering::SeqCst) || reading.is_finished()) {
             rounds += 1;
-            let leading = become_leader(node, "comes and goes").await;
+            let leading = become_leader(coordinator, "comes and goes").await;
             // Let the reader run, even if the backend never yields.
             tokio::task::yield_now().await;
             leading.release().await.expect("released");
         }
     };
-    tokio::join!(come_and_go(&node), come_and_go(&other));
+    tokio::join!(come_and_go(&coordinator), come_and_go(&other));
 
     done.store(true, Ordering::SeqCst);
     let tokens = joined("the reader ends", reading).await;
@@ -262,16 +262,16 @@ pub(super) async fn candidates_that_vanish_while_they_are_read(fixture: Fixture)
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_stream_ends_with_its_coordinator(fixture: Fixture) {
-    let node = fixture.node().await;
-    let mut stream = election(&node).watch().expect("a valid name");
+pub(super) async fn the_leader_stream_ends_on_shutdown(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let mut stream = election(&coordinator).watch().expect("a valid name");
     assert!(next(&mut stream).await.is_none());
-    let mut unread = election(&node).watch().expect("a valid name");
+    let mut unread = election(&coordinator).watch().expect("a valid name");
 
     // The stream keeps the session alive.
-    let mut status = node.status();
-    let handle = node.clone();
-    drop(node);
+    let mut status = coordinator.status();
+    let handle = coordinator.clone();
+    drop(coordinator);
     let waiting = spawn(async move { (stream.next().await, stream) });
     sleep(fixture.service.ttl() / 8).await;
     assert!(status.borrow_and_update().is_healthy() && !waiting.is_finished());

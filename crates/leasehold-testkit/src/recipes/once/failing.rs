@@ -14,12 +14,12 @@ use crate::fixture::{Fixture, assert_fails_for, assert_pending, joined, soon, sp
 use crate::polls::{poll_counts, poll_times};
 
 pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
 
     let (begun, beginning) = oneshot::channel();
     let (fail, failing) = oneshot::channel::<()>();
-    let once = node.once("billing");
+    let once = coordinator.once("billing");
     let first = spawn(async move {
         once.run(|_held| async move {
             let _ = begun.send(());
@@ -35,21 +35,21 @@ pub(super) async fn the_next_waiter_runs_after_a_failure(fixture: Fixture) {
         async move { run(&once, async { "second" }).await }
     });
     fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
-    assert_pending("the first run is in progress", node.once("billing").wait()).await;
+    assert_pending("the first run is in progress", coordinator.once("billing").wait()).await;
     assert!(!second.is_finished());
 
     fail.send(()).expect("the work is waiting");
     assert_eq!(joined("the failure is returned", first).await.expect("answered"), Err("no luck"));
     let second = joined("the second runs", second).await.expect("done");
     assert!(second.ran_here());
-    assert_eq!(expect_completed(&node.once("billing")).await.result(), "second");
+    assert_eq!(expect_completed(&coordinator.once("billing")).await.result(), "second");
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let mut killable = fixture.killable_node().await;
-    let other = fixture.node().await;
+    let mut killable = fixture.killable_coordinator().await;
+    let other = fixture.coordinator().await;
     let mut runner = Runner::start(&killable.coordinator);
     let held = runner.wait_until_started().await;
 
@@ -72,9 +72,9 @@ pub(super) async fn the_next_waiter_runs_after_a_crash(fixture: Fixture) {
 }
 
 pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mut runner = Runner::start(&node);
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mut runner = Runner::start(&coordinator);
     let held = runner.wait_until_started().await;
     let mut second = Runner::start(&other);
     fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 2).await;
@@ -87,18 +87,19 @@ pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
 
 pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
 
     for (round, by) in ["hand", "its session's end"].into_iter().enumerate() {
-        let [first, second] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
+        let [first, second] = [&coordinator, &other]
+            .map(|coordinator| coordinator.once("billing").occurrence(round.to_string()));
         let queue = fixture.path_of(KeyKind::OnceRun, &format!("billing/{round}"));
 
         // The job finishes just after the entry is deleted. The runner may not have noticed yet.
         let lost = run(&first, async {
             match by {
                 "hand" => fixture.service.remove_queue(&queue).await,
-                _ => fixture.expire(&node).await,
+                _ => fixture.expire(&coordinator).await,
             }
             "first"
         });
@@ -119,9 +120,9 @@ pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
         .build()
         .expect("a runtime");
 
-    let node = fixture.connect(fixture.builder().runtime(runtime.handle().clone())).await;
-    let other = fixture.direct_node().await;
-    let mut runner = Runner::start(&node);
+    let coordinator = fixture.connect(fixture.builder().runtime(runtime.handle().clone())).await;
+    let other = fixture.direct_coordinator().await;
+    let mut runner = Runner::start(&coordinator);
     let held = runner.wait_until_started().await;
 
     let (resume, paused) = std::sync::mpsc::channel::<()>();
@@ -143,24 +144,25 @@ pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
 
     drop(resume);
     assert_eq!(expect_completed(&other.once("billing")).await.result(), "second");
-    soon("the resumed node sees the completion", async {
-        while node.once("billing").completion().await.ok().flatten().is_none() {}
+    soon("the resumed coordinator sees the completion", async {
+        while coordinator.once("billing").completion().await.ok().flatten().is_none() {}
     })
     .await;
-    assert_eq!(expect_completed(&node.once("billing")).await.result(), "second");
+    assert_eq!(expect_completed(&coordinator.once("billing")).await.result(), "second");
 
-    drop(node);
+    drop(coordinator);
     runtime.shutdown_background();
 }
 
-pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let pace = Duration::from_micros(300);
+pub(super) async fn a_run_can_be_dropped_at_every_poll(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let poll_interval = Duration::from_micros(300);
 
     for polls in poll_counts() {
-        let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(polls.to_string()));
-        let finished = poll_times(run(&mine, async { "mine" }), polls, pace).await;
+        let [mine, theirs] = [&coordinator, &other]
+            .map(|coordinator| coordinator.once("billing").occurrence(polls.to_string()));
+        let finished = poll_times(run(&mine, async { "mine" }), polls, poll_interval).await;
         let done = soon("the lock is available", run(&theirs, async { "theirs" })).await.expect("done");
         assert_eq!(done.result(), if done.ran_here() { "theirs" } else { "mine" });
 
@@ -169,7 +171,7 @@ pub(super) async fn dropped_at_every_poll(fixture: Fixture) {
             break;
         }
 
-        sleep(pace * 10).await;
+        sleep(poll_interval * 10).await;
         assert_eq!(
             expect_completed(&mine).await.result(),
             done.result(),

@@ -11,14 +11,15 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, joined, soon, spawn};
 /// The errors of a run that a fault interrupts.
 const INTERRUPTED: [ErrorKind; 3] = [ErrorKind::Lost, ErrorKind::Unavailable, ErrorKind::Indeterminate];
 
-pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
-    let mut runner = Runner::start(&nodes[0]);
+pub(super) async fn waiters_get_the_result_after_a_server_restart(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
+    let mut runner = Runner::start(&coordinators[0]);
     runner.wait_until_started().await;
 
-    let insist = |node: &Coordinator| {
-        let once = node.once("billing");
+    let run_with_retries = |coordinator: &Coordinator| {
+        let once = coordinator.once("billing");
         // Retry if the entry is lost or the outcome of the completion is unknown.
         spawn(async move {
             loop {
@@ -30,9 +31,9 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
         })
     };
 
-    let others = [insist(&nodes[1]), insist(&nodes[2])];
+    let others = [run_with_retries(&coordinators[1]), run_with_retries(&coordinators[2])];
     let only_waiting = spawn({
-        let once = nodes[1].once("billing");
+        let once = coordinators[1].once("billing");
         async move { once.wait().await }
     });
     fixture.observer().await.wait_for_len_of(KeyKind::OnceRun, "billing/", 3).await;
@@ -55,23 +56,23 @@ pub(super) async fn waits_outlast_a_restart(fixture: Fixture) {
     );
     assert!(done.iter().filter(|each| each.ran_here()).count() <= 1);
 
-    for node in &nodes {
-        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    for coordinator in &coordinators {
+        coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     fixture.wait_until_empty().await;
 }
 
 /// The shutdown begins while the work runs, and the work then finishes or stops.
-pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
-    let other = fixture.node().await;
+pub(super) async fn shutdown_waits_for_a_running_job(fixture: Fixture) {
+    let other = fixture.coordinator().await;
     for stops in [false, true] {
-        let node = fixture.node().await;
+        let coordinator = fixture.coordinator().await;
         let name = format!("stops: {stops}");
-        let witness = node.mutex("witness").lock().await.expect("locked");
+        let witness = coordinator.mutex("witness").lock().await.expect("locked");
 
         let (begun, beginning) = oneshot::channel();
         let (finish, finishing) = oneshot::channel();
-        let once = node.once(&name);
+        let once = coordinator.once(&name);
         let running = once.run(async |held| {
             let stop = held.cancellation_token();
             let _ = begun.send(());
@@ -85,7 +86,7 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
 
         let shutdown = async {
             beginning.await.expect("begun");
-            node.shutdown(TEST_TIMEOUT).await.expect("the work has ended");
+            coordinator.shutdown(TEST_TIMEOUT).await.expect("the work has ended");
         };
         let relay = async {
             witness.cancellation_token().cancelled().await;
@@ -104,19 +105,20 @@ pub(super) async fn a_shutdown_waits_for_the_run(fixture: Fixture) {
             assert!(ran.expect("recorded").expect("done").ran_here());
             assert_eq!(next.result(), "first");
         }
-        assert_fails(run(&node.once("next"), async { "" }).await, ErrorKind::Closed);
+        assert_fails(run(&coordinator.once("next"), async { "" }).await, ErrorKind::Closed);
     }
 
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_completion_over_lost_replies(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+pub(super) async fn a_lost_reply_does_not_misreport_the_completion(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
 
     for round in 0..3 {
-        let [mine, theirs] = [&node, &other].map(|node| node.once("billing").occurrence(round.to_string()));
+        let [mine, theirs] = [&coordinator, &other]
+            .map(|coordinator| coordinator.once("billing").occurrence(round.to_string()));
         let cut = Notify::new();
         let healing = async {
             cut.notified().await;

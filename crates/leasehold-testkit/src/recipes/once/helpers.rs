@@ -34,14 +34,14 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn start(node: &Coordinator) -> Self {
-        let once = node.once("billing");
+    pub(super) fn start(coordinator: &Coordinator) -> Self {
+        let once = coordinator.once("billing");
         let (begun, beginning) = oneshot::channel();
         let (go_on, going_on) = oneshot::channel::<&str>();
         let running = spawn(async move {
             let ran = once.run(|held| async move {
                 let _ = begun.send(held);
-                Ok::<_, Infallible>(going_on.await.expect("the case goes on"))
+                Ok::<_, Infallible>(going_on.await.expect("the sender is alive"))
             });
             ran.await.map(|Ok(done)| done)
         });

@@ -3,7 +3,7 @@
 //! The cases prove:
 //!
 //! * Only one of many callers runs the work, and all callers get the result.
-//! * A fast job does not run again on a node whose clock is behind.
+//! * A fast job does not run again on a coordinator whose clock is behind.
 //! * Occurrences of a name do not block or overwrite each other.
 //! * Each record has its own expiry. Completing any job removes expired records.
 //! * Records can be listed and deleted. A damaged record affects only its occurrence.
@@ -27,24 +27,24 @@ mod running;
 use super::table;
 
 table! {
-    running::one_of_many_callers_runs_the_work
+    running::exactly_one_concurrent_caller_runs_the_job
     running::a_late_caller_gets_the_recorded_result
     occurrences::occurrences_do_not_block_each_other
-    occurrences::occurrences_completed_together_are_all_recorded
-    records::a_completion_removes_the_expired_records_of_any_job
+    occurrences::concurrently_completed_occurrences_are_all_recorded
+    records::completing_a_job_prunes_expired_records_from_other_jobs
     records::the_history_shows_completed_and_running_occurrences
     records::a_deleted_occurrence_runs_again
-    records::a_damaged_record_affects_only_its_occurrence
-    running::a_result_is_empty_text_or_bytes
-    running::a_try_does_not_wait
+    records::a_corrupt_record_affects_only_its_own_occurrence
+    running::a_job_can_return_unit_text_or_bytes
+    running::try_run_returns_busy_while_the_job_is_running
     failing::the_next_waiter_runs_after_a_failure
     failing::the_next_waiter_runs_after_a_crash
     failing::the_next_waiter_runs_after_a_dropped_run
     failing::a_runner_that_lost_its_entry_cannot_complete
     failing::a_paused_runner_cannot_complete
-    fault_injection::waits_outlast_a_restart
-    failing::dropped_at_every_poll
-    fault_injection::a_shutdown_waits_for_the_run
-    fault_injection::a_completion_over_lost_replies
-    running::bad_names_and_results_are_refused
+    fault_injection::waiters_get_the_result_after_a_server_restart
+    failing::a_run_can_be_dropped_at_every_poll
+    fault_injection::shutdown_waits_for_a_running_job
+    fault_injection::a_lost_reply_does_not_misreport_the_completion
+    running::invalid_names_and_oversized_results_are_rejected
 }

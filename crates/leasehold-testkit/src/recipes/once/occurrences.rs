@@ -6,9 +6,9 @@ use super::helpers::{expect_completed, run};
 use crate::fixture::{Fixture, soon};
 
 pub(super) async fn occurrences_do_not_block_each_other(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let job = node.once("billing");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let job = coordinator.once("billing");
     let first = job.occurrence("1");
     let second = other.once("billing").occurrence("2");
     let outer = run(&first, async {
@@ -21,19 +21,19 @@ pub(super) async fn occurrences_do_not_block_each_other(fixture: Fixture) {
     assert_eq!(expect_completed(&job.occurrence("2")).await.result(), "inner");
 }
 
-pub(super) async fn occurrences_completed_together_are_all_recorded(fixture: Fixture) {
-    let nodes = [fixture.node().await, fixture.direct_node().await];
+pub(super) async fn concurrently_completed_occurrences_are_all_recorded(fixture: Fixture) {
+    let coordinators = [fixture.coordinator().await, fixture.direct_coordinator().await];
     let names: Vec<_> = (0..12).map(|number| format!("occurrence/{number}")).collect();
     let barrier = tokio::sync::Barrier::new(names.len());
-    let all = names.iter().zip(nodes.iter().cycle()).map(async |(name, node)| {
+    let all = names.iter().zip(coordinators.iter().cycle()).map(async |(name, coordinator)| {
         let work = async {
             barrier.wait().await;
             name.clone()
         };
-        assert!(run(&node.once("billing").occurrence(name), work).await.expect("done").ran_here());
+        assert!(run(&coordinator.once("billing").occurrence(name), work).await.expect("done").ran_here());
     });
     soon("all are done", join_all(all)).await;
     for name in &names {
-        assert_eq!(expect_completed(&nodes[0].once("billing").occurrence(name)).await.result(), name);
+        assert_eq!(expect_completed(&coordinators[0].once("billing").occurrence(name)).await.result(), name);
     }
 }

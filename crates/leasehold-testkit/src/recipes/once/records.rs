@@ -28,28 +28,28 @@ async fn history_of(job: &Once) -> Vec<String> {
     words.collect()
 }
 
-pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn completing_a_job_prunes_expired_records_from_other_jobs(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let kept = [
-        node.once("billing").retention(Duration::ZERO),
-        node.once("billing").occurrence("default"),
-        node.once("billing").occurrence("last"),
-        node.once("billing").occurrence("forever").retention(Duration::MAX),
+        coordinator.once("billing").retention(Duration::ZERO),
+        coordinator.once("billing").occurrence("default"),
+        coordinator.once("billing").occurrence("last"),
+        coordinator.once("billing").occurrence("forever").retention(Duration::MAX),
     ];
     for job in &kept {
         run(job, async { "kept" }).await.expect("done");
     }
 
-    let order = |id: u32| node.once(format!("order-{id}")).occurrence("x").retention(Duration::ZERO);
+    let order = |id: u32| coordinator.once(format!("order-{id}")).occurrence("x").retention(Duration::ZERO);
     for id in 0..12 {
         assert!(run(&order(id), async { "" }).await.expect("done").ran_here());
     }
 
     let next = Cell::new(0_u32);
     wait_until("the records of the orders are removed", async || {
-        let job = node.once("billing").occurrence(next.replace(next.get() + 1).to_string());
+        let job = coordinator.once("billing").occurrence(next.replace(next.get() + 1).to_string());
         run(&job.retention(Duration::ZERO), async { "" }).await.expect("done");
-        node.admin().stored(Stored::Record, "order-").await.expect("listed").is_empty()
+        coordinator.admin().stored(Stored::Record, "order-").await.expect("listed").is_empty()
     })
     .await;
 
@@ -61,17 +61,21 @@ pub(super) async fn a_completion_removes_the_expired_records_of_any_job(fixture:
 
 pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture: Fixture) {
     let holder = HolderInfo::new("hôte 7", 7);
-    let node = fixture.connect(fixture.builder().holder(holder)).await;
-    let other = fixture.node().await;
+    let coordinator = fixture.connect(fixture.builder().holder(holder)).await;
+    let other = fixture.coordinator().await;
     let job = other.once("billing");
     assert_eq!(history_of(&job).await, [""; 0]);
 
-    let done = run(&node.once("billing").occurrence("a/b"), async { "42" }).await.expect("done");
-    for similar in [node.once("billing/a").occurrence("b"), node.once("billing2"), node.once("bill")] {
+    let done = run(&coordinator.once("billing").occurrence("a/b"), async { "42" }).await.expect("done");
+    for similar in [
+        coordinator.once("billing/a").occurrence("b"),
+        coordinator.once("billing2"),
+        coordinator.once("bill"),
+    ] {
         run(&similar, async { "" }).await.expect("done");
     }
 
-    let mut runner = Runner::start(&node);
+    let mut runner = Runner::start(&coordinator);
     runner.wait_until_started().await;
     // Reading a queue may not show another session's latest writes.
     wait_until("the runner is listed", async || history_of(&job).await == ["a/b completed", "- running"])
@@ -94,12 +98,12 @@ pub(super) async fn the_history_shows_completed_and_running_occurrences(fixture:
 }
 
 pub(super) async fn a_deleted_occurrence_runs_again(fixture: Fixture) {
-    let node = fixture.node().await;
-    let job = node.once("billing");
-    let today = node.once("billing").occurrence("today");
+    let coordinator = fixture.coordinator().await;
+    let job = coordinator.once("billing");
+    let today = coordinator.once("billing").occurrence("today");
     assert!(!job.delete().await.expect("answered"));
     run(&today, async { "today" }).await.expect("done");
-    let mut runner = Runner::start(&node);
+    let mut runner = Runner::start(&coordinator);
     runner.wait_until_started().await;
     assert_fails_for(job.delete().await, ErrorKind::InUse, "billing");
     runner.finish_with("first").await.expect("the refusal has not disturbed the runner");
@@ -108,25 +112,25 @@ pub(super) async fn a_deleted_occurrence_runs_again(fixture: Fixture) {
     assert!(run(&job, async { "second" }).await.expect("done").ran_here());
     assert_eq!(expect_completed(&job).await.result(), "second");
     assert!(job.delete().await.expect("deleted") && today.delete().await.expect("deleted"));
-    assert_eq!(node.admin().stored(Stored::Record, "").await.expect("listed"), [""; 0]);
+    assert_eq!(coordinator.admin().stored(Stored::Record, "").await.expect("listed"), [""; 0]);
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_damaged_record_affects_only_its_occurrence(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn a_corrupt_record_affects_only_its_own_occurrence(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let editor = fixture.direct_session().await;
-    let job = node.once("billing");
+    let job = coordinator.once("billing");
     let damaged = job.occurrence("1");
-    let sound = job.occurrence("2");
+    let healthy = job.occurrence("2");
     for value in [&b""[..], b"x", b"at=1&expires=1\nx"] {
         write_raw(&editor, &fixture.path_of(KeyKind::Once, "billing/1"), value).await;
         let refused = run::<Bytes>(&damaged, async { panic!("the work must not run") }).await;
         assert!(refused.as_ref().is_err_and(|error| error.to_string().contains("\"1\"")), "{refused:?}");
         assert_fails_for(refused, ErrorKind::Corrupt, "billing");
         assert_fails_for(damaged.wait().await, ErrorKind::Corrupt, "billing");
-        assert!(run(&sound, async { "" }).await.expect("done").ran_here());
+        assert!(run(&healthy, async { "" }).await.expect("done").ran_here());
         assert_eq!(history_of(&job).await, ["2 completed", "1 damaged"]);
-        assert!(damaged.delete().await.expect("deleted") && sound.delete().await.expect("deleted"));
+        assert!(damaged.delete().await.expect("deleted") && healthy.delete().await.expect("deleted"));
     }
     assert!(run(&damaged, async { "" }).await.expect("done").ran_here());
     fixture.wait_until_empty().await;

@@ -12,17 +12,18 @@ use tokio::time::sleep;
 use super::helpers::{Runner, expect_completed, run};
 use crate::fixture::{Fixture, TEST_TIMEOUT, assert_fails, assert_fails_for, joined, soon, spawn};
 
-pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+pub(super) async fn exactly_one_concurrent_caller_runs_the_job(fixture: Fixture) {
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
     let runs = AtomicUsize::new(0);
 
-    let all = nodes.iter().cycle().take(24).map(async |node| {
+    let all = coordinators.iter().cycle().take(24).map(async |coordinator| {
         let work = async {
             runs.fetch_add(1, Ordering::SeqCst);
             sleep(Duration::from_millis(20)).await;
             "42 bills\n\0"
         };
-        run(&node.once("billing"), work).await.expect("done")
+        run(&coordinator.once("billing"), work).await.expect("done")
     });
     let done = soon("every caller gets the result", join_all(all)).await;
 
@@ -31,16 +32,16 @@ pub(super) async fn one_of_many_callers_runs_the_work(fixture: Fixture) {
     assert!(done.iter().all(|each| each.result() == "42 bills\n\0"));
     assert!(done.iter().all(|each| each.completed_at() == done[0].completed_at()));
 
-    for node in &nodes {
-        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    for coordinator in &coordinators {
+        coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let today = node.once("billing").occurrence("2026-11-23");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let today = coordinator.once("billing").occurrence("2026-11-23");
     assert_eq!(today.completion().await.expect("read"), None);
     assert_fails(today.wait_for(Duration::ZERO).await, ErrorKind::TimedOut);
 
@@ -55,7 +56,7 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     assert_eq!(done.result().as_ref(), every_byte);
     let waited = joined("the waiter gets the result", waiting).await.expect("the wait succeeds");
 
-    // Simulate a node whose clock is behind, so that its day is only just starting.
+    // Simulate a coordinator whose clock is behind, so that its day is only just starting.
     let theirs = expect_completed(&other.once("billing").occurrence("2026-11-23")).await;
     assert_eq!((theirs.result(), theirs.completed_at()), (done.result(), done.completed_at()));
     assert_eq!(waited, theirs);
@@ -65,23 +66,25 @@ pub(super) async fn a_late_caller_gets_the_recorded_result(fixture: Fixture) {
     assert_eq!(tried, Ok(theirs));
 
     // The plain name, another occurrence and another name are all independent.
-    for other in
-        [node.once("billing"), node.once("billing").occurrence("2026-11-24"), node.once("2026-11-23")]
-    {
+    for other in [
+        coordinator.once("billing"),
+        coordinator.once("billing").occurrence("2026-11-24"),
+        coordinator.once("2026-11-23"),
+    ] {
         assert!(run(&other, async { "" }).await.expect("done").ran_here());
         assert!(expect_completed(&other).await.result().is_empty());
     }
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let mut runner = Runner::start(&node);
+pub(super) async fn try_run_returns_busy_while_the_job_is_running(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let mut runner = Runner::start(&coordinator);
     runner.wait_until_started().await;
 
-    for node in [&node, &other] {
-        let once = node.once("billing");
+    for coordinator in [&coordinator, &other] {
+        let once = coordinator.once("billing");
         let tried = once.try_run(|_held| async { Err::<Bytes, _>("another one runs it") });
         assert_fails(soon("an answer", tried).await, ErrorKind::Busy);
     }
@@ -101,20 +104,20 @@ pub(super) async fn a_try_does_not_wait(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn invalid_names_and_oversized_results_are_rejected(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let long = "x".repeat(255);
     for once in [
-        node.once(""),
-        node.once("a\0"),
-        node.once("x".repeat(256)),
+        coordinator.once(""),
+        coordinator.once("a\0"),
+        coordinator.once("x".repeat(256)),
         // The separator takes a byte, and an escaped slash takes three bytes.
-        node.once(&long),
-        node.once("/".repeat(85)),
-        node.once("").occurrence("x"),
-        node.once("a").occurrence(""),
-        node.once("a").occurrence("\n"),
-        node.once("a").occurrence(&long),
+        coordinator.once(&long),
+        coordinator.once("/".repeat(85)),
+        coordinator.once("").occurrence("x"),
+        coordinator.once("a").occurrence(""),
+        coordinator.once("a").occurrence("\n"),
+        coordinator.once("a").occurrence(&long),
     ] {
         let error =
             run::<Bytes>(&once, async { panic!("the work must not run") }).await.expect_err("refused");
@@ -123,7 +126,7 @@ pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
         assert_fails_for(once.wait_for(TEST_TIMEOUT).await, ErrorKind::InvalidName, once.name());
     }
 
-    let once = node.once("large");
+    let once = coordinator.once("large");
     let error = run(&once, async { vec![0; Once::MAX_RESULT_BYTES + 1] }).await.expect_err("too large");
     assert_eq!((error.kind(), error.name()), (ErrorKind::TooLarge, Some("large")), "{error}");
     assert!(error.to_string().contains(&Once::MAX_RESULT_BYTES.to_string()), "{error}");
@@ -134,17 +137,17 @@ pub(super) async fn bad_names_and_results_are_refused(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_result_is_empty_text_or_bytes(fixture: Fixture) {
-    let node = fixture.node().await;
-    let done = run(&node.once("empty"), async {}).await.expect("done");
+pub(super) async fn a_job_can_return_unit_text_or_bytes(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let done = run(&coordinator.once("empty"), async {}).await.expect("done");
     assert!(done.ran_here() && done.result().is_empty());
-    assert!(expect_completed(&node.once("empty")).await.result().is_empty());
+    assert!(expect_completed(&coordinator.once("empty")).await.result().is_empty());
     let text = String::from("ab");
     let completions = [
-        run(&node.once("str"), async { text.as_str() }).await,
-        run(&node.once("string"), async { text.clone() }).await,
-        run(&node.once("array"), async { b"ab" }).await,
-        run(&node.once("vector"), async { b"ab".to_vec() }).await,
+        run(&coordinator.once("str"), async { text.as_str() }).await,
+        run(&coordinator.once("string"), async { text.clone() }).await,
+        run(&coordinator.once("array"), async { b"ab" }).await,
+        run(&coordinator.once("vector"), async { b"ab".to_vec() }).await,
     ];
     for done in completions {
         assert_eq!(done.expect("done").result(), "ab");

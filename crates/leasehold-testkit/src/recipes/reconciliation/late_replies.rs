@@ -14,16 +14,16 @@ use super::helpers::NAME;
 use super::scenario::{Scenario, run_scenarios};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, WATCH_SETUP_TIME, granted, joined, soon, spawn};
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
-pub(super) async fn late_replies_of_the_former_server(service: Arc<dyn TestService>) {
+pub(super) async fn clients_recover_from_stale_replies_after_a_restore(service: Arc<dyn TestService>) {
     run_scenarios!(
         service,
-        Fixture::with_cuts,
+        Fixture::with_disconnects,
         [
             a_holder_without_an_entry_is_notified,
-            a_waiter_without_an_entry_is_granted,
-            a_forgotten_write_is_a_change
+            a_waiter_whose_entry_was_rolled_back_still_acquires,
+            a_rolled_back_write_is_reported_as_a_change
         ]
     );
 }
@@ -32,11 +32,11 @@ pub(super) async fn late_replies_of_the_former_server(service: Arc<dyn TestServi
 /// the reply.
 async fn with_a_late_reply<T>(
     scenario: &Scenario,
-    node: &Coordinator,
+    coordinator: &Coordinator,
     request: impl FnOnce() -> JoinHandle<T>,
     is_applied: impl AsyncFn() -> bool,
 ) -> JoinHandle<T> {
-    let unrelated = node.register("unrelated");
+    let unrelated = coordinator.register("unrelated");
     scenario.back_up().await;
     // A connection for notifications then has no held data, and breaks with the server.
     scenario.drop_notifications().await;
@@ -63,25 +63,26 @@ async fn expect_loss_or_entries(scenario: &Scenario, held: &Held, count: usize) 
 
 /// The first permit keeps the session's cached state of the queue in use.
 async fn a_holder_without_an_entry_is_notified(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let semaphore = node.semaphore(NAME, 2);
+    let coordinator = scenario.coordinator().await;
+    let semaphore = coordinator.semaphore(NAME, 2);
     let first = semaphore.acquire().await.expect("acquired");
     let acquire = || spawn(async move { semaphore.acquire().await });
     let acquiring =
-        with_a_late_reply(scenario, &node, acquire, async || scenario.entry_count().await == 2).await;
+        with_a_late_reply(scenario, &coordinator, acquire, async || scenario.entry_count().await == 2).await;
     let second = granted("a permit is free", acquiring).await;
     expect_loss_or_entries(scenario, &second, 2).await;
     assert!(first.is_held(), "an entry in the backup stays held");
 }
 
 /// The first waiter keeps the session's cached state of the queue in use.
-async fn a_waiter_without_an_entry_is_granted(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let guard = scenario.direct_node().await.mutex(NAME).lock().await.expect("locked");
-    let first = spawn_lock(node.mutex(NAME));
+async fn a_waiter_whose_entry_was_rolled_back_still_acquires(scenario: &Scenario) {
+    let coordinator = scenario.coordinator().await;
+    let guard = scenario.direct_coordinator().await.mutex(NAME).lock().await.expect("locked");
+    let first = spawn_lock(coordinator.mutex(NAME));
     scenario.wait_for_entries(2).await;
-    let lock = || spawn_lock(node.mutex(NAME));
-    let second = with_a_late_reply(scenario, &node, lock, async || scenario.entry_count().await == 3).await;
+    let lock = || spawn_lock(coordinator.mutex(NAME));
+    let second =
+        with_a_late_reply(scenario, &coordinator, lock, async || scenario.entry_count().await == 3).await;
     sleep(WATCH_SETUP_TIME).await;
     drop(guard);
     drop(granted("the first waiter is granted", first).await);
@@ -89,15 +90,15 @@ async fn a_waiter_without_an_entry_is_granted(scenario: &Scenario) {
     expect_loss_or_entries(scenario, &guard, 1).await;
 }
 
-async fn a_forgotten_write_is_a_change(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let register = node.register(NAME);
+async fn a_rolled_back_write_is_reported_as_a_change(scenario: &Scenario) {
+    let coordinator = scenario.coordinator().await;
+    let register = coordinator.register(NAME);
     let write = || {
         let register = register.clone();
         spawn(async move { register.write("forgotten").await })
     };
     let writing =
-        with_a_late_reply(scenario, &node, write, async || scenario.is_register_stored().await).await;
+        with_a_late_reply(scenario, &coordinator, write, async || scenario.is_register_stored().await).await;
     if let Ok(version) = joined("the write ends", writing).await {
         assert_eq!(soon("the change is reported", register.changed(version)).await.expect("read"), None);
     }

@@ -13,9 +13,9 @@ use crate::contract::TestService;
 use crate::fixture::{
     Fixture, WATCH_SETUP_TIME, acquire_and_release, granted, release_when_granted, soon, spawn,
 };
-use crate::recipes::common::{spawn_lock, spawn_read};
+use crate::recipes::helpers::{spawn_lock, spawn_read};
 
-pub(super) async fn holds_without_notifications(service: Arc<dyn TestService>) {
+pub(super) async fn holders_detect_lock_loss_without_notifications(service: Arc<dyn TestService>) {
     run_scenarios!(
         service,
         Fixture::with_session_kills,
@@ -28,7 +28,7 @@ pub(super) async fn holds_without_notifications(service: Arc<dyn TestService>) {
     );
 }
 
-pub(super) async fn waits_without_notifications(service: Arc<dyn TestService>) {
+pub(super) async fn waiters_make_progress_without_notifications(service: Arc<dyn TestService>) {
     run_scenarios!(
         service,
         Fixture::with_session_kills,
@@ -38,8 +38,8 @@ pub(super) async fn waits_without_notifications(service: Arc<dyn TestService>) {
             a_reader_is_granted_after_a_downgrade,
             all_waiters_get_their_permits,
             the_next_candidate_leads,
-            a_lingering_cohort_gives_way,
-            a_change_of_a_register_is_reported,
+            a_lingering_cohort_yields_to_a_waiter,
+            a_register_change_is_reported,
             a_lifted_barrier_is_open,
             a_latch_at_zero_is_open,
             parties_enter_and_leave_a_double_barrier,
@@ -50,16 +50,16 @@ pub(super) async fn waits_without_notifications(service: Arc<dyn TestService>) {
 }
 
 async fn a_holder_notices_the_removal_of_its_entry(scenario: &Scenario) {
-    let guard = scenario.node().await.mutex(NAME).lock().await.expect("locked");
+    let guard = scenario.coordinator().await.mutex(NAME).lock().await.expect("locked");
     scenario.drop_notifications().await;
     scenario.service.remove_queue(&scenario.path(NAME)).await;
     expect_entry_removed(&guard).await;
 }
 
 async fn a_holder_notices_a_forced_release(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let operator = scenario.direct_node().await;
-    let guard = node.mutex(NAME).lock().await.expect("locked");
+    let coordinator = scenario.coordinator().await;
+    let operator = scenario.direct_coordinator().await;
+    let guard = coordinator.mutex(NAME).lock().await.expect("locked");
     scenario.drop_notifications().await;
     let admin = operator.admin().grace(Duration::ZERO);
     admin.force_release(Recipe::Mutex, NAME, "a test").await.expect("released");
@@ -68,7 +68,7 @@ async fn a_holder_notices_a_forced_release(scenario: &Scenario) {
 }
 
 async fn a_cohort_notices_the_removal_of_its_entry(scenario: &Scenario) {
-    let mutex = scenario.node().await.mutex(NAME).cohort(lingering_cohort());
+    let mutex = scenario.coordinator().await.mutex(NAME).cohort(lingering_cohort());
     let turn = mutex.lock().await.expect("locked");
     scenario.drop_notifications().await;
     scenario.service.remove_queue(&scenario.path(NAME)).await;
@@ -76,7 +76,8 @@ async fn a_cohort_notices_the_removal_of_its_entry(scenario: &Scenario) {
 }
 
 async fn a_leader_notices_the_removal_of_its_entry(scenario: &Scenario) {
-    let leadership = scenario.node().await.election(NAME).value("leader").campaign().await.expect("elected");
+    let leadership =
+        scenario.coordinator().await.election(NAME).value("leader").campaign().await.expect("elected");
     scenario.drop_notifications().await;
     scenario.service.remove_queue(&scenario.path_of(KeyKind::Election, NAME)).await;
     expect_entry_removed(&leadership).await;
@@ -84,12 +85,12 @@ async fn a_leader_notices_the_removal_of_its_entry(scenario: &Scenario) {
 
 /// The first waiter arrives before the fault, and the second during it.
 async fn waiters_for_a_mutex_are_granted_in_order(scenario: &Scenario) {
-    let nodes = [scenario.node().await, scenario.node().await];
-    let guard = scenario.direct_node().await.mutex(NAME).lock().await.expect("locked");
-    let first = spawn_lock(nodes[0].mutex(NAME));
+    let coordinators = [scenario.coordinator().await, scenario.coordinator().await];
+    let guard = scenario.direct_coordinator().await.mutex(NAME).lock().await.expect("locked");
+    let first = spawn_lock(coordinators[0].mutex(NAME));
     scenario.wait_for_entries(2).await;
     scenario.drop_notifications().await;
-    let second = spawn_lock(nodes[1].mutex(NAME));
+    let second = spawn_lock(coordinators[1].mutex(NAME));
     scenario.wait_for_entries(3).await;
     sleep(WATCH_SETUP_TIME).await;
     guard.release().await.expect("released");
@@ -100,13 +101,13 @@ async fn waiters_for_a_mutex_are_granted_in_order(scenario: &Scenario) {
 }
 
 async fn waiters_in_each_layout_are_granted(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
     let mut guards = Vec::new();
     for mutex in scenario.mutex_in_each_layout(&rival) {
         guards.push(mutex.lock().await.expect("locked"));
     }
-    let waiting: Vec<_> = scenario.mutex_in_each_layout(&node).into_iter().map(spawn_lock).collect();
+    let waiting: Vec<_> = scenario.mutex_in_each_layout(&coordinator).into_iter().map(spawn_lock).collect();
     scenario.drop_notifications().await;
     drop(guards);
     for waiting in waiting {
@@ -115,8 +116,8 @@ async fn waiters_in_each_layout_are_granted(scenario: &Scenario) {
 }
 
 async fn a_reader_is_granted_after_a_downgrade(scenario: &Scenario) {
-    let writer = scenario.direct_node().await.rw_lock(NAME).write().await.expect("locked");
-    let waiting = spawn_read(scenario.node().await.rw_lock(NAME));
+    let writer = scenario.direct_coordinator().await.rw_lock(NAME).write().await.expect("locked");
+    let waiting = spawn_read(scenario.coordinator().await.rw_lock(NAME));
     scenario.wait_for_entries(2).await;
     scenario.drop_notifications().await;
     let downgraded = writer.downgrade().await.expect("downgraded");
@@ -127,11 +128,16 @@ async fn a_reader_is_granted_after_a_downgrade(scenario: &Scenario) {
 /// A single release grants all waiters.
 async fn all_waiters_get_their_permits(scenario: &Scenario) {
     const LIMIT: u32 = 3;
-    let all =
-        scenario.direct_node().await.semaphore(NAME, LIMIT).acquire_many(LIMIT).await.expect("acquired");
+    let all = scenario
+        .direct_coordinator()
+        .await
+        .semaphore(NAME, LIMIT)
+        .acquire_many(LIMIT)
+        .await
+        .expect("acquired");
     let mut waiting = Vec::new();
     for _ in 0..LIMIT {
-        let semaphore = scenario.node().await.semaphore(NAME, LIMIT);
+        let semaphore = scenario.coordinator().await.semaphore(NAME, LIMIT);
         waiting.push(spawn(async move { semaphore.acquire().await }));
     }
     scenario.wait_for_entries(1 + waiting.len()).await;
@@ -146,8 +152,8 @@ async fn all_waiters_get_their_permits(scenario: &Scenario) {
 
 async fn the_next_candidate_leads(scenario: &Scenario) {
     let leadership =
-        scenario.direct_node().await.election(NAME).value("first").campaign().await.expect("elected");
-    let election = scenario.node().await.election(NAME).value("next");
+        scenario.direct_coordinator().await.election(NAME).value("first").campaign().await.expect("elected");
+    let election = scenario.coordinator().await.election(NAME).value("next");
     let waiting = spawn(async move { election.campaign().await });
     scenario.wait_for_entries(2).await;
     scenario.drop_notifications().await;
@@ -156,18 +162,18 @@ async fn the_next_candidate_leads(scenario: &Scenario) {
 }
 
 /// The cohort must notice the waiter, because its idle entry would block the lock.
-async fn a_lingering_cohort_gives_way(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
-    let mutex = node.mutex(NAME).cohort(lingering_cohort());
+async fn a_lingering_cohort_yields_to_a_waiter(scenario: &Scenario) {
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
+    let mutex = coordinator.mutex(NAME).cohort(lingering_cohort());
     drop(mutex.lock().await.expect("locked"));
     scenario.drop_notifications().await;
     acquire_and_release("the cohort releases the lock", rival.mutex(NAME).lock()).await;
 }
 
-async fn a_change_of_a_register_is_reported(scenario: &Scenario) {
-    let register = scenario.node().await.register(NAME);
-    let theirs = scenario.direct_node().await.register(NAME);
+async fn a_register_change_is_reported(scenario: &Scenario) {
+    let register = scenario.coordinator().await.register(NAME);
+    let theirs = scenario.direct_coordinator().await.register(NAME);
     let version = register.write("old").await.expect("written");
     let waiting = spawn(async move { register.changed(version).await });
     scenario.drop_notifications().await;
@@ -176,8 +182,8 @@ async fn a_change_of_a_register_is_reported(scenario: &Scenario) {
 }
 
 async fn a_lifted_barrier_is_open(scenario: &Scenario) {
-    let barrier = scenario.node().await.barrier(NAME);
-    let theirs = scenario.direct_node().await.barrier(NAME);
+    let barrier = scenario.coordinator().await.barrier(NAME);
+    let theirs = scenario.direct_coordinator().await.barrier(NAME);
     barrier.set().await.expect("set");
     let waiting = spawn(async move { barrier.wait().await });
     scenario.drop_notifications().await;
@@ -186,8 +192,8 @@ async fn a_lifted_barrier_is_open(scenario: &Scenario) {
 }
 
 async fn a_latch_at_zero_is_open(scenario: &Scenario) {
-    let latch = scenario.node().await.latch(NAME, 1);
-    let theirs = scenario.direct_node().await.latch(NAME, 1);
+    let latch = scenario.coordinator().await.latch(NAME, 1);
+    let theirs = scenario.direct_coordinator().await.latch(NAME, 1);
     let waiting = spawn(async move { latch.wait().await });
     scenario.drop_notifications().await;
     theirs.count_down().await.expect("counted");
@@ -195,8 +201,8 @@ async fn a_latch_at_zero_is_open(scenario: &Scenario) {
 }
 
 async fn parties_enter_and_leave_a_double_barrier(scenario: &Scenario) {
-    let barrier = scenario.node().await.double_barrier(NAME, 2);
-    let theirs = scenario.direct_node().await.double_barrier(NAME, 2);
+    let barrier = scenario.coordinator().await.double_barrier(NAME, 2);
+    let theirs = scenario.direct_coordinator().await.double_barrier(NAME, 2);
     let entering = spawn(async move { barrier.enter().await });
     scenario.wait_for_entries(1).await;
     scenario.drop_notifications().await;
@@ -208,8 +214,8 @@ async fn parties_enter_and_leave_a_double_barrier(scenario: &Scenario) {
 }
 
 async fn an_observer_follows_the_leader(scenario: &Scenario) {
-    let mut stream = scenario.node().await.election(NAME).watch().expect("a valid name");
-    let election = scenario.direct_node().await.election(NAME).value("old");
+    let mut stream = scenario.coordinator().await.election(NAME).watch().expect("a valid name");
+    let election = scenario.direct_coordinator().await.election(NAME).value("old");
     wait_for_leader(&mut stream, None).await;
     scenario.drop_notifications().await;
     let leadership = election.campaign().await.expect("elected");
@@ -221,8 +227,8 @@ async fn an_observer_follows_the_leader(scenario: &Scenario) {
 }
 
 async fn an_observer_follows_the_members(scenario: &Scenario) {
-    let mut stream = scenario.node().await.group(NAME).watch().expect("a valid name");
-    let group = scenario.direct_node().await.group(NAME);
+    let mut stream = scenario.coordinator().await.group(NAME).watch().expect("a valid name");
+    let group = scenario.direct_coordinator().await.group(NAME);
     wait_for_members(&mut stream, &[]).await;
     scenario.drop_notifications().await;
     let member = group.join("old").await.expect("joined");

@@ -31,11 +31,11 @@ mod slow_enqueue;
 use super::table;
 
 table! {
-    restored_holds::holds_after_a_restore [77, 78]
-    restored_waits::waits_after_a_restore [80, 81]
-    lost_notifications::holds_without_notifications [77]
-    lost_notifications::waits_without_notifications [80, 81]
-    late_replies::late_replies_of_the_former_server [77, 80, 81]
-    ownership::owned_entries_stay [79]
-    skipped_events::grants_after_skipped_events
+    restored_holds::locks_are_reconciled_after_a_backup_is_restored [77, 78]
+    restored_waits::waiters_resync_after_a_backup_is_restored [80, 81]
+    lost_notifications::holders_detect_lock_loss_without_notifications [77]
+    lost_notifications::waiters_make_progress_without_notifications [80, 81]
+    late_replies::clients_recover_from_stale_replies_after_a_restore [77, 80, 81]
+    ownership::entries_in_use_are_not_removed_as_orphans [79]
+    skipped_events::missed_watch_events_do_not_break_exclusion
 }

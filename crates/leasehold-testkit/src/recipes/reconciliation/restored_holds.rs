@@ -9,19 +9,19 @@ use super::helpers::{NAME, expect_entry_removed, lingering_cohort};
 use super::scenario::{Scenario, run_scenarios};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, soon};
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
-pub(super) async fn holds_after_a_restore(service: Arc<dyn TestService>) {
+pub(super) async fn locks_are_reconciled_after_a_backup_is_restored(service: Arc<dyn TestService>) {
     run_scenarios!(
         service,
         Fixture::with_restores,
         [
-            the_service_forgets_a_write,
-            the_holder_of_a_forgotten_entry_is_notified,
-            the_cohort_of_a_forgotten_entry_is_notified,
+            a_restore_rolls_back_a_write,
+            a_holder_is_notified_if_its_entry_is_rolled_back,
+            a_cohort_is_notified_if_its_entry_is_rolled_back,
             a_released_entry_does_not_block_another_session,
             a_released_entry_does_not_block_its_former_holder,
-            a_released_entry_is_not_taken_for_the_next_hold,
+            a_released_entry_is_not_mistaken_for_the_next_hold,
             the_entry_of_a_cancelled_waiter_is_removed,
             released_entries_of_all_recipes_are_removed,
         ]
@@ -37,17 +37,17 @@ async fn release_all(guards: Vec<MutexGuard>) {
 }
 
 /// Tests the test service. Without a real loss of data, the remaining scenarios prove nothing.
-async fn the_service_forgets_a_write(scenario: &Scenario) {
-    let node = scenario.node().await;
+async fn a_restore_rolls_back_a_write(scenario: &Scenario) {
+    let coordinator = scenario.coordinator().await;
     scenario.back_up().await;
-    node.register(NAME).write("forgotten").await.expect("written");
+    coordinator.register(NAME).write("forgotten").await.expect("written");
     assert!(scenario.is_register_stored().await);
     scenario.restore().await;
     assert!(!scenario.is_register_stored().await, "the write survived the restore");
 }
 
-async fn the_holder_of_a_forgotten_entry_is_notified(scenario: &Scenario) {
-    let mutexes = scenario.mutex_in_each_layout(&scenario.node().await);
+async fn a_holder_is_notified_if_its_entry_is_rolled_back(scenario: &Scenario) {
+    let mutexes = scenario.mutex_in_each_layout(&scenario.coordinator().await);
     scenario.back_up().await;
     let guards = lock_all("the lock is free", &mutexes).await;
     scenario.restore().await;
@@ -55,8 +55,8 @@ async fn the_holder_of_a_forgotten_entry_is_notified(scenario: &Scenario) {
     lock_all("the holder locks again", &mutexes).await;
 }
 
-async fn the_cohort_of_a_forgotten_entry_is_notified(scenario: &Scenario) {
-    let mutex = scenario.node().await.mutex(NAME).cohort(lingering_cohort());
+async fn a_cohort_is_notified_if_its_entry_is_rolled_back(scenario: &Scenario) {
+    let mutex = scenario.coordinator().await.mutex(NAME).cohort(lingering_cohort());
     scenario.back_up().await;
     let turn = mutex.lock().await.expect("locked");
     scenario.restore().await;
@@ -66,9 +66,9 @@ async fn the_cohort_of_a_forgotten_entry_is_notified(scenario: &Scenario) {
 }
 
 async fn a_released_entry_does_not_block_another_session(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
-    let guards = lock_all("the lock is free", &scenario.mutex_in_each_layout(&node)).await;
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
+    let guards = lock_all("the lock is free", &scenario.mutex_in_each_layout(&coordinator)).await;
     scenario.back_up().await;
     release_all(guards).await;
     scenario.restore().await;
@@ -77,7 +77,7 @@ async fn a_released_entry_does_not_block_another_session(scenario: &Scenario) {
 }
 
 async fn a_released_entry_does_not_block_its_former_holder(scenario: &Scenario) {
-    let mutexes = scenario.mutex_in_each_layout(&scenario.node().await);
+    let mutexes = scenario.mutex_in_each_layout(&scenario.coordinator().await);
     let guards = lock_all("the lock is free", &mutexes).await;
     scenario.back_up().await;
     release_all(guards).await;
@@ -87,8 +87,8 @@ async fn a_released_entry_does_not_block_its_former_holder(scenario: &Scenario) 
 }
 
 /// A backend may store both entries under the same key.
-async fn a_released_entry_is_not_taken_for_the_next_hold(scenario: &Scenario) {
-    let mutexes = scenario.mutex_in_each_layout(&scenario.node().await);
+async fn a_released_entry_is_not_mistaken_for_the_next_hold(scenario: &Scenario) {
+    let mutexes = scenario.mutex_in_each_layout(&scenario.coordinator().await);
     let guards = lock_all("the lock is free", &mutexes).await;
     scenario.back_up().await;
     release_all(guards).await;
@@ -100,10 +100,10 @@ async fn a_released_entry_is_not_taken_for_the_next_hold(scenario: &Scenario) {
 }
 
 async fn the_entry_of_a_cancelled_waiter_is_removed(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
     let guard = rival.mutex(NAME).lock().await.expect("locked");
-    let waiting = spawn_lock(node.mutex(NAME));
+    let waiting = spawn_lock(coordinator.mutex(NAME));
     scenario.wait_for_entries(2).await;
     scenario.back_up().await;
     waiting.abort();
@@ -114,13 +114,13 @@ async fn the_entry_of_a_cancelled_waiter_is_removed(scenario: &Scenario) {
 }
 
 async fn released_entries_of_all_recipes_are_removed(scenario: &Scenario) {
-    let node = scenario.node().await;
+    let coordinator = scenario.coordinator().await;
     let guards = (
-        node.rw_lock(NAME).read().await.expect("locked"),
-        node.semaphore(NAME, 2).acquire().await.expect("acquired"),
-        node.election(NAME).value("leader").campaign().await.expect("elected"),
-        node.group(NAME).join("member").await.expect("joined"),
-        node.double_barrier(NAME, 1).enter().await.expect("entered"),
+        coordinator.rw_lock(NAME).read().await.expect("locked"),
+        coordinator.semaphore(NAME, 2).acquire().await.expect("acquired"),
+        coordinator.election(NAME).value("leader").campaign().await.expect("elected"),
+        coordinator.group(NAME).join("member").await.expect("joined"),
+        coordinator.double_barrier(NAME, 1).enter().await.expect("entered"),
     );
     scenario.back_up().await;
     drop(guards);

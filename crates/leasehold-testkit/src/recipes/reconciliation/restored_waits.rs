@@ -10,31 +10,31 @@ use crate::contract::TestService;
 use crate::fixture::{
     Fixture, assert_fails, granted, joined, next_matching, spawn, wait_until, write_after_outage,
 };
-use crate::recipes::common::{spawn_lock, spawn_read};
+use crate::recipes::helpers::{spawn_lock, spawn_read};
 
-pub(super) async fn waits_after_a_restore(service: Arc<dyn TestService>) {
+pub(super) async fn waiters_resync_after_a_backup_is_restored(service: Arc<dyn TestService>) {
     run_scenarios!(
         service,
         Fixture::with_restores,
         [
-            a_forgotten_waiter_enqueues_again,
-            a_forgotten_reader_enqueues_again,
+            a_waiter_requeues_if_its_entry_is_rolled_back,
+            a_reader_requeues_if_its_entry_is_rolled_back,
             a_register_watch_shows_the_older_value,
             a_register_watch_shows_a_new_value_with_a_repeated_version,
-            a_forgotten_barrier_fails_its_waiter,
-            a_forgotten_reset_fails_the_waiter_of_a_latch,
+            a_waiter_fails_if_its_barrier_is_rolled_back,
+            a_waiter_fails_if_a_latch_reset_is_rolled_back,
             a_watcher_sees_the_older_value,
             an_observer_sees_the_older_members,
         ]
     );
 }
 
-async fn a_forgotten_waiter_enqueues_again(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
+async fn a_waiter_requeues_if_its_entry_is_rolled_back(scenario: &Scenario) {
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
     scenario.back_up().await;
     let guard = rival.mutex(NAME).lock().await.expect("locked");
-    let waiting = spawn_lock(node.mutex(NAME));
+    let waiting = spawn_lock(coordinator.mutex(NAME));
     scenario.wait_for_entries(2).await;
     scenario.restore().await;
     let _next = granted("the waiter gets the free lock", waiting).await;
@@ -43,12 +43,12 @@ async fn a_forgotten_waiter_enqueues_again(scenario: &Scenario) {
 }
 
 /// The writer's entry is in the backup, so only the reader's own entry changes.
-async fn a_forgotten_reader_enqueues_again(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
+async fn a_reader_requeues_if_its_entry_is_rolled_back(scenario: &Scenario) {
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
     let writer = rival.rw_lock(NAME).write().await.expect("locked");
     scenario.back_up().await;
-    let waiting = spawn_read(node.rw_lock(NAME));
+    let waiting = spawn_read(coordinator.rw_lock(NAME));
     scenario.wait_for_entries(2).await;
     scenario.restore().await;
     scenario.wait_for_entries(2).await;
@@ -59,7 +59,7 @@ async fn a_forgotten_reader_enqueues_again(scenario: &Scenario) {
 
 /// The version repeats on a service that counts the writes of each register.
 async fn a_register_watch_shows_a_new_value_with_a_repeated_version(scenario: &Scenario) {
-    let register = scenario.node().await.register(NAME);
+    let register = scenario.coordinator().await.register(NAME);
     let mut watch = register.watch().expect("a valid name");
     register.write("old").await.expect("written");
     scenario.back_up().await;
@@ -74,7 +74,7 @@ async fn a_register_watch_shows_a_new_value_with_a_repeated_version(scenario: &S
 }
 
 async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
-    let register = scenario.node().await.register(NAME);
+    let register = scenario.coordinator().await.register(NAME);
     let mut watch = register.watch().expect("a valid name");
     let mut wait_for = async |value: &str| {
         next_matching(&mut watch, &format!("the register is {value:?}"), |seen| {
@@ -98,9 +98,9 @@ async fn a_register_watch_shows_the_older_value(scenario: &Scenario) {
     assert_eq!(changed.expect("the register exists").value, "old");
 }
 
-async fn a_forgotten_barrier_fails_its_waiter(scenario: &Scenario) {
-    let (node, calls) = scenario.counting_node().await;
-    let barrier = scenario.track(node).barrier(NAME);
+async fn a_waiter_fails_if_its_barrier_is_rolled_back(scenario: &Scenario) {
+    let (coordinator, calls) = scenario.counting_coordinator().await;
+    let barrier = scenario.track(coordinator).barrier(NAME);
     scenario.back_up().await;
     barrier.set().await.expect("set");
     let waiting = spawn(async move { barrier.wait().await });
@@ -109,9 +109,9 @@ async fn a_forgotten_barrier_fails_its_waiter(scenario: &Scenario) {
     assert_fails(joined("the wait ends", waiting).await, ErrorKind::Indeterminate);
 }
 
-async fn a_forgotten_reset_fails_the_waiter_of_a_latch(scenario: &Scenario) {
-    let (node, calls) = scenario.counting_node().await;
-    let latch = scenario.track(node).latch(NAME, 1);
+async fn a_waiter_fails_if_a_latch_reset_is_rolled_back(scenario: &Scenario) {
+    let (coordinator, calls) = scenario.counting_coordinator().await;
+    let latch = scenario.track(coordinator).latch(NAME, 1);
     latch.count_down().await.expect("counted");
     scenario.back_up().await;
     assert!(latch.reset().await.expect("reset"));
@@ -122,9 +122,9 @@ async fn a_forgotten_reset_fails_the_waiter_of_a_latch(scenario: &Scenario) {
 }
 
 async fn a_watcher_sees_the_older_value(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let leader = scenario.direct_node().await;
-    let mut stream = node.election(NAME).watch().expect("a valid name");
+    let coordinator = scenario.coordinator().await;
+    let leader = scenario.direct_coordinator().await;
+    let mut stream = coordinator.election(NAME).watch().expect("a valid name");
     let leadership = leader.election(NAME).value("old").campaign().await.expect("elected");
     scenario.back_up().await;
     leadership.set_value("new").await.expect("published");
@@ -134,9 +134,9 @@ async fn a_watcher_sees_the_older_value(scenario: &Scenario) {
 }
 
 async fn an_observer_sees_the_older_members(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let members = scenario.direct_node().await;
-    let mut stream = node.group(NAME).watch().expect("a valid name");
+    let coordinator = scenario.coordinator().await;
+    let members = scenario.direct_coordinator().await;
+    let mut stream = coordinator.group(NAME).watch().expect("a valid name");
     let _stays = members.group(NAME).join("stays").await.expect("joined");
     scenario.back_up().await;
     let forgotten = members.group(NAME).join("forgotten").await.expect("joined");

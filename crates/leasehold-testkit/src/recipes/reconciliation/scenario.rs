@@ -82,40 +82,41 @@ impl Deref for Scenario {
 
 impl Scenario {
     /// Connects a coordinator. Its session must last until the end of the scenario.
-    pub(super) async fn node(&self) -> Coordinator {
-        self.node_from(self.builder()).await
+    pub(super) async fn coordinator(&self) -> Coordinator {
+        self.coordinator_from(self.builder()).await
     }
 
-    /// Like `node`, with other options.
-    pub(super) async fn node_from(&self, builder: CoordinatorBuilder) -> Coordinator {
+    /// Like `coordinator`, with other options.
+    pub(super) async fn coordinator_from(&self, builder: CoordinatorBuilder) -> Coordinator {
         self.track(self.connect(builder).await)
     }
 
-    /// Like `node`, but not affected by network faults.
-    pub(super) async fn direct_node(&self) -> Coordinator {
-        self.track(self.fixture.direct_node().await)
+    /// Like `coordinator`, but not affected by network faults.
+    pub(super) async fn direct_coordinator(&self) -> Coordinator {
+        self.track(self.fixture.direct_coordinator().await)
     }
 
-    pub(super) fn track(&self, node: Coordinator) -> Coordinator {
-        let session = node.status().borrow().session.clone();
-        self.sessions.borrow_mut().push((node.clone(), session));
-        node
+    pub(super) fn track(&self, coordinator: Coordinator) -> Coordinator {
+        let session = coordinator.status().borrow().session.clone();
+        self.sessions.borrow_mut().push((coordinator.clone(), session));
+        coordinator
     }
 
     fn assert_sessions_survived(&self) {
-        for (node, first) in self.sessions.borrow().iter() {
-            assert_eq!(&node.status().borrow().session, first, "the session survives");
+        for (coordinator, first) in self.sessions.borrow().iter() {
+            assert_eq!(&coordinator.status().borrow().session, first, "the session survives");
         }
     }
 
     /// Returns a mutex in leasehold's layout, and a mutex in each supported client layout.
-    pub(super) fn mutex_in_each_layout(&self, node: &Coordinator) -> Vec<Mutex> {
-        let layouts = node.capabilities().client_layouts.iter().filter(|(_, kind)| *kind == KeyKind::Mutex);
+    pub(super) fn mutex_in_each_layout(&self, coordinator: &Coordinator) -> Vec<Mutex> {
+        let layouts =
+            coordinator.capabilities().client_layouts.iter().filter(|(_, kind)| *kind == KeyKind::Mutex);
         let foreign = layouts.map(|(layout, _)| {
             let path = format!("/{layout}/{}", self.namespace.as_str());
-            node.at(*layout, path).mutex().expect("a supported layout")
+            coordinator.at(*layout, path).mutex().expect("a supported layout")
         });
-        [node.mutex(NAME)].into_iter().chain(foreign).collect()
+        [coordinator.mutex(NAME)].into_iter().chain(foreign).collect()
     }
 
     /// Polls until `condition` holds.

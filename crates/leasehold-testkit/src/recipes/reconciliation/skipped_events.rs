@@ -9,7 +9,7 @@ use super::scenario::{Scenario, run_scenarios};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, QUIET_PERIOD, SHORT_TIMEOUT, assert_timed_out};
 
-pub(super) async fn grants_after_skipped_events(service: Arc<dyn TestService>) {
+pub(super) async fn missed_watch_events_do_not_break_exclusion(service: Arc<dyn TestService>) {
     run_scenarios!(
         service,
         std::convert::identity::<Fixture>,
@@ -24,25 +24,25 @@ async fn heal_after_the_events(scenario: &Scenario) {
 
 /// The session's earlier hold leaves a replica of the queue, which misses the rival's entry.
 async fn a_mutex_has_one_holder(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
-    let earlier = node.mutex(NAME).lock().await.expect("locked");
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
+    let earlier = coordinator.mutex(NAME).lock().await.expect("locked");
     sleep(QUIET_PERIOD).await;
     earlier.release().await.expect("released");
     scenario.drop_notifications().await;
     let guard = rival.mutex(NAME).lock().await.expect("locked");
     heal_after_the_events(scenario).await;
-    assert_timed_out(node.mutex(NAME).try_lock_for(SHORT_TIMEOUT).await);
+    assert_timed_out(coordinator.mutex(NAME).try_lock_for(SHORT_TIMEOUT).await);
     assert!(guard.is_held());
 }
 
 async fn a_semaphore_keeps_its_limit(scenario: &Scenario) {
-    let node = scenario.node().await;
-    let rival = scenario.direct_node().await;
-    let first = node.semaphore(NAME, 2).acquire().await.expect("acquired");
+    let coordinator = scenario.coordinator().await;
+    let rival = scenario.direct_coordinator().await;
+    let first = coordinator.semaphore(NAME, 2).acquire().await.expect("acquired");
     scenario.drop_notifications().await;
     let second = rival.semaphore(NAME, 2).acquire().await.expect("acquired");
     heal_after_the_events(scenario).await;
-    assert_timed_out(node.semaphore(NAME, 2).try_acquire_for(SHORT_TIMEOUT).await);
+    assert_timed_out(coordinator.semaphore(NAME, 2).try_acquire_for(SHORT_TIMEOUT).await);
     assert!(first.is_held() && second.is_held());
 }

@@ -8,14 +8,18 @@ use leasehold_core::register::Counter;
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, assert_fails, assert_fails_for, soon};
-use crate::recipes::common::UpdateTally;
+use crate::recipes::helpers::UpdateTally;
 
 pub(super) async fn a_counter_is_exact_under_contention(fixture: Fixture) {
     const ROUNDS: i64 = 8;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
 
-    let tasks = nodes.iter().flat_map(|node| [node.counter("one"), node.counter("one")]).enumerate().map(
-        |(task, counter)| async move {
+    let tasks = coordinators
+        .iter()
+        .flat_map(|coordinator| [coordinator.counter("one"), coordinator.counter("one")])
+        .enumerate()
+        .map(|(task, counter)| async move {
             let mut sums = Vec::new();
             for _ in 0..ROUNDS {
                 let step = if task % 2 == 0 { 5 } else { -3 };
@@ -23,26 +27,26 @@ pub(super) async fn a_counter_is_exact_under_contention(fixture: Fixture) {
                 sums.push(sum);
             }
             sums
-        },
-    );
+        });
     let sums = soon("all have added", join_all(tasks)).await.concat();
 
     assert_eq!(sums.len() as i64, 6 * ROUNDS);
     let total = 3 * ROUNDS * (5 - 3);
-    assert_eq!(nodes[0].counter("one").add(1).await.expect("added"), total + 1);
+    assert_eq!(coordinators[0].counter("one").add(1).await.expect("added"), total + 1);
     assert!(sums.contains(&total), "the last addition returned the total");
 }
 
-/// Two nodes add while their replies are sometimes lost. A third node has a reliable connection.
-pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await];
-    let sound = fixture.direct_node().await;
-    let disturbed = nodes.each_ref().map(|node| node.counter("one"));
+/// Two coordinators add while their replies are sometimes lost. A third coordinator has a reliable
+/// connection.
+pub(super) async fn a_counter_stays_correct_despite_lost_replies(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinators = [fixture.coordinator().await, fixture.coordinator().await];
+    let healthy = fixture.direct_coordinator().await;
+    let disturbed = coordinators.each_ref().map(|coordinator| coordinator.counter("one"));
 
     let mut updates = UpdateTally::default();
     for _ in 0..4 {
-        let counter = sound.counter("one");
+        let counter = healthy.counter("one");
         let others = async {
             for _ in 0..5 {
                 counter.add(1).await.expect("added over the direct connection");
@@ -51,22 +55,22 @@ pub(super) async fn a_counter_is_exact_over_lost_replies(fixture: Fixture) {
         };
 
         let add = async |counter: &Counter| counter.add(1).await;
-        let adding = updates.run_over_lost_replies(&fixture, Duration::from_millis(3), &disturbed, add);
+        let adding = updates.run_with_lost_replies(&fixture, Duration::from_millis(3), &disturbed, add);
         tokio::join!(adding, soon("the direct additions are answered", others));
         updates.applied += 5;
     }
 
-    updates.assert_explains(sound.counter("one").read().await.expect("read"));
+    updates.assert_consistent_with(healthy.counter("one").read().await.expect("read"));
     // No request in flight can be applied after this addition.
-    updates.assert_explains(sound.counter("one").add(1).await.expect("added") - 1);
+    updates.assert_consistent_with(healthy.counter("one").add(1).await.expect("added") - 1);
 }
 
 pub(super) async fn a_counter_rejects_overflow_and_non_numeric_values(fixture: Fixture) {
-    let node = fixture.node().await;
-    let counter = node.counter("one");
+    let coordinator = fixture.coordinator().await;
+    let counter = coordinator.counter("one");
     assert_eq!(counter.read().await.expect("read"), 0);
     assert_eq!(counter.add(0).await.expect("added"), 0);
-    assert_eq!(node.register("one").read().await.expect("read"), None, "nothing was to be written");
+    assert_eq!(coordinator.register("one").read().await.expect("read"), None, "nothing was to be written");
 
     counter.compare_and_set(0, i64::MAX).await.expect("answered");
     assert_fails(counter.compare_and_set(0, 5).await, ErrorKind::Conflict);
@@ -78,13 +82,13 @@ pub(super) async fn a_counter_rejects_overflow_and_non_numeric_values(fixture: F
     counter.compare_and_set(i64::MAX, i64::MIN).await.expect("answered");
     assert_fails(counter.add(-1).await, ErrorKind::InvalidArgument);
     assert_eq!(counter.add(i64::MAX).await.expect("added"), -1);
-    assert_eq!(node.register("one").read().await.expect("read").expect("written").value, "-1");
+    assert_eq!(coordinator.register("one").read().await.expect("read").expect("written").value, "-1");
 
     for foreign in ["", "1.5", "x", "9223372036854775808"] {
-        node.register("one").write(foreign).await.expect("written");
+        coordinator.register("one").write(foreign).await.expect("written");
         assert_fails(counter.read().await, ErrorKind::Corrupt);
         assert_fails(counter.add(1).await, ErrorKind::Corrupt);
         assert_fails(counter.compare_and_set(0, 1).await, ErrorKind::Corrupt);
-        assert_eq!(node.register("one").read().await.expect("read").expect("written").value, foreign);
+        assert_eq!(coordinator.register("one").read().await.expect("read").expect("written").value, foreign);
     }
 }

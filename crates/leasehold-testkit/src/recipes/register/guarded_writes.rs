@@ -7,15 +7,15 @@ use leasehold_core::register::VersionedValue;
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, QUIET_PERIOD, TEST_TIMEOUT, assert_fails, granted, joined, soon, spawn};
-use crate::recipes::common::spawn_lock;
+use crate::recipes::helpers::spawn_lock;
 
-pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
+pub(super) async fn a_guarded_write_requires_holding_the_lock(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let register = node.register("one");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let register = coordinator.register("one");
 
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let version = register.write_held(&guard, "held").await.expect("written");
     let next = register.compare_and_set_held(&guard, version, "still held").await.expect("written");
     assert_fails(register.compare_and_set_held(&guard, version, "stale").await, ErrorKind::Conflict);
@@ -51,27 +51,27 @@ pub(super) async fn a_write_depends_on_a_lock(fixture: Fixture) {
     refused(&guard, &[]).await;
 
     // The lock is released.
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
     let held = guard.held();
     guard.release().await.expect("released");
     refused(&held, &[]).await;
 
     // The session ends. The holder may not have noticed yet. If the service also closes the
     // connection, a write in flight is indeterminate.
-    let guard = node.rw_lock("one").read().await.expect("locked");
-    fixture.expire(&node).await;
+    let guard = coordinator.rw_lock("one").read().await.expect("locked");
+    fixture.expire(&coordinator).await;
     refused(&guard, &[ErrorKind::Indeterminate]).await;
 }
 
 /// A holder writes in a loop and loses the lock. Then the next holder writes.
-pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
+pub(super) async fn a_stale_holder_cannot_overwrite_a_newer_value(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
 
     for round in 0..5_u32 {
-        let guard = node.mutex("one").lock().await.expect("locked");
-        let register = node.register("one");
+        let guard = coordinator.mutex("one").lock().await.expect("locked");
+        let register = coordinator.register("one");
         let held = guard.held();
         let writing = spawn(async move {
             loop {
@@ -85,8 +85,8 @@ pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
         fixture.observer().await.wait_for_len("one", 2).await;
         sleep(Duration::from_millis(u64::from(round) * 3)).await;
 
-        fixture.expire(&node).await;
-        let next = granted("the next is granted", next).await;
+        fixture.expire(&coordinator).await;
+        let next = granted("the next waiter acquires", next).await;
         let version = other.register("one").write_held(&next, "second").await.expect("written");
 
         let error = joined("the first is refused", writing).await;
@@ -102,15 +102,15 @@ pub(super) async fn a_late_holder_writes_nothing(fixture: Fixture) {
 }
 
 pub(super) async fn a_holder_can_write_during_a_shutdown(fixture: Fixture) {
-    let node = fixture.node().await;
-    let guard = node.mutex("one").lock().await.expect("locked");
+    let coordinator = fixture.coordinator().await;
+    let guard = coordinator.mutex("one").lock().await.expect("locked");
 
     let waiting = spawn({
-        let register = node.register("two");
+        let register = coordinator.register("two");
         async move { register.changed(0).await }
     });
     let working = spawn({
-        let register = node.register("one");
+        let register = coordinator.register("one");
         async move {
             guard.cancellation_token().cancelled().await;
             register.write_held(&guard, "last word").await.expect("written");
@@ -120,10 +120,12 @@ pub(super) async fn a_holder_can_write_during_a_shutdown(fixture: Fixture) {
         }
     });
 
-    soon("the shutdown waits for the work", node.shutdown(TEST_TIMEOUT)).await.expect("the work has ended");
+    soon("the shutdown waits for the work", coordinator.shutdown(TEST_TIMEOUT))
+        .await
+        .expect("the work has ended");
     let seen = working.await.expect("no panic").expect("written");
     assert_eq!(seen.value, "last word");
     assert_fails(waiting.await.expect("no panic"), ErrorKind::Closed);
-    assert_fails(node.register("one").write("too late").await, ErrorKind::Closed);
+    assert_fails(coordinator.register("one").write("too late").await, ErrorKind::Closed);
     fixture.wait_until_empty().await;
 }

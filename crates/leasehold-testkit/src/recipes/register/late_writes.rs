@@ -31,10 +31,10 @@ impl SentConditions {
     }
 }
 
-async fn recording_node(fixture: &Fixture) -> (Coordinator, SentConditions) {
+async fn recording_coordinator(fixture: &Fixture) -> (Coordinator, SentConditions) {
     let sent = SentConditions::default();
     let backend = HookedBackend::new(fixture.service.backend(), sent.clone());
-    (fixture.connect(fixture.builder_over(backend)).await, sent)
+    (fixture.connect(fixture.builder_with(backend)).await, sent)
 }
 
 async fn assert_refused(fixture: &Fixture, session: &Arc<dyn Session>, held: &HeldEntry) {
@@ -43,11 +43,11 @@ async fn assert_refused(fixture: &Fixture, session: &Arc<dyn Session>, held: &He
     assert_eq!(outcome.expect("answered"), RegisterWriteOutcome::NotHeld, "{held:?}");
 }
 
-pub(super) async fn a_writers_write_is_refused_after_a_downgrade(fixture: Fixture) {
-    let (node, sent) = recording_node(&fixture).await;
+pub(super) async fn a_delayed_write_is_rejected_after_a_downgrade(fixture: Fixture) {
+    let (coordinator, sent) = recording_coordinator(&fixture).await;
     let session = fixture.session().await;
-    let writer = node.rw_lock("one").write().await.expect("locked");
-    let register = node.register("one");
+    let writer = coordinator.rw_lock("one").write().await.expect("locked");
+    let register = coordinator.register("one");
     let held = writer.held();
     register.write_held(&held, "as a writer").await.expect("written");
     let reader = writer.downgrade().await.expect("downgraded");
@@ -56,37 +56,40 @@ pub(super) async fn a_writers_write_is_refused_after_a_downgrade(fixture: Fixtur
     reader.release().await.expect("released");
 }
 
-pub(super) async fn no_recipe_writes_under_a_recreated_entry(fixture: Fixture) {
-    let (node, sent) = recording_node(&fixture).await;
+pub(super) async fn a_delayed_write_is_rejected_even_if_its_entry_is_recreated(fixture: Fixture) {
+    let (coordinator, sent) = recording_coordinator(&fixture).await;
     let session = fixture.session().await;
     let write = async |held: &Held| {
-        node.register("one").write_held(held, "in time").await.expect("written");
+        coordinator.register("one").write_held(held, "in time").await.expect("written");
         sent.take_first()
     };
 
     let mut conditions = Vec::new();
-    conditions.push(write(&node.mutex("mutex").lock().await.expect("locked")).await);
-    conditions.push(write(&node.rw_lock("reader").read().await.expect("locked")).await);
-    conditions.push(write(&node.semaphore("permits", 3).acquire().await.expect("acquired")).await);
-    conditions.push(write(&node.election("leader").value("value").campaign().await.expect("elected")).await);
+    conditions.push(write(&coordinator.mutex("mutex").lock().await.expect("locked")).await);
+    conditions.push(write(&coordinator.rw_lock("reader").read().await.expect("locked")).await);
+    conditions.push(write(&coordinator.semaphore("permits", 3).acquire().await.expect("acquired")).await);
+    conditions
+        .push(write(&coordinator.election("leader").value("value").campaign().await.expect("elected")).await);
 
-    let cohort = node.mutex("cohort").cohort(CohortConfig::new());
+    let cohort = coordinator.mutex("cohort").cohort(CohortConfig::new());
     drop(cohort.lock().await.expect("locked"));
     conditions.push(write(&cohort.lock().await.expect("locked")).await);
     drop(cohort);
 
-    let both = MultiLock::new().member("here", node.mutex("first")).member("here", node.mutex("second"));
+    let both = MultiLock::new()
+        .member("here", coordinator.mutex("first"))
+        .member("here", coordinator.mutex("second"));
     let both = both.lock().await.expect("locked");
     for member in both.members() {
         conditions.push(write(&member.held().expect("a hold")).await);
     }
     drop(both);
 
-    let ran = node.once("job").run(|_held| async { Ok::<_, Infallible>("done") }).await;
+    let ran = coordinator.once("job").run(|_held| async { Ok::<_, Infallible>("done") }).await;
     assert!(ran.expect("recorded").is_ok());
     conditions.push(sent.take_first());
 
-    let inside = node.double_barrier("step", 1).enter().await.expect("entered");
+    let inside = coordinator.double_barrier("step", 1).enter().await.expect("entered");
     inside.leave().await.expect("left");
     conditions.push(sent.take_first());
 

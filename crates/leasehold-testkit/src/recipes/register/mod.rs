@@ -27,21 +27,21 @@ mod writing;
 use super::table;
 
 table! {
-    writing::versions_and_conditions
-    writing::one_of_many_writers_wins
-    writing::updates_under_contention_are_exact
+    writing::compare_and_set_requires_the_current_version
+    writing::exactly_one_concurrent_compare_and_set_succeeds
+    writing::concurrent_updates_are_each_applied_once
     writing::an_update_retries_on_conflict_until_its_timeout
-    guarded_writes::a_write_depends_on_a_lock
-    guarded_writes::a_late_holder_writes_nothing
+    guarded_writes::a_guarded_write_requires_holding_the_lock
+    guarded_writes::a_stale_holder_cannot_overwrite_a_newer_value
     guarded_writes::a_holder_can_write_during_a_shutdown
-    late_writes::a_writers_write_is_refused_after_a_downgrade
-    late_writes::no_recipe_writes_under_a_recreated_entry
-    writing::a_lost_reply_is_indeterminate
-    watching::watch_continues_across_cuts_restarts_and_lost_sessions
-    writing::bad_names_and_values_are_refused
+    late_writes::a_delayed_write_is_rejected_after_a_downgrade
+    late_writes::a_delayed_write_is_rejected_even_if_its_entry_is_recreated
+    writing::a_write_with_a_lost_reply_is_indeterminate
+    watching::watch_survives_disconnects_restarts_and_session_expiry
+    writing::invalid_names_and_oversized_values_are_rejected
     writing::foreign_data_is_reported_as_corrupt
     writing::a_dropped_update_is_applied_at_most_once
     counter::a_counter_is_exact_under_contention
-    counter::a_counter_is_exact_over_lost_replies
+    counter::a_counter_stays_correct_despite_lost_replies
     counter::a_counter_rejects_overflow_and_non_numeric_values
 }

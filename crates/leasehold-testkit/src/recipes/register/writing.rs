@@ -13,10 +13,10 @@ use tokio::time::sleep;
 use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_fails, assert_fails_for, soon, write_raw};
 use crate::polls::{poll_counts, poll_times};
 
-pub(super) async fn versions_and_conditions(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let mine = node.register("one");
+pub(super) async fn compare_and_set_requires_the_current_version(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let mine = coordinator.register("one");
     let theirs = other.register("one");
     assert_eq!(mine.read().await.expect("read"), None);
     assert_fails(mine.compare_and_set(7, "early").await, ErrorKind::Conflict);
@@ -36,17 +36,22 @@ pub(super) async fn versions_and_conditions(fixture: Fixture) {
 
     let version = theirs.write("whatever is there").await.expect("written");
     assert!(version > last, "{version} after {last}");
-    let seen =
-        soon("the first node sees the write", mine.changed(last)).await.expect("read").expect("written");
+    let seen = soon("the first coordinator sees the write", mine.changed(last))
+        .await
+        .expect("read")
+        .expect("written");
     assert_eq!(seen, VersionedValue { value: "whatever is there".into(), version });
-    assert_eq!(node.register("One").read().await.expect("read"), None, "another name");
+    assert_eq!(coordinator.register("One").read().await.expect("read"), None, "another name");
 }
 
-pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+pub(super) async fn exactly_one_concurrent_compare_and_set_succeeds(fixture: Fixture) {
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
     let mut version = 0;
     for _ in 0..10 {
-        let writes = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]);
+        let writes = coordinators
+            .iter()
+            .flat_map(|coordinator| [coordinator.register("one"), coordinator.register("one")]);
         let writes = writes.enumerate().map(|(number, register)| async move {
             let value = number.to_string();
             (value.clone(), register.compare_and_set(version, value).await.optional().expect("answered"))
@@ -54,8 +59,9 @@ pub(super) async fn one_of_many_writers_wins(fixture: Fixture) {
         let outcomes = soon("all are answered", join_all(writes)).await;
         let winners: Vec<_> = outcomes.into_iter().filter_map(|(value, won)| Some((value, won?))).collect();
         let [(value, won)] = &winners[..] else { panic!("expected a single winner: {winners:?}") };
-        let seen =
-            soon("the write is visible", nodes[0].register("one").changed(version)).await.expect("read");
+        let seen = soon("the write is visible", coordinators[0].register("one").changed(version))
+            .await
+            .expect("read");
         assert_eq!(seen, Some(VersionedValue { value: value.clone().into(), version: *won }));
         version = *won;
     }
@@ -73,12 +79,15 @@ fn number(seen: Option<&VersionedValue>) -> u64 {
     })
 }
 
-pub(super) async fn updates_under_contention_are_exact(fixture: Fixture) {
+pub(super) async fn concurrent_updates_are_each_applied_once(fixture: Fixture) {
     const UPDATES: u64 = 10;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.direct_node().await];
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.direct_coordinator().await];
     let computed = AtomicU64::new(0);
 
-    let registers = nodes.iter().flat_map(|node| [node.register("one"), node.register("one")]);
+    let registers = coordinators
+        .iter()
+        .flat_map(|coordinator| [coordinator.register("one"), coordinator.register("one")]);
     let tasks = registers.map(async |register| {
         for _ in 0..UPDATES {
             let updated = register.update(|seen| {
@@ -90,18 +99,18 @@ pub(super) async fn updates_under_contention_are_exact(fixture: Fixture) {
     });
     soon("all have updated", join_all(tasks)).await;
 
-    let updates = 2 * nodes.len() as u64 * UPDATES;
-    let seen = nodes[0].register("one").update(|_| None).await.expect("read");
+    let updates = 2 * coordinators.len() as u64 * UPDATES;
+    let seen = coordinators[0].register("one").update(|_| None).await.expect("read");
     assert_eq!(seen, Updated::Declined);
-    let last = nodes[1].register("one").update(plus_one).await.expect("updated").written();
+    let last = coordinators[1].register("one").update(plus_one).await.expect("updated").written();
     assert_eq!(number(last.as_ref()), updates + 1);
     assert!(computed.load(Ordering::SeqCst) >= updates);
 }
 
 pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
-    let register = node.register("one");
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
+    let register = coordinator.register("one");
     let rival = other.register("one");
 
     // A write from inside the closure always causes a conflict. The closure may block, because the
@@ -130,7 +139,7 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
         });
 
         assert_fails(soon("the update times out", outrun).await, ErrorKind::Conflict);
-        assert!(runs == 1 || !acquire_timeout.is_zero(), "one try: {runs}");
+        assert!(runs == 1 || !acquire_timeout.is_zero(), "a zero timeout allows one attempt: {runs}");
         let last = last.expect("the closure ran");
         assert_eq!(rival.read().await.expect("read"), Some(last.clone()), "nothing was written");
         let _ = soon("the write is visible", register.changed(last.version - 1)).await.expect("read");
@@ -141,18 +150,18 @@ pub(super) async fn an_update_retries_on_conflict_until_its_timeout(fixture: Fix
     assert_eq!(register.read().await.expect("read"), before);
 }
 
-pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
-    let fixture = fixture.with_cuts();
-    let node = fixture.node().await;
-    let other = fixture.direct_node().await;
+pub(super) async fn a_write_with_a_lost_reply_is_indeterminate(fixture: Fixture) {
+    let fixture = fixture.with_disconnects();
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.direct_coordinator().await;
 
     other.register("one").write("before").await.expect("written");
     other.register("two").write("before").await.expect("written");
-    let version = node.register("two").read().await.expect("read").expect("written").version;
+    let version = coordinator.register("two").read().await.expect("read").expect("written").version;
 
     fixture.service.cut_replies().await;
-    let blind = node.register("one");
-    let conditional = node.register("two");
+    let blind = coordinator.register("one");
+    let conditional = coordinator.register("two");
     let (blind, conditional) = tokio::join!(
         soon("an answer", blind.write("after")),
         soon("an answer", conditional.compare_and_set(version, "after")),
@@ -178,24 +187,26 @@ pub(super) async fn a_lost_reply_is_indeterminate(fixture: Fixture) {
             "applied, but reported as failed: {error}"
         );
 
-        soon("writes succeed again", async { while node.register(name).write("again").await.is_err() {} })
-            .await;
+        soon("writes succeed again", async {
+            while coordinator.register(name).write("again").await.is_err() {}
+        })
+        .await;
     }
 }
 
-pub(super) async fn bad_names_and_values_are_refused(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn invalid_names_and_oversized_values_are_rejected(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     for name in ["", "a\0", &"x".repeat(256)] {
-        let register = node.register(name);
+        let register = coordinator.register(name);
         assert_fails_for(register.read().await, ErrorKind::InvalidName, name);
         assert_fails_for(register.write("x").await, ErrorKind::InvalidName, name);
         assert_fails_for(register.update(plus_one).await, ErrorKind::InvalidName, name);
         assert_fails_for(register.changed(0).await, ErrorKind::InvalidName, name);
-        assert_fails_for(node.counter(name).add(1).await, ErrorKind::InvalidName, name);
+        assert_fails_for(coordinator.counter(name).add(1).await, ErrorKind::InvalidName, name);
     }
 
-    let large = Bytes::from(vec![b'x'; node.capabilities().max_value_bytes]);
-    let register = node.register("large");
+    let large = Bytes::from(vec![b'x'; coordinator.capabilities().max_value_bytes]);
+    let register = coordinator.register("large");
     assert_fails(register.write(large.clone()).await, ErrorKind::TooLarge);
     assert_fails(register.compare_and_set(0, large.clone()).await, ErrorKind::TooLarge);
     assert_fails(register.update(|_| Some(large.clone())).await, ErrorKind::TooLarge);
@@ -207,17 +218,17 @@ pub(super) async fn bad_names_and_values_are_refused(fixture: Fixture) {
 }
 
 pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let foreign_client = fixture.direct_session().await;
     let path = fixture.path_of(KeyKind::Register, "one");
     for foreign in [&b"7"[..], b"", b"\xff\n"] {
         write_raw(&foreign_client, &path, foreign).await;
-        let register = node.register("one");
+        let register = coordinator.register("one");
         soon("the foreign data is visible", async { while register.read().await.is_ok() {} }).await;
         assert_fails_for(register.read().await, ErrorKind::Corrupt, "one");
         assert_fails_for(register.update(plus_one).await, ErrorKind::Corrupt, "one");
         assert_fails_for(register.changed(0).await, ErrorKind::Corrupt, "one");
-        assert_fails_for(node.counter("one").read().await, ErrorKind::Corrupt, "one");
+        assert_fails_for(coordinator.counter("one").read().await, ErrorKind::Corrupt, "one");
         let mut watch = register.watch().expect("a valid name");
         assert!(soon("the error is reported", watch.next()).await.expect("an item").is_err());
         assert!(soon("the end", watch.next()).await.is_none());
@@ -227,13 +238,13 @@ pub(super) async fn foreign_data_is_reported_as_corrupt(fixture: Fixture) {
 }
 
 pub(super) async fn a_dropped_update_is_applied_at_most_once(fixture: Fixture) {
-    let node = fixture.node().await;
-    let counter = node.counter("one");
-    let pace = Duration::from_micros(300);
+    let coordinator = fixture.coordinator().await;
+    let counter = coordinator.counter("one");
+    let poll_interval = Duration::from_micros(300);
 
     let mut before = 0;
     for polls in poll_counts() {
-        let finished = poll_times(counter.add(1), polls, pace).await;
+        let finished = poll_times(counter.add(1), polls, poll_interval).await;
         // An update in flight is applied before this addition, or never.
         let after = counter.add(1).await.expect("added");
         assert!(
@@ -246,7 +257,7 @@ pub(super) async fn a_dropped_update_is_applied_at_most_once(fixture: Fixture) {
             break;
         }
 
-        sleep(pace * 10).await;
+        sleep(poll_interval * 10).await;
         assert_eq!(counter.read().await.expect("read"), after, "no late update is applied");
         before = after;
     }

@@ -5,12 +5,12 @@ use leasehold_core::backend::{KeyKind, Mode};
 
 use crate::fixture::{Fixture, assert_fails_for, granted, release_when_granted};
 use crate::is_busy;
-use crate::recipes::common::{ForeignEntry, assert_still_waiting, spawn_read, spawn_write};
+use crate::recipes::helpers::{ForeignEntry, assert_still_waiting, spawn_read, spawn_write};
 
-pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn an_entry_with_an_incompatible_mode_blocks_later_waiters(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let lock = node.rw_lock("one");
+    let lock = coordinator.rw_lock("one");
 
     for announced in [false, true] {
         let mode = Mode::Permits { count: 1, limit: 9, marked: announced };
@@ -26,7 +26,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
 
         foreign.remove().await;
         let reader = granted("the reader is granted after the removal", reader).await;
-        assert_still_waiting("a writer beside a reader", &mut writer).await;
+        assert_still_waiting("a writer overlaps with a reader", &mut writer).await;
 
         reader.release().await.expect("released");
         release_when_granted("the writer is granted", writer).await;
@@ -37,7 +37,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(fixture: Fixture) {
 }
 
 pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
-    let lock = fixture.node().await.rw_lock("one");
+    let lock = fixture.coordinator().await.rw_lock("one");
     fixture.service.insert_foreign_data(&fixture.path_of(KeyKind::RwLock, "one")).await;
     let foreign = fixture.list_keys().await;
     let tried = lock.try_write().await.expect("foreign data holds no lock");
@@ -48,11 +48,11 @@ pub(super) async fn foreign_data_is_ignored(fixture: Fixture) {
     assert_eq!(fixture.list_keys().await, foreign, "foreign data is unchanged");
 }
 
-pub(super) async fn bad_names_are_refused(fixture: Fixture) {
-    let node = fixture.node().await;
+pub(super) async fn invalid_names_are_rejected(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
     let too_long = "n".repeat(256);
     for bad in ["", &too_long, "a\0b", "a\nb"] {
-        let lock = node.rw_lock(bad);
+        let lock = coordinator.rw_lock(bad);
         assert_fails_for(lock.read().await, ErrorKind::InvalidName, bad);
         assert_fails_for(lock.write().await, ErrorKind::InvalidName, bad);
         assert_fails_for(lock.try_read().await, ErrorKind::InvalidName, bad);
@@ -61,9 +61,9 @@ pub(super) async fn bad_names_are_refused(fixture: Fixture) {
     }
 
     // Different recipes with the same name are independent.
-    let lock = node.rw_lock("one").try_write().await.expect("free");
-    let mutex = node.mutex("one").try_lock().await.expect("the mutex is free");
-    let permit = node.semaphore("one", 1).try_acquire().await.expect("the semaphore is free");
+    let lock = coordinator.rw_lock("one").try_write().await.expect("free");
+    let mutex = coordinator.mutex("one").try_lock().await.expect("the mutex is free");
+    let permit = coordinator.semaphore("one", 1).try_acquire().await.expect("the semaphore is free");
 
     lock.release().await.expect("released");
     mutex.release().await.expect("released");

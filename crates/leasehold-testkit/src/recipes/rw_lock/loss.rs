@@ -4,16 +4,16 @@ use leasehold_core::LossReason;
 use leasehold_core::backend::KeyKind;
 
 use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, granted, joined, soon, spawn};
-use crate::recipes::common::{ConcurrencyCounter, spawn_read, spawn_write};
+use crate::recipes::helpers::{ConcurrencyCounter, spawn_read, spawn_write};
 
-pub(super) async fn a_dead_reader_is_cleaned_up(fixture: Fixture) {
+pub(super) async fn a_read_lock_is_freed_after_its_holder_crashes(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let mut killable = fixture.killable_node().await;
+    let mut killable = fixture.killable_coordinator().await;
     let dead = killable.coordinator.rw_lock("one").read().await.expect("locked");
-    let alive = node.rw_lock("one").read().await.expect("locked");
-    let writer = spawn_write(node.rw_lock("one"));
+    let alive = coordinator.rw_lock("one").read().await.expect("locked");
+    let writer = spawn_write(coordinator.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 3).await;
     killable.kill();
     assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
@@ -24,12 +24,12 @@ pub(super) async fn a_dead_reader_is_cleaned_up(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
+pub(super) async fn a_waiting_reader_requeues_after_its_session_expires(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let observer = fixture.observer().await;
-    let holder = fixture.node().await;
-    let loser = fixture.node().await;
-    let later = fixture.node().await;
+    let holder = fixture.coordinator().await;
+    let loser = fixture.coordinator().await;
+    let later = fixture.coordinator().await;
 
     let held = holder.rw_lock("one").write().await.expect("locked");
     let reader = spawn_read(loser.rw_lock("one"));
@@ -48,23 +48,23 @@ pub(super) async fn an_expired_session_is_granted_nothing(fixture: Fixture) {
 
     let token = writer.fencing_token();
     writer.release().await.expect("released");
-    let reader = granted("the wait went on", reader).await;
+    let reader = granted("the waiter eventually acquires", reader).await;
     assert!(reader.is_held() && reader.fencing_token() > token);
     reader.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) {
+pub(super) async fn session_expiry_notifies_the_holder_and_frees_the_lock(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
-    let reader = node.rw_lock("one").read().await.expect("locked");
+    let reader = coordinator.rw_lock("one").read().await.expect("locked");
     let writer = spawn_write(other.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
 
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     let writer = granted("the writer is next", writer).await;
     soon("the loss is reported", reader.lost()).await;
     assert!(!reader.is_held() && writer.is_held());
@@ -72,7 +72,7 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     assert!(writer.is_held(), "the stale release does not affect the writer");
 
     // End the writer's session too.
-    let behind = spawn_read(node.rw_lock("one"));
+    let behind = spawn_read(coordinator.rw_lock("one"));
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
     fixture.expire(&other).await;
     let behind = granted("the reader is next", behind).await;
@@ -84,16 +84,17 @@ pub(super) async fn a_lost_session_is_reported_and_hands_over(fixture: Fixture) 
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
+pub(super) async fn waiters_survive_a_server_restart(fixture: Fixture) {
     const ALL: u32 = 1_000;
-    let fixture = fixture.with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+    let fixture = fixture.with_disconnects();
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
     let concurrency = ConcurrencyCounter::new(ALL);
 
-    let held = nodes[0].rw_lock("one").write().await.expect("locked");
+    let held = coordinators[0].rw_lock("one").write().await.expect("locked");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
-            let lock = nodes[waiter % 3].rw_lock("one");
+            let lock = coordinators[waiter % 3].rw_lock("one");
             let concurrency = concurrency.clone();
             spawn(async move {
                 // The restart may end the session. Only progress matters here.
@@ -116,10 +117,10 @@ pub(super) async fn waiters_outlive_a_restart(fixture: Fixture) {
     for waiter in waiting {
         joined("every waiter is granted", waiter).await;
     }
-    acquire_and_release("free again", nodes[0].rw_lock("one").write()).await;
+    acquire_and_release("free again", coordinators[0].rw_lock("one").write()).await;
 
-    for node in &nodes {
-        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    for coordinator in &coordinators {
+        coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     fixture.wait_until_empty().await;
 }

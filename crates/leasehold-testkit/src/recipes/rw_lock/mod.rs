@@ -2,7 +2,7 @@
 //!
 //! The cases prove:
 //!
-//! * Readers share the lock and writers are exclusive, across many nodes.
+//! * Readers share the lock and writers are exclusive, across many coordinators.
 //! * Grants follow FIFO order, so writers are not starved. `try_read` and `try_write` neither
 //!   overtake nor wait. Concurrent calls to `try_read` all succeed.
 //! * A release only wakes the waiters that get the lock. Readers do not wait for each other, and a
@@ -25,31 +25,31 @@ mod sharing;
 use super::table;
 
 table! {
-    sharing::many_nodes_read_and_write [35]
-    sharing::readers_share_and_writers_are_alone [35]
-    sharing::first_come_first_served [8]
+    sharing::writers_stay_exclusive_under_contention [35]
+    sharing::read_locks_are_shared_and_write_locks_are_exclusive [35]
+    sharing::waiters_acquire_in_fifo_order [8]
     sharing::a_stream_of_readers_does_not_starve_a_writer [37]
-    sharing::a_backlog_of_readers_is_granted_before_the_next_writer
-    sharing::tries_neither_overtake_nor_wait [7]
-    sharing::concurrent_tries_to_read_all_succeed
-    sharing::a_release_wakes_only_the_granted_waiters [36]
+    sharing::all_queued_readers_acquire_before_the_next_writer
+    sharing::try_read_and_try_write_do_not_jump_the_queue [7]
+    sharing::concurrent_try_read_calls_all_succeed
+    sharing::a_release_wakes_only_waiters_that_can_acquire [36]
     sharing::readers_do_not_wait_for_each_other [36]
     sharing::a_cancelled_waiter_does_not_block_later_waiters [36]
-    downgrade::a_downgrade_keeps_the_hold [38]
-    downgrade::a_downgrade_lets_no_writer_in_between [38]
-    downgrade::a_downgrade_with_a_lost_reply [38]
-    downgrade::a_downgrade_of_a_lost_hold [38]
+    downgrade::downgrade_keeps_the_lock_and_admits_waiting_readers [38]
+    downgrade::downgrade_does_not_admit_a_waiting_writer [38]
+    downgrade::downgrade_succeeds_despite_a_lost_reply [38]
+    downgrade::downgrading_a_lost_lock_fails [38]
     downgrade::a_fence_rejects_only_stale_read_and_write_tokens
-    loss::a_dead_reader_is_cleaned_up [39]
-    loss::an_expired_session_is_granted_nothing [40]
-    loss::a_lost_session_is_reported_and_hands_over [16]
-    loss::waiters_outlive_a_restart [15]
-    cancel::cancelled_while_waiting [10]
-    cancel::timeout_while_waiting [11]
-    cancel::reading_dropped_at_every_poll [10]
-    cancel::writing_dropped_at_every_poll [10]
-    cancel::downgrading_dropped_at_every_poll [10]
-    foreign_data::entries_of_another_mode_are_waited_for [13]
+    loss::a_read_lock_is_freed_after_its_holder_crashes [39]
+    loss::a_waiting_reader_requeues_after_its_session_expires [40]
+    loss::session_expiry_notifies_the_holder_and_frees_the_lock [16]
+    loss::waiters_survive_a_server_restart [15]
+    cancel::a_cancelled_waiter_leaves_the_queue [10]
+    cancel::a_timed_out_waiter_leaves_the_queue [11]
+    cancel::read_can_be_dropped_at_every_poll [10]
+    cancel::write_can_be_dropped_at_every_poll [10]
+    cancel::downgrade_can_be_dropped_at_every_poll [10]
+    foreign_data::an_entry_with_an_incompatible_mode_blocks_later_waiters [13]
     foreign_data::foreign_data_is_ignored [13]
-    foreign_data::bad_names_are_refused [26]
+    foreign_data::invalid_names_are_rejected [26]
 }

@@ -12,9 +12,9 @@ use crate::fixture::{
     ExclusionChecker, Fixture, WATCH_SETUP_TIME, granted, release_when_granted, soon, spawn,
 };
 use crate::is_busy;
-use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting, spawn_read, spawn_write};
+use crate::recipes::helpers::{ConcurrencyCounter, assert_still_waiting, spawn_read, spawn_write};
 
-pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
+pub(super) async fn writers_stay_exclusive_under_contention(fixture: Fixture) {
     const ALL: u32 = 1_000;
     const ROUNDS: usize = 6;
     let concurrency = ConcurrencyCounter::new(ALL);
@@ -22,7 +22,7 @@ pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
 
     let mut workers = JoinSet::new();
     for worker in 0..12 {
-        let lock = fixture.node().await.rw_lock("one");
+        let lock = fixture.coordinator().await.rw_lock("one");
         let concurrency = concurrency.clone();
         let checker = checker.clone();
         workers.spawn(async move {
@@ -49,9 +49,9 @@ pub(super) async fn many_nodes_read_and_write(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
-    let one = fixture.node().await.rw_lock("one");
-    let other = fixture.node().await.rw_lock("one");
+pub(super) async fn read_locks_are_shared_and_write_locks_are_exclusive(fixture: Fixture) {
+    let one = fixture.coordinator().await.rw_lock("one");
+    let other = fixture.coordinator().await.rw_lock("one");
 
     // Use readers from the same session and from different sessions.
     let readers =
@@ -73,22 +73,23 @@ pub(super) async fn readers_share_and_writers_are_alone(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn first_come_first_served(fixture: Fixture) {
+pub(super) async fn waiters_acquire_in_fifo_order(fixture: Fixture) {
     let observer = fixture.observer().await;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
-    let held = nodes[0].rw_lock("one").write().await.expect("locked");
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
+    let held = coordinators[0].rw_lock("one").write().await.expect("locked");
 
     let (entered, mut order) = mpsc::unbounded_channel();
     let queue = ['r', 'r', 'w', 'r', 'w', 'w', 'r', 'r', 'r', 'w'];
     for (place, kind) in queue.into_iter().enumerate() {
-        let lock = nodes[place % 3].rw_lock("one");
+        let lock = coordinators[place % 3].rw_lock("one");
         let entered = entered.clone();
         spawn(async move {
             let guard: Box<dyn Send> = match kind {
                 'r' => Box::new(lock.read().await.expect("locked")),
                 _ => Box::new(lock.write().await.expect("locked")),
             };
-            entered.send(place).expect("the case listens");
+            entered.send(place).expect("the receiver is alive");
             drop(guard);
         });
         observer.wait_for_len_of(KeyKind::RwLock, "one", place + 2).await;
@@ -97,7 +98,7 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
     held.release().await.expect("released");
     let mut places = Vec::new();
     for _ in queue {
-        places.push(soon("the next is granted", order.recv()).await.expect("a place"));
+        places.push(soon("the next waiter acquires", order.recv()).await.expect("a place"));
     }
 
     // Adjacent readers may be granted in any order. Readers and writers follow the queue order.
@@ -111,15 +112,15 @@ pub(super) async fn first_come_first_served(fixture: Fixture) {
 }
 
 pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixture) {
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
     let written = Arc::new(AtomicBool::new(false));
 
     let mut readers = JoinSet::new();
     for _ in 0..2 {
-        let node = fixture.node().await;
+        let coordinator = fixture.coordinator().await;
         for _ in 0..3 {
-            let lock = node.rw_lock("one");
+            let lock = coordinator.rw_lock("one");
             let written = written.clone();
             readers.spawn(async move {
                 let mut tokens = Vec::new();
@@ -135,8 +136,8 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
     }
 
     // This reader keeps the lock busy until the writer has enqueued.
-    let first = node.rw_lock("one").read().await.expect("locked");
-    let writer = spawn_write(node.rw_lock("one"));
+    let first = coordinator.rw_lock("one").read().await.expect("locked");
+    let writer = spawn_write(coordinator.rw_lock("one"));
     // The queue holds this reader, the writer, and the six readers behind the writer.
     observer.wait_for_len_of(KeyKind::RwLock, "one", 8).await;
 
@@ -159,11 +160,11 @@ pub(super) async fn a_stream_of_readers_does_not_starve_a_writer(fixture: Fixtur
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_backlog_of_readers_is_granted_before_the_next_writer(fixture: Fixture) {
+pub(super) async fn all_queued_readers_acquire_before_the_next_writer(fixture: Fixture) {
     // More than the 128 places that a coordinator has in each queue.
     const READERS: usize = 150;
-    let for_readers = fixture.node().await.rw_lock("one");
-    let for_writers = fixture.node().await.rw_lock("one");
+    let for_readers = fixture.coordinator().await.rw_lock("one");
+    let for_writers = fixture.coordinator().await.rw_lock("one");
     let observer = fixture.observer().await;
 
     let writer = for_writers.write().await.expect("locked");
@@ -184,9 +185,9 @@ pub(super) async fn a_backlog_of_readers_is_granted_before_the_next_writer(fixtu
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
-    let one = fixture.node().await.rw_lock("one");
-    let other = fixture.node().await.rw_lock("one");
+pub(super) async fn try_read_and_try_write_do_not_jump_the_queue(fixture: Fixture) {
+    let one = fixture.coordinator().await.rw_lock("one");
+    let other = fixture.coordinator().await.rw_lock("one");
     let observer = fixture.observer().await;
 
     let reader = one.try_read().await.expect("free");
@@ -202,12 +203,12 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
         assert!(is_busy(lock.try_write().await));
         assert!(is_busy(lock.try_write_for(Duration::ZERO).await));
     }
-    assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
+    assert_eq!(fixture.list_keys().await.len(), before, "a `Busy` result leaves no entry");
 
     // `try_read` must not succeed at any point during the handoff.
     let (released, tried) = tokio::join!(reader.release(), one.try_read());
     released.expect("released");
-    assert!(is_busy(tried), "the try overtook the writer");
+    assert!(is_busy(tried), "`try_read` overtook the writer");
     release_when_granted("the writer is granted", writer).await;
 
     let again = other.try_write().await.expect("free again");
@@ -215,11 +216,11 @@ pub(super) async fn tries_neither_overtake_nor_wait(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
+pub(super) async fn a_release_wakes_only_waiters_that_can_acquire(fixture: Fixture) {
     const READERS: usize = 20;
-    let (node, counts) = fixture.counting_node().await;
+    let (coordinator, counts) = fixture.counting_coordinator().await;
     let observer = fixture.observer().await;
-    let lock = node.rw_lock("one");
+    let lock = coordinator.rw_lock("one");
 
     let (entered, mut guards) = mpsc::unbounded_channel();
     let read = |count: usize| {
@@ -227,7 +228,7 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
             let lock = lock.clone();
             let entered = entered.clone();
             spawn(async move {
-                entered.send(lock.read().await.expect("locked")).expect("the case listens");
+                entered.send(lock.read().await.expect("locked")).expect("the receiver is alive");
             });
         }
     };
@@ -275,14 +276,14 @@ pub(super) async fn a_release_wakes_only_the_granted_waiters(fixture: Fixture) {
 }
 
 pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
-    let writer = node.rw_lock("one").write().await.expect("locked");
+    let writer = coordinator.rw_lock("one").write().await.expect("locked");
     let mut waiting = Vec::new();
     for place in 0..6 {
-        let from = if place % 2 == 0 { &node } else { &other };
+        let from = if place % 2 == 0 { &coordinator } else { &other };
         waiting.push(spawn_read(from.rw_lock("one")));
         observer.wait_for_len_of(KeyKind::RwLock, "one", place + 2).await;
     }
@@ -303,10 +304,10 @@ pub(super) async fn readers_do_not_wait_for_each_other(fixture: Fixture) {
 }
 
 pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fixture) {
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let lock = node.rw_lock("one");
+    let lock = coordinator.rw_lock("one");
 
     // Cancel a writer between two readers. Both readers then share the lock.
     let reader = lock.read().await.expect("locked");
@@ -331,7 +332,7 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
 
     gives_up.abort();
     observer.wait_for_len_of(KeyKind::RwLock, "one", 2).await;
-    assert_still_waiting("a reader beside a writer", &mut behind).await;
+    assert_still_waiting("a reader overlaps with a writer", &mut behind).await;
 
     // Cancel the waiting reader. The writer behind it must keep waiting.
     let mut last = spawn_write(lock.clone());
@@ -345,13 +346,18 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(fixture: Fix
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn concurrent_tries_to_read_all_succeed(fixture: Fixture) {
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await, fixture.node().await];
+pub(super) async fn concurrent_try_read_calls_all_succeed(fixture: Fixture) {
+    let coordinators = [
+        fixture.coordinator().await,
+        fixture.coordinator().await,
+        fixture.coordinator().await,
+        fixture.coordinator().await,
+    ];
     let mut tries = JoinSet::new();
-    for node in nodes.iter().cycle().take(40) {
-        let lock = node.rw_lock("one");
+    for coordinator in coordinators.iter().cycle().take(40) {
+        let lock = coordinator.rw_lock("one");
         tries.spawn(async move { lock.try_read().await.expect("there is no writer") });
     }
-    drop(soon("all tries answer", tries.join_all()).await);
+    drop(soon("all `try_read` calls return", tries.join_all()).await);
     fixture.wait_until_empty().await;
 }

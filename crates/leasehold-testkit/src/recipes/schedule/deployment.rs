@@ -75,7 +75,7 @@ impl Deployment {
         wall_clock.set(hour(0) + 10 * MINUTE);
 
         let backend = HookedBackend::new(fixture.service.direct_backend(), clock.clone());
-        let operator = fixture.connect(fixture.without_faults().builder_over(backend)).await;
+        let operator = fixture.connect(fixture.without_faults().builder_with(backend)).await;
         Self {
             fixture,
             admin: operator.admin(),
@@ -101,7 +101,7 @@ impl Deployment {
     pub(super) async fn connect(&self, host: &str, backend: impl LockBackend) -> (Coordinator, WallClock) {
         let (clock, wall_clock) = self.hooks.clock.clone().settable();
         let backend = HookedBackend::new(backend, Hooks { clock, ..self.hooks.clone() });
-        let builder = self.fixture.builder_over(backend).holder(HolderInfo::new(host, 1));
+        let builder = self.fixture.builder_with(backend).holder(HolderInfo::new(host, 1));
         (self.fixture.connect(builder).await, wall_clock)
     }
 
@@ -114,9 +114,9 @@ impl Deployment {
     pub(super) async fn start_with(
         &self,
         host: &'static str,
-        tune: impl Fn(Schedule) -> Schedule,
+        configure: impl Fn(Schedule) -> Schedule,
     ) -> Replica {
-        let replica = self.spawn(host, tune).await;
+        let replica = self.spawn(host, configure).await;
         wait_until("the replica has joined", async || {
             let replicas = self.admin.contenders(Recipe::Schedule, JOB).await.expect("listed");
             replicas.iter().flat_map(|replica| &replica.details).any(|details| details.holder.host == host)
@@ -128,29 +128,33 @@ impl Deployment {
     }
 
     /// Starts a replica without waiting.
-    pub(super) async fn spawn(&self, host: &'static str, tune: impl Fn(Schedule) -> Schedule) -> Replica {
-        let (node, wall_clock) = self.connect(host, self.fixture.service.backend()).await;
+    pub(super) async fn spawn(
+        &self,
+        host: &'static str,
+        configure: impl Fn(Schedule) -> Schedule,
+    ) -> Replica {
+        let (coordinator, wall_clock) = self.connect(host, self.fixture.service.backend()).await;
         let skips = self.skips.sender.clone();
-        let schedule = node.schedule(JOB, self.timetable.clone()).on_skip(move |range| {
+        let schedule = coordinator.schedule(JOB, self.timetable.clone()).on_skip(move |range| {
             let _ = skips.send(range);
         });
-        let schedule = tune(schedule);
+        let schedule = configure(schedule);
 
         let runs = self.runs.sender.clone();
         let work = move |run| async move {
-            let (finish, ending) = oneshot::channel();
+            let (finish, outcome) = oneshot::channel();
             runs.send(StartedRun { host, run, finish }).map_err(|_| "the case has ended")?;
-            match ending.await? {
-                Ending::Success => Ok(()),
-                Ending::Error => Err("the disk is full".into()),
-                Ending::Panic => resume_unwind(Box::new("out of range")),
+            match outcome.await? {
+                WorkOutcome::Success => Ok(()),
+                WorkOutcome::Error => Err("the disk is full".into()),
+                WorkOutcome::Panic => resume_unwind(Box::new("out of range")),
             }
         };
 
         let stop = CancellationToken::new();
         let shutdown = stop.clone().cancelled_owned();
         let task = spawn(async move { schedule.run(shutdown, work).await });
-        Replica { node, wall_clock, stop, task }
+        Replica { coordinator, wall_clock, stop, task }
     }
 
     pub(super) async fn next_run(&mut self) -> StartedRun {
@@ -166,7 +170,7 @@ impl Deployment {
 
     /// Lets `started` succeed, and waits for the record.
     pub(super) async fn complete(&self, started: StartedRun) {
-        let due = started.end(Ending::Success).due();
+        let due = started.end(WorkOutcome::Success).due();
         let is_recorded = |job: &ScheduleInfo| job.last_success.as_ref().is_some_and(|run| run.due == due);
         self.wait_for("the success is recorded", is_recorded).await;
     }
@@ -212,7 +216,7 @@ impl Deployment {
 }
 
 pub(super) struct Replica {
-    pub(super) node: Coordinator,
+    pub(super) coordinator: Coordinator,
     pub(super) wall_clock: WallClock,
     pub(super) stop: CancellationToken,
     task: JoinHandle<Result<(), Error>>,
@@ -221,7 +225,7 @@ pub(super) struct Replica {
 impl Replica {
     pub(super) async fn shut_down(self) {
         self.stop.cancel();
-        joined("the replica ends", self.task).await.expect("a shutdown is no error");
+        joined("the replica ends", self.task).await.expect("shutting down is not an error");
     }
 }
 
@@ -229,27 +233,27 @@ impl Replica {
 pub(super) struct StartedRun {
     pub(super) host: &'static str,
     pub(super) run: Run,
-    finish: oneshot::Sender<Ending>,
+    finish: oneshot::Sender<WorkOutcome>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Ending {
+pub(super) enum WorkOutcome {
     Success,
     Error,
     Panic,
 }
 
 impl StartedRun {
-    pub(super) fn end(self, ending: Ending) -> Run {
-        assert!(self.finish.send(ending).is_ok(), "the work was dropped");
+    pub(super) fn end(self, outcome: WorkOutcome) -> Run {
+        assert!(self.finish.send(outcome).is_ok(), "the work was dropped");
         self.run
     }
 
     /// Waits for a stop request, and then ends the run.
-    pub(super) async fn end_after_stop(self, ending: Ending) -> Run {
+    pub(super) async fn end_after_stop(self, outcome: WorkOutcome) -> Run {
         soon("the work is asked to stop", self.run.cancellation_token().cancelled()).await;
         assert!(self.run.is_held(), "a stop request does not end the hold");
-        self.end(ending)
+        self.end(outcome)
     }
 
     pub(super) async fn wait_dropped(mut self) -> Run {

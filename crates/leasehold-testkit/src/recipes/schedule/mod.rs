@@ -9,45 +9,45 @@
 //!   at most once.
 //! * Clock skew doesn't cause repeated runs, and a wrong clock does not stop the schedule.
 //! * Neither the first deployment nor a timetable change adds runs for times in the past.
-//! * An operator can list, start, pause, resume and delete a job, and call its runs off.
+//! * An operator can list, start, pause, resume and delete a job, and cancel its runs.
 //! * The listing shows a hung run, a run that only gets stopped, and a timetable that is not in
 //!   force.
 //! * An unreadable state is reported and never overwritten.
 //! * A run costs two writes, and a hundred schedules work in one process.
 
+mod admin;
 mod attempts;
-mod calling_off;
+mod cancel;
 mod deployment;
 mod occurrences;
-mod operating;
 
 super::table! {
-    occurrences::each_occurrence_runs_once_for_two_writes
+    occurrences::each_occurrence_runs_once_and_costs_two_writes
     occurrences::a_long_run_delays_the_next
     occurrences::missed_occurrences_are_caught_up_or_skipped
-    occurrences::a_late_occurrence_is_skipped
-    occurrences::a_late_clock_repeats_nothing
-    occurrences::a_wrong_clock_does_not_stop_the_schedule
-    occurrences::a_changed_timetable_adds_no_run_and_keeps_due_runs
+    occurrences::an_occurrence_past_max_delay_is_skipped
+    occurrences::a_lagging_clock_does_not_cause_duplicate_runs
+    occurrences::a_clock_far_in_the_future_does_not_stall_the_schedule
+    occurrences::changing_the_timetable_keeps_due_runs_without_backfilling
     occurrences::a_hundred_schedules_work_in_one_process
-    occurrences::wrong_options_are_refused_by_name
-    attempts::replicas_retry_in_turn_until_the_attempts_are_used_up
-    attempts::a_lost_runner_spends_an_attempt
-    attempts::a_stop_spends_no_attempt
-    attempts::a_single_attempt_never_starts_again
+    occurrences::validation_errors_name_the_invalid_option
+    attempts::replicas_take_turns_retrying_until_attempts_are_exhausted
+    attempts::session_loss_during_a_run_counts_as_a_failed_attempt
+    attempts::a_stopped_run_does_not_count_as_an_attempt
+    attempts::a_run_is_never_retried_if_only_one_attempt_is_allowed
     attempts::a_release_request_lets_a_long_run_finish
-    attempts::a_timeout_stops_the_work_and_spends_an_attempt
+    attempts::a_timeout_stops_the_run_and_counts_as_a_failed_attempt
     attempts::hung_work_is_dropped_after_its_timeout
     attempts::a_success_during_an_outage_is_recorded
-    operating::the_listing_follows_a_job
-    operating::a_replaced_occurrence_makes_the_job_failing
-    operating::a_timetable_that_is_not_in_force_is_listed
-    operating::run_now_waits_for_the_running_run
-    operating::a_pause_lets_the_run_finish_and_resume_catches_up
-    operating::no_command_is_lost_beside_the_runners_writes
-    operating::only_a_job_without_replicas_can_be_deleted
-    operating::an_unreadable_state_is_reported_and_kept
-    calling_off::a_skip_drops_the_due_runs_and_a_stopped_run
-    calling_off::a_skip_keeps_the_run_in_progress
-    calling_off::a_skip_with_an_unreadable_timetable_keeps_the_pause
+    admin::the_listing_reflects_the_job_state
+    admin::a_superseded_occurrence_marks_the_job_as_failing
+    admin::the_listing_shows_standbys_with_a_different_timetable
+    admin::run_now_waits_for_the_current_run
+    admin::a_pause_lets_the_run_finish_and_resume_catches_up
+    admin::admin_commands_are_not_lost_when_racing_with_the_runner
+    admin::only_a_job_without_replicas_can_be_deleted
+    admin::unreadable_state_is_reported_and_not_overwritten
+    cancel::resume_skipping_discards_due_and_stopped_runs
+    cancel::resume_skipping_lets_the_current_run_finish
+    cancel::resume_skipping_fails_if_the_timetable_is_unreadable
 }

@@ -7,11 +7,11 @@ use futures::future::join_all;
 use leasehold_core::{CancellationToken, ErrorKind};
 use tokio::sync::watch;
 
-use super::deployment::{Deployment, Ending, HOUR, JOB, MINUTE, every, hour};
+use super::deployment::{Deployment, HOUR, JOB, MINUTE, WorkOutcome, every, hour};
 use crate::fixture::{Fixture, soon, wait_until};
 
 /// The first run also shows that a new deployment doesn't catch up on hour 0.
-pub(super) async fn each_occurrence_runs_once_for_two_writes(fixture: Fixture) {
+pub(super) async fn each_occurrence_runs_once_and_costs_two_writes(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let _replicas = [deployment.start("a").await, deployment.start("b").await, deployment.start("c").await];
     let writes_before = deployment.writes();
@@ -32,7 +32,7 @@ pub(super) async fn a_long_run_delays_the_next(fixture: Fixture) {
 
     deployment.set_time(hour(4));
     deployment.assert_no_run().await;
-    let long = long.end(Ending::Success);
+    let long = long.end(WorkOutcome::Success);
 
     let next = deployment.expect_run("a", hour(4), 1).await;
     deployment.expect_skip(hour(2), hour(3)).await;
@@ -50,14 +50,14 @@ pub(super) async fn missed_occurrences_are_caught_up_or_skipped(fixture: Fixture
     let _replica = deployment.start_with("b", |schedule| schedule.catch_up(3)).await;
     deployment.expect_skip(hour(1), hour(TEN_YEARS - 3)).await;
     for count in TEN_YEARS - 2..=TEN_YEARS {
-        deployment.expect_run("b", hour(count), 1).await.end(Ending::Success);
+        deployment.expect_run("b", hour(count), 1).await.end(WorkOutcome::Success);
     }
 
     deployment.run_at("b", hour(TEN_YEARS + 1)).await;
     deployment.assert_no_skip();
 }
 
-pub(super) async fn a_late_occurrence_is_skipped(fixture: Fixture) {
+pub(super) async fn an_occurrence_past_max_delay_is_skipped(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let _replica = deployment.start_with("a", |schedule| schedule.max_delay(20 * MINUTE)).await;
 
@@ -66,11 +66,11 @@ pub(super) async fn a_late_occurrence_is_skipped(fixture: Fixture) {
     deployment.wait_for("a missed run counts as failing", |job| job.is_failing()).await;
 
     deployment.set_time(hour(3) + 10 * MINUTE);
-    deployment.expect_run("a", hour(3), 1).await.end(Ending::Success);
-    deployment.wait_for("a success ends the failing", |job| !job.is_failing()).await;
+    deployment.expect_run("a", hour(3), 1).await.end(WorkOutcome::Success);
+    deployment.wait_for("a successful run clears the failing state", |job| !job.is_failing()).await;
 }
 
-pub(super) async fn a_late_clock_repeats_nothing(fixture: Fixture) {
+pub(super) async fn a_lagging_clock_does_not_cause_duplicate_runs(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let punctual = deployment.start("a").await;
     let late = deployment.start("b").await;
@@ -84,11 +84,11 @@ pub(super) async fn a_late_clock_repeats_nothing(fixture: Fixture) {
     late.wall_clock.set(hour(1));
     deployment.assert_no_run().await;
     late.wall_clock.set(hour(2));
-    deployment.expect_run("b", hour(2), 1).await.end(Ending::Success);
+    deployment.expect_run("b", hour(2), 1).await.end(WorkOutcome::Success);
     deployment.assert_no_skip();
 }
 
-pub(super) async fn a_wrong_clock_does_not_stop_the_schedule(fixture: Fixture) {
+pub(super) async fn a_clock_far_in_the_future_does_not_stall_the_schedule(fixture: Fixture) {
     const YEAR: u32 = 365 * 24;
     let mut deployment = Deployment::new(fixture).await;
     let wrong = deployment.start("a").await;
@@ -96,14 +96,14 @@ pub(super) async fn a_wrong_clock_does_not_stop_the_schedule(fixture: Fixture) {
 
     // Leaves both the next occurrence and a retry a year ahead.
     wrong.wall_clock.set(hour(YEAR));
-    deployment.expect_run("a", hour(YEAR), 1).await.end(Ending::Error);
+    deployment.expect_run("a", hour(YEAR), 1).await.end(WorkOutcome::Error);
 
     deployment.wait_for("the time is corrected", |job| job.next_run == Some(hour(1))).await;
     wrong.shut_down().await;
     deployment.run_at("b", hour(1)).await;
 }
 
-pub(super) async fn a_changed_timetable_adds_no_run_and_keeps_due_runs(fixture: Fixture) {
+pub(super) async fn changing_the_timetable_keeps_due_runs_without_backfilling(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     deployment.timetable = every(4 * HOUR);
     deployment.start("a").await.shut_down().await;
@@ -119,8 +119,8 @@ pub(super) async fn a_changed_timetable_adds_no_run_and_keeps_due_runs(fixture: 
     deployment.set_time(hour(10) + 10 * MINUTE);
     deployment.timetable = every(HOUR);
     let _third = deployment.start_with("c", |schedule| schedule.catch_up(10)).await;
-    deployment.expect_run("c", hour(6), 1).await.end(Ending::Success);
-    deployment.expect_run("c", hour(9), 1).await.end(Ending::Success);
+    deployment.expect_run("c", hour(6), 1).await.end(WorkOutcome::Success);
+    deployment.expect_run("c", hour(9), 1).await.end(WorkOutcome::Success);
     deployment.run_at("c", hour(11)).await;
     deployment.assert_no_skip();
 }
@@ -128,7 +128,7 @@ pub(super) async fn a_changed_timetable_adds_no_run_and_keeps_due_runs(fixture: 
 pub(super) async fn a_hundred_schedules_work_in_one_process(fixture: Fixture) {
     const COUNT: usize = 100;
     let deployment = Deployment::new(fixture).await;
-    let (node, _) = deployment.connect("a", deployment.fixture.service.backend()).await;
+    let (coordinator, _) = deployment.connect("a", deployment.fixture.service.backend()).await;
     let stop = CancellationToken::new();
     let runs = watch::Sender::new(0);
 
@@ -137,7 +137,7 @@ pub(super) async fn a_hundred_schedules_work_in_one_process(fixture: Fixture) {
         Ok(())
     };
     let schedules: Vec<_> =
-        (0..COUNT).map(|index| node.schedule(format!("job/{index}"), every(HOUR))).collect();
+        (0..COUNT).map(|index| coordinator.schedule(format!("job/{index}"), every(HOUR))).collect();
     let running = join_all(schedules.iter().map(|schedule| schedule.run(stop.cancelled(), work)));
 
     let operating = async {
@@ -154,15 +154,15 @@ pub(super) async fn a_hundred_schedules_work_in_one_process(fixture: Fixture) {
     assert_eq!(jobs.iter().filter(|job| job.last_success.is_some()).count(), COUNT);
 }
 
-pub(super) async fn wrong_options_are_refused_by_name(fixture: Fixture) {
-    let node = fixture.node().await;
-    let schedule = || node.schedule(JOB, every(HOUR));
+pub(super) async fn validation_errors_name_the_invalid_option(fixture: Fixture) {
+    let coordinator = fixture.coordinator().await;
+    let schedule = || coordinator.schedule(JOB, every(HOUR));
     for (schedule, kind, field) in [
         (schedule().attempts(0), ErrorKind::InvalidArgument, "attempts"),
         (schedule().catch_up(0), ErrorKind::InvalidArgument, "catch_up"),
         (schedule().timeout(Duration::ZERO), ErrorKind::InvalidArgument, "timeout"),
         (schedule().max_delay(Duration::ZERO), ErrorKind::InvalidArgument, "max_delay"),
-        (node.schedule("", every(HOUR)), ErrorKind::InvalidName, "a name"),
+        (coordinator.schedule("", every(HOUR)), ErrorKind::InvalidName, "a name"),
     ] {
         let ended = soon("the schedule is refused", schedule.run(pending::<()>(), async |_| Ok(()))).await;
         let error = ended.expect_err(field);

@@ -10,13 +10,13 @@ use tokio::task::JoinSet;
 use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, SHORT_TIMEOUT, assert_timed_out, soon, spawn};
-use crate::recipes::common;
+use crate::recipes::helpers;
 
-pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
+pub(super) async fn a_cancelled_waiter_leaves_the_queue(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let semaphore = node.semaphore("one", 3);
+    let semaphore = coordinator.semaphore("one", 3);
     let held = semaphore.acquire_many(2).await.expect("acquired");
 
     for _ in 0..5 {
@@ -38,17 +38,17 @@ pub(super) async fn cancelled_while_waiting(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
+pub(super) async fn a_timed_out_waiter_leaves_the_queue(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let held = node.semaphore("one", 3).acquire_many(2).await.expect("acquired");
+    let held = coordinator.semaphore("one", 3).acquire_many(2).await.expect("acquired");
     let semaphore = other.semaphore("one", 3);
     let waiting = spawn(async move { semaphore.try_acquire_many_for(3, SHORT_TIMEOUT).await });
     observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
-    let behind = spawn_acquire(node.semaphore("one", 3), 1);
-    assert_timed_out(soon("the time runs out", waiting).await.expect("no panic"));
+    let behind = spawn_acquire(coordinator.semaphore("one", 3), 1);
+    assert_timed_out(soon("the call times out", waiting).await.expect("no panic"));
     let behind = expect_granted("the next waiter is granted", behind).await;
     assert!(held.is_held() && behind.is_held());
     observer.wait_for_len_of(KeyKind::Semaphore, "one", 2).await;
@@ -58,18 +58,18 @@ pub(super) async fn timeout_while_waiting(service: Arc<dyn TestService>) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
+pub(super) async fn timeouts_and_cancellations_leave_no_entries(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let mut workers = JoinSet::new();
-    for node in 0..3 {
-        let coordinator = fixture.node().await;
+    for process in 0..3 {
+        let coordinator = fixture.coordinator().await;
         for task in 0..4 {
             let semaphore = coordinator.semaphore("one", 2);
             workers.spawn(async move {
                 for round in 0..6_u64 {
-                    let count = 1 + u32::try_from((node + task + round) % 2).expect("small");
+                    let count = 1 + u32::try_from((process + task + round) % 2).expect("small");
                     let acquire_timeout = Duration::from_millis(3 * (1 + (task + round) % 5));
-                    match (node + round) % 4 {
+                    match (process + round) % 4 {
                         0 => drop(tokio::time::timeout(acquire_timeout, semaphore.acquire_many(count)).await),
                         1 => drop(semaphore.try_acquire_many_for(count, acquire_timeout).await),
                         2 => drop(semaphore.try_acquire_many(count).await),
@@ -85,15 +85,15 @@ pub(super) async fn nothing_is_left_behind(service: Arc<dyn TestService>) {
     soon("all have ended", workers.join_all()).await;
     fixture.wait_until_empty().await;
 
-    let all = fixture.node().await.semaphore("one", 2).try_acquire_many(2).await;
+    let all = fixture.coordinator().await.semaphore("one", 2).try_acquire_many(2).await;
     all.expect("everything is free").release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
+pub(super) async fn acquire_can_be_dropped_at_every_poll(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let near = fixture.node().await.semaphore("one", 4);
-    let far = fixture.node().await.semaphore("one", 4);
+    let near = fixture.coordinator().await.semaphore("one", 4);
+    let far = fixture.coordinator().await.semaphore("one", 4);
     let acquire = || {
         let near = near.clone();
         async move { near.acquire_many(3).await.expect("acquired") }.boxed()
@@ -106,5 +106,5 @@ pub(super) async fn dropped_at_every_poll(service: Arc<dyn TestService>) {
         let far = far.clone();
         async move { far.acquire_many(2).await.expect("acquired") }.boxed()
     };
-    common::dropped_at_every_poll(&fixture, acquire, probe, block).await;
+    helpers::assert_cancel_safe(&fixture, acquire, probe, block).await;
 }

@@ -10,17 +10,17 @@ use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::Fixture;
 use crate::is_busy;
-use crate::recipes::common::{ForeignEntry, assert_still_waiting};
+use crate::recipes::helpers::{ForeignEntry, assert_still_waiting};
 
-pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Arc<dyn TestService>) {
+pub(super) async fn a_raised_limit_applies_once_old_holders_release(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
     // Use the new limit in another session and in the old holder's session.
-    for new in [other.semaphore("one", 5), node.semaphore("one", 5)] {
-        let old = node.semaphore("one", 3).acquire().await.expect("acquired");
+    for new in [other.semaphore("one", 5), coordinator.semaphore("one", 5)] {
+        let old = coordinator.semaphore("one", 3).acquire().await.expect("acquired");
         let kept = new.try_acquire().await.expect("within both limits");
         assert!(is_busy(new.try_acquire_many(2).await));
 
@@ -38,12 +38,12 @@ pub(super) async fn a_larger_limit_applies_after_the_last_old_holder(service: Ar
     }
 }
 
-pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<dyn TestService>) {
+pub(super) async fn a_lowered_limit_applies_as_soon_as_it_is_requested(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let old = node.semaphore("one", 5);
+    let old = coordinator.semaphore("one", 5);
     let new = other.semaphore("one", 3);
 
     let three = old.acquire_many(3).await.expect("acquired");
@@ -71,13 +71,13 @@ pub(super) async fn a_smaller_limit_applies_from_its_first_request(service: Arc<
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
+pub(super) async fn invalid_arguments_are_rejected(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let (node, counts) = fixture.counting_node().await;
+    let (coordinator, counts) = fixture.counting_coordinator().await;
     let acquire_timeout = Duration::from_secs(9);
 
     for (limit, count) in [(0, 0), (0, 1), (3, 0), (3, 4), (1, u32::MAX)] {
-        let semaphore = node.semaphore("one", limit);
+        let semaphore = coordinator.semaphore("one", limit);
         assert_eq!((semaphore.name(), semaphore.limit()), ("one", limit));
         for error in [
             semaphore.acquire_many(count).await.expect_err("refused"),
@@ -88,7 +88,7 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
         }
     }
 
-    let none = node.semaphore("one", 0);
+    let none = coordinator.semaphore("one", 0);
     for error in [
         none.acquire().await.expect_err("refused"),
         none.try_acquire().await.expect_err("refused"),
@@ -98,24 +98,24 @@ pub(super) async fn bad_arguments_are_refused(service: Arc<dyn TestService>) {
         assert_eq!(error.kind(), ErrorKind::InvalidArgument, "{error}");
     }
 
-    let bad_name = node.semaphore("a\0b", 1);
+    let bad_name = coordinator.semaphore("a\0b", 1);
     assert_eq!(bad_name.acquire().await.expect_err("refused").kind(), ErrorKind::InvalidName);
     assert_eq!(bad_name.try_acquire().await.expect_err("refused").kind(), ErrorKind::InvalidName);
 
     assert_eq!((counts.enqueues(), counts.reads()), (0, 0), "no request was sent");
     assert_eq!(fixture.list_keys().await, Vec::<String>::new());
 
-    let largest = node.semaphore("one", u32::MAX).acquire_many(u32::MAX).await.expect("acquired");
-    assert!(is_busy(node.semaphore("one", u32::MAX).try_acquire().await));
+    let largest = coordinator.semaphore("one", u32::MAX).acquire_many(u32::MAX).await.expect("acquired");
+    assert!(is_busy(coordinator.semaphore("one", u32::MAX).try_acquire().await));
     largest.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn TestService>) {
+pub(super) async fn an_entry_with_an_incompatible_mode_blocks_later_waiters(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let semaphore = node.semaphore("one", 3);
+    let semaphore = coordinator.semaphore("one", 3);
 
     for mode in [Mode::Exclusive, Mode::Shared] {
         // Put the foreign entry at the head of the queue.
@@ -148,7 +148,7 @@ pub(super) async fn entries_of_another_mode_are_waited_for(service: Arc<dyn Test
 
 pub(super) async fn foreign_data_is_ignored(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let semaphore = fixture.node().await.semaphore("one", 2);
+    let semaphore = fixture.coordinator().await.semaphore("one", 2);
     service.insert_foreign_data(&fixture.path_of(KeyKind::Semaphore, "one")).await;
     let foreign = fixture.list_keys().await;
     let first = semaphore.try_acquire().await.expect("foreign data takes no permits");

@@ -9,20 +9,21 @@ use super::sharing::{expect_granted, spawn_acquire, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, TEST_TIMEOUT, soon, spawn};
 use crate::is_busy;
-use crate::recipes::common::{ConcurrencyCounter, assert_still_waiting};
+use crate::recipes::helpers::{ConcurrencyCounter, assert_still_waiting};
 
 pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
-    let lost = [node.semaphore("one", 3).acquire().await, node.semaphore("one", 3).acquire().await];
+    let lost =
+        [coordinator.semaphore("one", 3).acquire().await, coordinator.semaphore("one", 3).acquire().await];
     let lost = lost.map(|permit| permit.expect("acquired"));
     let kept = other.semaphore("one", 3).acquire().await.expect("acquired");
     let waiting = spawn_waiter(&observer, &other.semaphore("one", 3), 2, 4).await;
 
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     let waited = expect_granted("both permits came back", waiting).await;
     assert!(kept.is_held() && waited.is_held());
     for permit in lost {
@@ -35,13 +36,13 @@ pub(super) async fn a_lost_session_returns_its_permits(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestService>) {
+pub(super) async fn permits_are_freed_after_their_holder_crashes(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let mut killable = fixture.killable_node().await;
+    let mut killable = fixture.killable_coordinator().await;
     let dead = killable.coordinator.semaphore("one", 3).acquire_many(2).await.expect("acquired");
-    let waiting = spawn_waiter(&observer, &node.semaphore("one", 3), 3, 2).await;
+    let waiting = spawn_waiter(&observer, &coordinator.semaphore("one", 3), 3, 2).await;
     killable.kill();
     assert_eq!(soon("the loss is reported", dead.lost()).await, LossReason::DriverGone);
     let all = expect_granted("the service frees the permits", waiting).await;
@@ -50,12 +51,12 @@ pub(super) async fn a_dead_holder_returns_its_permits(service: Arc<dyn TestServi
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestService>) {
+pub(super) async fn a_waiter_requeues_after_its_session_expires(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
     let observer = fixture.observer().await;
-    let holder = fixture.node().await;
-    let loser = fixture.node().await;
-    let later = fixture.node().await;
+    let holder = fixture.coordinator().await;
+    let loser = fixture.coordinator().await;
+    let later = fixture.coordinator().await;
 
     let held = holder.semaphore("one", 2).acquire_many(2).await.expect("acquired");
     let losing = spawn_waiter(&observer, &loser.semaphore("one", 2), 1, 2).await;
@@ -74,16 +75,16 @@ pub(super) async fn a_waiters_lost_session_is_no_grant(service: Arc<dyn TestServ
     assert!(!losing.is_finished(), "the waiter lost its position");
 
     behind.release().await.expect("released");
-    let last = expect_granted("the wait went on", losing).await;
+    let last = expect_granted("the waiter eventually acquires", losing).await;
     assert!(last.is_held());
     last.release().await.expect("released");
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn acquired_after_the_server_was_lost(service: Arc<dyn TestService>) {
+pub(super) async fn permits_can_be_acquired_after_a_long_outage(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_expiry();
-    let node = fixture.node().await;
-    let semaphore = node.semaphore("one", 2);
+    let coordinator = fixture.coordinator().await;
+    let semaphore = coordinator.semaphore("one", 2);
     let held = semaphore.acquire().await.expect("acquired");
     service.cut().await;
     assert_eq!(soon("the local deadline", held.lost()).await, LossReason::DeadlinePassed);
@@ -99,15 +100,16 @@ pub(super) async fn acquired_after_the_server_was_lost(service: Arc<dyn TestServ
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
-    let fixture = Fixture::new(&service).with_cuts();
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+pub(super) async fn waiters_survive_a_server_restart(service: Arc<dyn TestService>) {
+    let fixture = Fixture::new(&service).with_disconnects();
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
     let concurrency = ConcurrencyCounter::new(3);
 
-    let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
+    let held = coordinators[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
     let waiting: Vec<_> = (0..6)
         .map(|waiter| {
-            let semaphore = nodes[waiter % 3].semaphore("one", 3);
+            let semaphore = coordinators[waiter % 3].semaphore("one", 3);
             let concurrency = concurrency.clone();
             let count = 1 + waiter as u32 % 3;
             spawn(async move {
@@ -126,25 +128,26 @@ pub(super) async fn waiters_outlive_a_restart(service: Arc<dyn TestService>) {
         soon("every waiter is granted", waiter).await.expect("no panic");
     }
 
-    let all = soon("free again", nodes[0].semaphore("one", 3).acquire_many(3)).await.expect("acquired");
+    let all =
+        soon("free again", coordinators[0].semaphore("one", 3).acquire_many(3)).await.expect("acquired");
     all.release().await.expect("released");
-    for node in &nodes {
-        node.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
+    for coordinator in &coordinators {
+        coordinator.shutdown(TEST_TIMEOUT).await.expect("nothing is held");
     }
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let node = fixture.node().await;
-    let other = fixture.node().await;
-    let near = node.semaphore("one", 3);
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
+    let near = coordinator.semaphore("one", 3);
     let far = other.semaphore("one", 3);
 
     // Release a permit after losing it.
     let lost = near.acquire().await.expect("acquired");
     let kept = far.acquire_many(2).await.expect("acquired");
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     soon("the loss is reported", lost.lost()).await;
     let third = soon("the lost permit is free again", far.acquire()).await.expect("acquired");
     assert!(lost.release().await.expect_err("lost").loss_reason().is_some());
@@ -157,7 +160,7 @@ pub(super) async fn a_permit_is_never_returned_twice(service: Arc<dyn TestServic
 
     // Drop a permit after losing it.
     let dropped = near.acquire().await.expect("acquired");
-    fixture.expire(&node).await;
+    fixture.expire(&coordinator).await;
     soon("the loss is reported", dropped.lost()).await;
     drop(dropped);
     let again = soon("a permit is free", near.acquire()).await.expect("acquired");

@@ -20,65 +20,72 @@ mod limits;
 mod loss;
 mod order;
 mod sharing;
-mod tries;
+mod try_acquire;
 mod wakeups;
 
-use cancel::{cancelled_while_waiting, dropped_at_every_poll, nothing_is_left_behind, timeout_while_waiting};
+use cancel::{
+    a_cancelled_waiter_leaves_the_queue, a_timed_out_waiter_leaves_the_queue,
+    acquire_can_be_dropped_at_every_poll, timeouts_and_cancellations_leave_no_entries,
+};
 use limits::{
-    a_larger_limit_applies_after_the_last_old_holder, a_smaller_limit_applies_from_its_first_request,
-    bad_arguments_are_refused, entries_of_another_mode_are_waited_for, foreign_data_is_ignored,
+    a_lowered_limit_applies_as_soon_as_it_is_requested, a_raised_limit_applies_once_old_holders_release,
+    an_entry_with_an_incompatible_mode_blocks_later_waiters, foreign_data_is_ignored,
+    invalid_arguments_are_rejected,
 };
 use loss::{
-    a_dead_holder_returns_its_permits, a_lost_session_returns_its_permits, a_permit_is_never_returned_twice,
-    a_waiters_lost_session_is_no_grant, acquired_after_the_server_was_lost, waiters_outlive_a_restart,
+    a_lost_session_returns_its_permits, a_permit_is_never_returned_twice,
+    a_waiter_requeues_after_its_session_expires, permits_are_freed_after_their_holder_crashes,
+    permits_can_be_acquired_after_a_long_outage, waiters_survive_a_server_restart,
 };
 use order::{
-    a_large_request_is_not_overtaken, first_come_first_served, small_requests_do_not_starve_a_large_one,
-    tries_neither_overtake_nor_wait,
+    a_large_request_is_not_overtaken, small_requests_do_not_starve_a_large_one,
+    try_acquire_returns_busy_when_permits_run_out, waiters_acquire_in_fifo_order,
 };
 use sharing::{
-    mixed_limits_keep_the_smallest, the_limit_is_reached_and_never_exceeded, weighted_permits_keep_the_limit,
+    the_limit_is_reached_and_never_exceeded, the_smallest_limit_applies_when_holders_disagree,
+    weighted_permits_never_exceed_the_limit,
 };
-use tries::concurrent_tries_get_exactly_the_free_permits;
+use try_acquire::concurrent_try_acquire_calls_take_exactly_the_available_permits;
 use wakeups::{
-    a_cancelled_waiter_does_not_block_later_waiters, a_dead_predecessor_only_delays_the_grant,
-    a_frozen_predecessor_keeps_only_its_own_permits, a_release_wakes_two_at_most,
-    new_waiters_wake_only_the_first_waiter, one_release_grants_all_that_fit_without_a_write,
-    one_release_grants_several_waiters_in_order, the_next_waiter_follows_the_queue_however_a_wait_ends,
+    a_cancelled_waiter_does_not_block_later_waiters, a_crashed_waiter_blocks_the_queue_only_until_it_expires,
+    a_frozen_waiter_ties_up_only_its_own_permits, a_release_wakes_at_most_two_waiters,
+    cancelled_or_evicted_waiters_do_not_stall_other_local_waiters, new_waiters_wake_only_the_first_waiter,
+    one_release_admits_all_eligible_waiters_without_extra_writes,
+    one_release_admits_several_waiters_in_order,
 };
 
 use super::table;
 
 table! {
     the_limit_is_reached_and_never_exceeded [47]
-    weighted_permits_keep_the_limit [47]
-    first_come_first_served [8]
+    weighted_permits_never_exceed_the_limit [47]
+    waiters_acquire_in_fifo_order [8]
     a_large_request_is_not_overtaken [49]
     small_requests_do_not_starve_a_large_one [49]
-    tries_neither_overtake_nor_wait [7, 43]
-    concurrent_tries_get_exactly_the_free_permits
-    a_release_wakes_two_at_most
+    try_acquire_returns_busy_when_permits_run_out [7, 43]
+    concurrent_try_acquire_calls_take_exactly_the_available_permits
+    a_release_wakes_at_most_two_waiters
     new_waiters_wake_only_the_first_waiter
-    one_release_grants_several_waiters_in_order
-    one_release_grants_all_that_fit_without_a_write
-    the_next_waiter_follows_the_queue_however_a_wait_ends [33]
+    one_release_admits_several_waiters_in_order
+    one_release_admits_all_eligible_waiters_without_extra_writes
+    cancelled_or_evicted_waiters_do_not_stall_other_local_waiters [33]
     a_cancelled_waiter_does_not_block_later_waiters [33]
-    a_frozen_predecessor_keeps_only_its_own_permits
-    a_dead_predecessor_only_delays_the_grant
+    a_frozen_waiter_ties_up_only_its_own_permits
+    a_crashed_waiter_blocks_the_queue_only_until_it_expires
     a_lost_session_returns_its_permits [41]
-    a_dead_holder_returns_its_permits [41]
-    a_waiters_lost_session_is_no_grant [3, 40]
-    acquired_after_the_server_was_lost [44]
-    waiters_outlive_a_restart [44]
+    permits_are_freed_after_their_holder_crashes [41]
+    a_waiter_requeues_after_its_session_expires [3, 40]
+    permits_can_be_acquired_after_a_long_outage [44]
+    waiters_survive_a_server_restart [44]
     a_permit_is_never_returned_twice [48]
-    a_larger_limit_applies_after_the_last_old_holder [42]
-    a_smaller_limit_applies_from_its_first_request [42]
-    mixed_limits_keep_the_smallest [42]
-    bad_arguments_are_refused [26]
-    entries_of_another_mode_are_waited_for [13]
+    a_raised_limit_applies_once_old_holders_release [42]
+    a_lowered_limit_applies_as_soon_as_it_is_requested [42]
+    the_smallest_limit_applies_when_holders_disagree [42]
+    invalid_arguments_are_rejected [26]
+    an_entry_with_an_incompatible_mode_blocks_later_waiters [13]
     foreign_data_is_ignored [13]
-    nothing_is_left_behind [45]
-    cancelled_while_waiting [46]
-    timeout_while_waiting [46]
-    dropped_at_every_poll [46]
+    timeouts_and_cancellations_leave_no_entries [45]
+    a_cancelled_waiter_leaves_the_queue [46]
+    a_timed_out_waiter_leaves_the_queue [46]
+    acquire_can_be_dropped_at_every_poll [46]
 }

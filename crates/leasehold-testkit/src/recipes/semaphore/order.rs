@@ -13,23 +13,24 @@ use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, soon, spawn};
 use crate::is_busy;
-use crate::recipes::common::assert_still_waiting;
+use crate::recipes::helpers::assert_still_waiting;
 
-pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
+pub(super) async fn waiters_acquire_in_fifo_order(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     let observer = fixture.observer().await;
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
-    let held = nodes[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
+    let held = coordinators[0].semaphore("one", 3).acquire_many(3).await.expect("acquired");
 
     let (entered, mut order) = mpsc::unbounded_channel();
     // No two neighbours fit within the limit together, so the grants are sequential.
     let counts = [2, 2, 3, 1, 3, 2, 2, 3, 1];
     for (place, count) in counts.into_iter().enumerate() {
-        let semaphore = nodes[place % 3].semaphore("one", 3);
+        let semaphore = coordinators[place % 3].semaphore("one", 3);
         let entered = entered.clone();
         spawn(async move {
             let permit = semaphore.acquire_many(count).await.expect("acquired");
-            entered.send(place).expect("the case listens");
+            entered.send(place).expect("the receiver is alive");
             permit.release().await.expect("released");
         });
         observer.wait_for_len_of(KeyKind::Semaphore, "one", place + 2).await;
@@ -37,17 +38,17 @@ pub(super) async fn first_come_first_served(service: Arc<dyn TestService>) {
 
     held.release().await.expect("released");
     for place in 0..counts.len() {
-        assert_eq!(soon("the next is granted", order.recv()).await, Some(place));
+        assert_eq!(soon("the next waiter acquires", order.recv()).await, Some(place));
     }
     fixture.wait_until_empty().await;
 }
 
 pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let near = node.semaphore("one", 3);
+    let near = coordinator.semaphore("one", 3);
     let far = other.semaphore("one", 3);
 
     let held = near.acquire().await.expect("acquired");
@@ -77,15 +78,15 @@ pub(super) async fn a_large_request_is_not_overtaken(service: Arc<dyn TestServic
 
 pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
     let done = Arc::new(AtomicBool::new(false));
 
     let mut workers = JoinSet::new();
     for _ in 0..2 {
-        let node = fixture.node().await;
+        let coordinator = fixture.coordinator().await;
         for _ in 0..3 {
-            let semaphore = node.semaphore("one", 4);
+            let semaphore = coordinator.semaphore("one", 4);
             let done = done.clone();
             workers.spawn(async move {
                 let mut tokens = Vec::new();
@@ -101,8 +102,8 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
     }
 
     // This permit blocks the large request until all workers wait behind it.
-    let first = node.semaphore("one", 4).acquire().await.expect("acquired");
-    let large = spawn_waiter(&observer, &node.semaphore("one", 4), 4, 8).await;
+    let first = coordinator.semaphore("one", 4).acquire().await.expect("acquired");
+    let large = spawn_waiter(&observer, &coordinator.semaphore("one", 4), 4, 8).await;
 
     first.release().await.expect("released");
     let large = expect_granted("the large request is granted", large).await;
@@ -118,36 +119,42 @@ pub(super) async fn small_requests_do_not_starve_a_large_one(service: Arc<dyn Te
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn tries_neither_overtake_nor_wait(service: Arc<dyn TestService>) {
+pub(super) async fn try_acquire_returns_busy_when_permits_run_out(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
 
     for round in 0..10 {
         let name = format!("round {round}");
         // Six concurrent calls each request two of the four permits.
-        let tries = [&nodes[..], &nodes[..]].concat().into_iter().map(|node| {
-            let semaphore = node.semaphore(&name, 4);
+        let tries = [&coordinators[..], &coordinators[..]].concat().into_iter().map(|coordinator| {
+            let semaphore = coordinator.semaphore(&name, 4);
             spawn(async move { semaphore.try_acquire_many(2).await })
         });
         let mut permits = Vec::new();
         for tried in tries.collect::<Vec<_>>() {
-            permits
-                .extend(soon("a try answers", tried).await.expect("no panic").optional().expect("answered"));
+            permits.extend(
+                soon("`try_acquire_many` returns", tried)
+                    .await
+                    .expect("no panic")
+                    .optional()
+                    .expect("answered"),
+            );
         }
         assert_eq!(permits.len(), 2, "the limit is reached and not exceeded");
 
         let before = fixture.list_keys().await.len();
-        for node in &nodes {
-            assert!(is_busy(node.semaphore(&name, 4).try_acquire().await));
+        for coordinator in &coordinators {
+            assert!(is_busy(coordinator.semaphore(&name, 4).try_acquire().await));
             let acquire_timeout = Duration::ZERO;
-            assert!(is_busy(node.semaphore(&name, 4).try_acquire_for(acquire_timeout).await));
+            assert!(is_busy(coordinator.semaphore(&name, 4).try_acquire_for(acquire_timeout).await));
         }
-        assert_eq!(fixture.list_keys().await.len(), before, "a busy try leaves nothing");
+        assert_eq!(fixture.list_keys().await.len(), before, "a `Busy` result leaves no entry");
 
         for permit in permits {
             permit.release().await.expect("released");
         }
-        let all = nodes[1].semaphore(&name, 4).try_acquire_many(4).await;
+        let all = coordinators[1].semaphore(&name, 4).try_acquire_many(4).await;
         all.expect("everything is free again").release().await.expect("released");
     }
 

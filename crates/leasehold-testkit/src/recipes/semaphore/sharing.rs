@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, Observer, soon, spawn};
 use crate::is_busy;
-use crate::recipes::common::ConcurrencyCounter;
+use crate::recipes::helpers::ConcurrencyCounter;
 
 pub(super) fn spawn_acquire(semaphore: Semaphore, count: u32) -> JoinHandle<SemaphorePermit> {
     spawn(async move { semaphore.acquire_many(count).await.expect("acquired") })
@@ -42,9 +42,9 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
 
     let mut workers = JoinSet::new();
     for _ in 0..3 {
-        let node = fixture.node().await;
+        let coordinator = fixture.coordinator().await;
         for _ in 0..4 {
-            let semaphore = node.semaphore("one", LIMIT);
+            let semaphore = coordinator.semaphore("one", LIMIT);
             let concurrency = concurrency.clone();
             workers.spawn(async move {
                 for _ in 0..5 {
@@ -66,7 +66,7 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     assert_eq!(concurrency.peak(), LIMIT);
 
     // Reach the limit again with `try_acquire`.
-    let semaphore = fixture.node().await.semaphore("one", LIMIT);
+    let semaphore = fixture.coordinator().await.semaphore("one", LIMIT);
     let mut permits = Vec::new();
     for _ in 0..LIMIT {
         permits.push(semaphore.try_acquire().await.expect("free"));
@@ -83,30 +83,31 @@ pub(super) async fn the_limit_is_reached_and_never_exceeded(service: Arc<dyn Tes
     fixture.wait_until_empty().await;
 }
 
-/// Runs weighted requests on a node per limit. Panics if the limit of any holder is exceeded.
+/// Runs weighted requests on a coordinator per limit. Panics if the limit of any holder is
+/// exceeded.
 async fn contend_with_limits(fixture: &Fixture, limits: [u32; 3]) {
     let holders = Arc::new(Mutex::new(BTreeMap::new()));
     let mut workers = JoinSet::new();
-    for (node, limit) in (0..).zip(limits) {
-        let coordinator = fixture.node().await;
+    for (process, limit) in (0..).zip(limits) {
+        let coordinator = fixture.coordinator().await;
         for task in 0..4 {
             let semaphore = coordinator.semaphore("one", limit);
             let holders = holders.clone();
             workers.spawn(async move {
                 for round in 0..5 {
-                    let count = 1 + (node * 2 + task * 3 + round) % limit;
+                    let count = 1 + (process * 2 + task * 3 + round) % limit;
                     let permit = semaphore.acquire_many(count).await.expect("acquired");
                     assert_eq!((permit.count(), permit.is_held()), (count, true));
 
                     {
                         let mut holders = holders.lock();
-                        holders.insert((node, task), (count, limit));
+                        holders.insert((process, task), (count, limit));
                         let total: u32 = holders.values().map(|(count, _)| count).sum();
                         assert!(holders.values().all(|(_, limit)| total <= *limit), "{:?}", *holders);
                     }
 
                     tokio::time::sleep(Duration::from_millis(2)).await;
-                    holders.lock().remove(&(node, task));
+                    holders.lock().remove(&(process, task));
                     permit.release().await.expect("released");
                 }
             });
@@ -116,19 +117,19 @@ async fn contend_with_limits(fixture: &Fixture, limits: [u32; 3]) {
     soon("all workers finish", workers.join_all()).await;
 }
 
-pub(super) async fn mixed_limits_keep_the_smallest(service: Arc<dyn TestService>) {
+pub(super) async fn the_smallest_limit_applies_when_holders_disagree(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
     contend_with_limits(&fixture, [2, 3, 5]).await;
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn weighted_permits_keep_the_limit(service: Arc<dyn TestService>) {
+pub(super) async fn weighted_permits_never_exceed_the_limit(service: Arc<dyn TestService>) {
     const LIMIT: u32 = 5;
     let fixture = Fixture::new(&service);
     contend_with_limits(&fixture, [LIMIT; 3]).await;
     // A request for exactly the remaining permits is granted.
-    let one = fixture.node().await.semaphore("one", LIMIT);
-    let other = fixture.node().await.semaphore("one", LIMIT);
+    let one = fixture.coordinator().await.semaphore("one", LIMIT);
+    let other = fixture.coordinator().await.semaphore("one", LIMIT);
     let two = soon("free", one.acquire_many(2)).await.expect("acquired");
     let three = soon("the remaining permits are granted", other.acquire_many(3)).await.expect("acquired");
     assert!(two.is_held() && three.is_held());

@@ -10,14 +10,14 @@ use super::sharing::{expect_granted, spawn_waiter};
 use crate::contract::TestService;
 use crate::fixture::{Fixture, WATCH_SETUP_TIME, soon, spawn, wait_until};
 use crate::is_busy;
-use crate::recipes::common::{ForeignEntry, assert_still_waiting};
+use crate::recipes::helpers::{ForeignEntry, assert_still_waiting};
 
-pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
+pub(super) async fn a_release_wakes_at_most_two_waiters(service: Arc<dyn TestService>) {
     const WAITERS: usize = 50;
     const HANDOFFS: usize = 20;
     let fixture = Fixture::new(&service);
-    let (node, counts) = fixture.counting_node().await;
-    let semaphore = node.semaphore("one", 3);
+    let (coordinator, counts) = fixture.counting_coordinator().await;
+    let semaphore = coordinator.semaphore("one", 3);
 
     let mut holders = std::collections::VecDeque::new();
     for _ in 0..3 {
@@ -40,7 +40,7 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
     for _ in 0..HANDOFFS {
         let holder = holders.pop_front().expect("three hold");
         holder.release().await.expect("released");
-        holders.push_back(soon("the next is granted", permits.recv()).await.expect("a permit"));
+        holders.push_back(soon("the next waiter acquires", permits.recv()).await.expect("a permit"));
     }
 
     let woken = counts.wake_ups() - before;
@@ -55,9 +55,9 @@ pub(super) async fn a_release_wakes_two_at_most(service: Arc<dyn TestService>) {
 pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn TestService>) {
     const NEWCOMERS: usize = 20;
     let fixture = Fixture::new(&service);
-    let (node, counts) = fixture.counting_node().await;
+    let (coordinator, counts) = fixture.counting_coordinator().await;
     let observer = fixture.observer().await;
-    let semaphore = node.semaphore("one", 2);
+    let semaphore = coordinator.semaphore("one", 2);
 
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let mut waiting = Vec::new();
@@ -67,7 +67,7 @@ pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn Test
     tokio::time::sleep(WATCH_SETUP_TIME).await;
 
     let before = counts.wake_ups();
-    let others = fixture.node().await.semaphore("one", 2);
+    let others = fixture.coordinator().await.semaphore("one", 2);
     for newcomer in 0..NEWCOMERS {
         waiting.push(spawn_waiter(&observer, &others, 1, newcomer + 22).await);
     }
@@ -84,16 +84,16 @@ pub(super) async fn new_waiters_wake_only_the_first_waiter(service: Arc<dyn Test
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn TestService>) {
+pub(super) async fn one_release_admits_several_waiters_in_order(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
 
-    let held = node.semaphore("one", 6).acquire_many(6).await.expect("acquired");
+    let held = coordinator.semaphore("one", 6).acquire_many(6).await.expect("acquired");
     let mut waiting = Vec::new();
     for (place, count) in [1, 2, 1, 1, 3, 1].into_iter().enumerate() {
-        let from = if place % 2 == 0 { &node } else { &other };
+        let from = if place % 2 == 0 { &coordinator } else { &other };
         waiting.push(spawn_waiter(&observer, &from.semaphore("one", 6), count, place + 2).await);
     }
 
@@ -105,7 +105,7 @@ pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn
     }
     assert!(permits.iter().all(|permit| permit.is_held()));
     for waiter in &mut rest {
-        assert_still_waiting("more than fit are granted", waiter).await;
+        assert_still_waiting("the limit was exceeded", waiter).await;
     }
 
     // The next waiter needs two more permits, which leaves none for the last waiter.
@@ -120,18 +120,21 @@ pub(super) async fn one_release_grants_several_waiters_in_order(service: Arc<dyn
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn one_release_grants_all_that_fit_without_a_write(service: Arc<dyn TestService>) {
+pub(super) async fn one_release_admits_all_eligible_waiters_without_extra_writes(
+    service: Arc<dyn TestService>,
+) {
     const LIMIT: usize = 12;
     let fixture = Fixture::new(&service);
     let observer = fixture.observer().await;
     let queue = observer.queue_of(KeyKind::Semaphore, "one");
-    let nodes = [fixture.node().await, fixture.node().await, fixture.node().await];
-    let semaphores = nodes.each_ref().map(|node| node.semaphore("one", LIMIT as u32));
+    let coordinators =
+        [fixture.coordinator().await, fixture.coordinator().await, fixture.coordinator().await];
+    let semaphores = coordinators.each_ref().map(|coordinator| coordinator.semaphore("one", LIMIT as u32));
 
     let held = semaphores[0].acquire_many(LIMIT as u32).await.expect("acquired");
     let mut waiting = Vec::new();
     for place in 0..=LIMIT {
-        waiting.push(spawn_waiter(&observer, &semaphores[place % nodes.len()], 1, place + 2).await);
+        waiting.push(spawn_waiter(&observer, &semaphores[place % coordinators.len()], 1, place + 2).await);
     }
     let mut last = waiting.pop().expect("one waiter does not fit");
     let before = queue.entries().await.expect("listed");
@@ -141,7 +144,7 @@ pub(super) async fn one_release_grants_all_that_fit_without_a_write(service: Arc
     for waiter in waiting {
         permits.push(expect_granted("each waiter that fits is granted", waiter).await);
     }
-    assert_still_waiting("more than fit are granted", &mut last).await;
+    assert_still_waiting("the limit was exceeded", &mut last).await;
 
     // Each write gives an entry a new version.
     observer.wait_for_len_of(KeyKind::Semaphore, "one", LIMIT + 1).await;
@@ -153,12 +156,14 @@ pub(super) async fn one_release_grants_all_that_fit_without_a_write(service: Arc
 }
 
 /// Only the earliest waiter of a session follows the queue, so the next must take over.
-pub(super) async fn the_next_waiter_follows_the_queue_however_a_wait_ends(service: Arc<dyn TestService>) {
+pub(super) async fn cancelled_or_evicted_waiters_do_not_stall_other_local_waiters(
+    service: Arc<dyn TestService>,
+) {
     let fixture = Fixture::new(&service);
     let observer = fixture.observer().await;
     let queue = observer.queue_of(KeyKind::Semaphore, "one");
-    let holder = fixture.node().await.semaphore("one", 1);
-    let semaphore = fixture.node().await.semaphore("one", 1);
+    let holder = fixture.coordinator().await.semaphore("one", 1);
+    let semaphore = fixture.coordinator().await.semaphore("one", 1);
     let held = holder.acquire().await.expect("acquired");
 
     let cancelled = spawn_waiter(&observer, &semaphore, 1, 2).await;
@@ -189,10 +194,10 @@ pub(super) async fn the_next_waiter_follows_the_queue_however_a_wait_ends(servic
 
 pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
-    let other = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
+    let other = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let near = node.semaphore("one", 3);
+    let near = coordinator.semaphore("one", 3);
     let far = other.semaphore("one", 3);
     let held = near.acquire().await.expect("acquired");
 
@@ -214,11 +219,11 @@ pub(super) async fn a_cancelled_waiter_does_not_block_later_waiters(service: Arc
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc<dyn TestService>) {
+pub(super) async fn a_frozen_waiter_ties_up_only_its_own_permits(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service);
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let semaphore = node.semaphore("one", 2);
+    let semaphore = coordinator.semaphore("one", 2);
     let held = semaphore.acquire_many(2).await.expect("acquired");
     // Simulate a frozen process whose entry has the flag that version 0.1 stored for holders.
     let mode = Mode::Permits { count: 1, limit: 2, marked: true };
@@ -226,7 +231,7 @@ pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc
     let behind = spawn_waiter(&observer, &semaphore, 1, 3).await;
     tokio::time::sleep(WATCH_SETUP_TIME).await;
     held.release().await.expect("released");
-    let behind = expect_granted("the waiter needs no step of its predecessor", behind).await;
+    let behind = expect_granted("the waiter does not depend on its predecessor", behind).await;
     assert!(is_busy(semaphore.try_acquire().await), "the frozen contender also has a permit");
     behind.release().await.expect("released");
     frozen.remove().await;
@@ -234,12 +239,12 @@ pub(super) async fn a_frozen_predecessor_keeps_only_its_own_permits(service: Arc
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_dead_predecessor_only_delays_the_grant(service: Arc<dyn TestService>) {
+pub(super) async fn a_crashed_waiter_blocks_the_queue_only_until_it_expires(service: Arc<dyn TestService>) {
     let fixture = Fixture::new(&service).with_session_kills();
-    let node = fixture.node().await;
+    let coordinator = fixture.coordinator().await;
     let observer = fixture.observer().await;
-    let mut killable = fixture.killable_node().await;
-    let semaphore = node.semaphore("one", 2);
+    let mut killable = fixture.killable_coordinator().await;
+    let semaphore = coordinator.semaphore("one", 2);
 
     let held = semaphore.acquire_many(2).await.expect("acquired");
     let dying = killable.coordinator.semaphore("one", 2);

@@ -87,7 +87,7 @@ mod tests {
     const PERMIT: Mode = Mode::Permits { count: 1, limit: 5, marked: false };
 
     #[test]
-    fn names_of_curator_read_back() {
+    fn curator_node_names_round_trip() {
         for (recipe, name, mode, sequence) in [
             (Recipe::Mutex, LOCK, Mode::Exclusive, 7),
             (Recipe::RwLock, READ, Mode::Shared, 7),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn own_entries_are_named_as_in_curator() {
+    fn our_entries_follow_the_curator_naming_scheme() {
         let attempt = AttemptIds::new().unwrap().next();
         for (recipe, mode) in [
             (Recipe::Mutex, Mode::Exclusive),
@@ -120,25 +120,26 @@ mod tests {
     }
 
     #[test]
-    fn a_semaphore_is_two_directories_and_takes_one_permit_at_a_time() {
+    fn a_semaphore_uses_two_directories_and_single_permit_entries() {
         let semaphore = ForeignQueueLayout::new(ClientLayout::Curator, KeyKind::Semaphore).with_limit(5);
         let directory =
             |foreign| Directory::of(&KeyPath::verbatim(&Namespace::default(), foreign, "/a/b").unwrap());
         let permits = directory(semaphore);
-        let entrance = directory(semaphore.for_gate_lock());
+        let gate_lock = directory(semaphore.for_gate_lock());
         assert_eq!((&*permits.path, permits.layout), ("/a/b/leases", Layout::Curator(Recipe::Semaphore(5))));
-        assert_eq!((&*entrance.path, entrance.layout), ("/a/b/locks", Layout::Curator(Recipe::Mutex)));
+        assert_eq!((&*gate_lock.path, gate_lock.layout), ("/a/b/locks", Layout::Curator(Recipe::Mutex)));
 
         let attempt = AttemptIds::new().unwrap().next();
         let two = Mode::Permits { count: 2, limit: 5, marked: false };
         let others = Mode::Permits { count: 1, limit: 4, marked: false };
-        for (mode, is_there) in [(PERMIT, true), (two, false), (others, false), (Mode::Exclusive, false)] {
-            assert_eq!(permits.layout.name_prefix(attempt, mode).is_ok(), is_there, "{mode}");
+        for (mode, is_supported) in [(PERMIT, true), (two, false), (others, false), (Mode::Exclusive, false)]
+        {
+            assert_eq!(permits.layout.name_prefix(attempt, mode).is_ok(), is_supported, "{mode}");
         }
     }
 
     #[test]
-    fn names_outside_the_recipe_are_rejected() {
+    fn names_that_do_not_match_the_recipe_are_rejected() {
         let known = [
             (Recipe::Mutex, LOCK),
             (Recipe::RwLock, READ),

@@ -62,7 +62,7 @@ mod tests {
     const UUID: &str = "0f8fad5bd9cb469fa16570867728950e";
 
     #[test]
-    fn names_of_kazoo_read_back() {
+    fn kazoo_node_names_round_trip() {
         // Kazoo itself does not recognise the last two.
         for number in ["0000000007", "2147483647", "-2147483648", "-1000000000", "-999999999", "-000000001"] {
             for (word, mode) in [("__lock__", Mode::Exclusive), ("__rlock__", Mode::Shared)] {
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn own_entries_are_named_as_in_kazoo() {
+    fn our_entries_follow_the_kazoo_naming_scheme() {
         let attempt = AttemptIds::new().unwrap().next();
         for mode in [Mode::Exclusive, Mode::Shared] {
             let created = format!("{}0000000042", name_prefix(attempt, mode));

@@ -54,7 +54,7 @@ mod tests {
     use leasehold_core::backend::AttemptIds;
 
     #[test]
-    fn names_read_back() {
+    fn node_names_round_trip() {
         let attempt = AttemptIds::new().unwrap().next();
         let sequences = [0, 1, 1_000_000_000, i32::MAX, -1, -999_999_999, -1_000_000_000, i32::MIN];
         for mode in [Mode::Exclusive, Mode::Shared, Mode::Permits { count: 3, limit: u32::MAX, marked: true }]

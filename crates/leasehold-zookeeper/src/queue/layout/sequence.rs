@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_read_back_and_nothing_else_is_accepted() {
+    fn sequence_numbers_round_trip_and_malformed_ones_are_rejected() {
         for (sequence, expected) in [
             (0, "0000000000"),
             (i32::MAX, "2147483647"),

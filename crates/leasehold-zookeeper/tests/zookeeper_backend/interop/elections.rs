@@ -2,13 +2,13 @@
 
 use leasehold::ErrorKind;
 use leasehold::interop::ClientLayout;
-use leasehold_fixtures::interop::handover_rounds;
+use leasehold_fixtures::interop::handoff_rounds;
 use leasehold_testkit::is_busy;
 
 use super::fixture::*;
 use super::peer::start_sharing;
 
-with_both!(both_clients_see_the_same_leader, leadership_alternates_between_clients);
+test_with_curator_and_kazoo!(both_clients_see_the_same_leader, leadership_alternates_between_clients);
 
 async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "election").await;
@@ -20,16 +20,16 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
 
     assert_eq!(peer.request(&format!("stand {path} theirs")).await, "standing");
     assert_eq!(peer.request("lead 10000").await, "leading");
-    let theirs = soon(leaders.next()).await.unwrap().expect("it leads");
+    let theirs = soon(leaders.next()).await.unwrap().expect("there is a leader");
     assert_eq!((&theirs.value()[..], theirs.holder().pid), (&b"theirs"[..], 0));
     assert!(is_busy(election.try_campaign().await));
 
-    let standing = tokio::spawn({
+    let campaigning = tokio::spawn({
         let election = election.clone().value("ours");
         async move { election.campaign().await.unwrap() }
     });
     wait_for_children(&outside, &path, 2).await;
-    assert!(!standing.is_finished());
+    assert!(!campaigning.is_finished());
 
     let nodes = children(&outside, &path).await;
     let word = if layout == ClientLayout::Curator { "-latch-" } else { "__lock__" };
@@ -42,7 +42,7 @@ async fn both_clients_see_the_same_leader(layout: ClientLayout) {
     );
 
     assert_eq!(peer.request("resign").await, "resigned");
-    let leadership = soon(standing).await.unwrap();
+    let leadership = soon(campaigning).await.unwrap();
     assert!(leadership.fencing_token() > theirs.fencing_token());
     assert_eq!(soon(leaders.next()).await.unwrap().unwrap().value(), "ours");
 
@@ -75,7 +75,7 @@ async fn leadership_alternates_between_clients(layout: ClientLayout) {
     let stand = format!("stand {path} theirs");
 
     let mut leadership = election.campaign().await.unwrap();
-    for _ in 0..handover_rounds() {
+    for _ in 0..handoff_rounds() {
         let last = leadership.fencing_token();
         assert_eq!(peer.request(&stand).await, "standing");
         assert_eq!(peer.request("lead 0").await, "waiting");
@@ -85,12 +85,12 @@ async fn leadership_alternates_between_clients(layout: ClientLayout) {
         assert_eq!(peer.request("lead 10000").await, "leading");
         assert!(is_busy(election.try_campaign().await));
 
-        let standing = tokio::spawn({
+        let campaigning = tokio::spawn({
             let election = election.clone().value("ours");
             async move { election.campaign().await.unwrap() }
         });
         assert_eq!(peer.request("resign").await, "resigned");
-        leadership = soon(standing).await.unwrap();
+        leadership = soon(campaigning).await.unwrap();
         assert!(last < leadership.fencing_token());
         interop.add_acquisitions(2);
     }

@@ -8,7 +8,7 @@ use leasehold::{Coordinator, ErrorKind};
 use leasehold_core::backend::AttemptIds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 pub(crate) use leasehold_fixtures::until;
-use leasehold_fixtures::{patient_builder, until_within};
+use leasehold_fixtures::{long_timeout_builder, until_within};
 pub(crate) use leasehold_testkit::soon;
 use leasehold_zookeeper::ZooKeeperBackend;
 use tokio::sync::OnceCell;
@@ -26,7 +26,7 @@ pub(crate) async fn server() -> &'static ZooKeeperServer {
 /// Returns a coordinator with its own session.
 pub(crate) async fn coordinator(endpoint: &str) -> Coordinator {
     let backend = ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint]).tick(TICK)).unwrap();
-    patient_builder(backend).ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
+    long_timeout_builder(backend).ttl(TTL).request_timeout(Duration::from_secs(5)).connect().await.unwrap()
 }
 
 /// Returns a unique path.
@@ -97,7 +97,7 @@ pub(crate) fn matches_layout(layout: ClientLayout, name: &str, word: &str) -> bo
 }
 
 /// Generates each test for both Curator and kazoo, in separate modules.
-macro_rules! with_both {
+macro_rules! test_with_curator_and_kazoo {
     ($($case:ident),+ $(,)?) => {
         leasehold_fixtures::test_module!(curator, leasehold::interop::ClientLayout::Curator,
             $(#[ignore = "needs Curator"] $case)+);
@@ -105,4 +105,4 @@ macro_rules! with_both {
             $(#[ignore = "needs kazoo"] $case)+);
     };
 }
-pub(crate) use with_both;
+pub(crate) use test_with_curator_and_kazoo;

@@ -25,10 +25,10 @@ def lock(kind, path):
     return locks.setdefault((kind, path), recipes[kind](path, "kazoo"))
 
 
-def acquire(kind, path, patience):
-    waits = int(patience) > 0
+def acquire(kind, path, timeout_ms):
+    waits = int(timeout_ms) > 0
     try:
-        got = lock(kind, path).acquire(blocking=waits, timeout=int(patience) / 1000 if waits else None)
+        got = lock(kind, path).acquire(blocking=waits, timeout=int(timeout_ms) / 1000 if waits else None)
     except LockTimeout:
         got = False
     return "got" if got else "busy"
@@ -72,7 +72,7 @@ commands = {
     "release": lambda kind, path: "released" if lock(kind, path).release() else "not held",
     "increment": increment,
     "stand": stand,
-    "lead": lambda patience: "leading" if leads.wait(int(patience) / 1000) else "waiting",
+    "lead": lambda timeout_ms: "leading" if leads.wait(int(timeout_ms) / 1000) else "waiting",
     "participants": lambda: " ".join(election.contenders()),
     "resign": resign,
 }

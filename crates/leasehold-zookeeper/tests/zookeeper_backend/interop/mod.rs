@@ -1,11 +1,11 @@
 //! Locks shared with other ZooKeeper clients: Curator (Java) and kazoo (Python).
 
-mod deaths;
+mod crashes;
 mod elections;
 mod fixture;
+mod incompatible_layouts;
 mod mutexes;
 mod peer;
-mod refusals;
 mod rw_locks;
 mod semaphore_steps;
 mod semaphores;

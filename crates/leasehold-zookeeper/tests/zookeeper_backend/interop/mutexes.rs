@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::interop::ClientLayout;
 use leasehold_core::admin::Recipe;
-use leasehold_fixtures::interop::handover_rounds;
+use leasehold_fixtures::interop::handoff_rounds;
 use leasehold_fixtures::servers::{ServerOptions, ZooKeeperServer};
 use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
@@ -13,10 +13,10 @@ use tokio::time::sleep;
 use super::fixture::*;
 use super::peer::{Peer, start_sharing};
 
-with_both!(
+test_with_curator_and_kazoo!(
     clients_exclude_each_other,
     lock_alternates_between_clients,
-    a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login,
+    the_root_option_matches_the_peer_chroot_and_namespace,
     no_increment_is_lost_across_many_clients
 );
 
@@ -64,7 +64,7 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let acquire = format!("acquire mutex {path} 0");
     let release = format!("release mutex {path}");
     let mut last = None;
-    for _ in 0..handover_rounds() {
+    for _ in 0..handoff_rounds() {
         let guard = mutex.try_lock().await.expect("the peer has released the lock");
         assert!(last < Some(guard.fencing_token()));
         last = Some(guard.fencing_token());
@@ -120,8 +120,8 @@ async fn no_increment_is_lost_across_many_clients(layout: ClientLayout) {
     interop.add_acquisitions(6 * TIMES as u64);
 }
 
-/// The table "Roots" of the migration guide.
-async fn a_root_is_the_chroot_and_namespace_of_a_peer_without_a_login(layout: ClientLayout) {
+/// Covers the "Roots" table in the migration guide.
+async fn the_root_option_matches_the_peer_chroot_and_namespace(layout: ClientLayout) {
     // Authenticating restricts access to the namespace, so the server cannot be shared.
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::ErrorKind;
 use leasehold::interop::ClientLayout;
-use leasehold_fixtures::interop::handover_rounds;
+use leasehold_fixtures::interop::handoff_rounds;
 use leasehold_testkit::is_busy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -12,9 +12,9 @@ use tokio::time::sleep;
 use super::fixture::*;
 use super::peer::{Peer, start_sharing};
 
-with_both!(
+test_with_curator_and_kazoo!(
     readers_share_and_writers_do_not,
-    readers_stand_behind_a_writer_that_waits,
+    readers_queue_behind_a_waiting_writer,
     lock_alternates_between_clients,
     no_reader_sees_a_partial_write,
     downgrade_is_unsupported
@@ -58,7 +58,7 @@ async fn readers_share_and_writers_do_not(layout: ClientLayout) {
     interop.add_acquisitions(7);
 }
 
-async fn readers_stand_behind_a_writer_that_waits(layout: ClientLayout) {
+async fn readers_queue_behind_a_waiting_writer(layout: ClientLayout) {
     let (endpoint, path, mut writes, mut interop) = start_sharing(layout, "read/write lock").await;
     let mut reads = Peer::start(layout, &endpoint).await;
     let ours = coordinator(&endpoint).await;
@@ -103,10 +103,10 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
     let (endpoint, path, mut peer, mut interop) = start_sharing(layout, "read/write lock").await;
     let lock = coordinator(&endpoint).await.at(layout, &path).rw_lock().unwrap();
     let [read, write] = ["read", "write"].map(|kind| format!("acquire {kind} {path} 0"));
-    let [read_no_more, write_no_more] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
+    let [release_read, release_write] = ["read", "write"].map(|kind| format!("release {kind} {path}"));
 
     let mut last = None;
-    for _ in 0..handover_rounds() / 2 {
+    for _ in 0..handoff_rounds() / 2 {
         let writer = lock.try_write().await.expect("the peer has released the lock");
         assert!(last < Some(writer.fencing_token()));
         assert_eq!(peer.request(&read).await, "busy");
@@ -116,12 +116,12 @@ async fn lock_alternates_between_clients(layout: ClientLayout) {
         assert!(is_busy(lock.try_write().await));
         let reader = lock.try_read().await.expect("readers share the lock");
         last = Some(reader.fencing_token());
-        assert_eq!(peer.request(&read_no_more).await, "released");
+        assert_eq!(peer.request(&release_read).await, "released");
         reader.release().await.unwrap();
 
         assert_eq!(peer.request(&write).await, "got");
         assert!(is_busy(lock.try_read().await));
-        assert_eq!(peer.request(&write_no_more).await, "released");
+        assert_eq!(peer.request(&release_write).await, "released");
         interop.add_acquisitions(4);
     }
 }
@@ -181,7 +181,7 @@ async fn downgrade_is_unsupported(layout: ClientLayout) {
 /// Newer Curator versions downgrade: they create a read node at the writer's position, then delete
 /// the write node. Debian's version is too old, so the test simulates this.
 #[tokio::test]
-async fn a_writer_that_becomes_a_reader_is_waited_for() {
+async fn a_writer_keeps_waiting_when_a_curator_writer_downgrades() {
     const WRITER: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-__WRIT__0000000000";
     const READER: &str = "_c_7c9e6679-7425-40de-944b-e07fc1f90ae7-__READ__0000000000";
     let endpoint = server().await.endpoint();
@@ -207,7 +207,7 @@ async fn a_writer_that_becomes_a_reader_is_waited_for() {
         create_foreign_node(&outside, &path, READER).await;
         outside.delete(&format!("{path}/{WRITER}"), None).await.unwrap();
         sleep(Duration::from_millis(150)).await;
-        assert!(!waiting.is_finished(), "after {pause} ms: a writer beside a reader");
+        assert!(!waiting.is_finished(), "after {pause} ms: a writer and a reader both hold the lock");
 
         outside.delete(&format!("{path}/{READER}"), None).await.unwrap();
         soon(waiting).await.unwrap().release().await.unwrap();

@@ -12,7 +12,7 @@ use super::semaphores::{CURATOR, SharedSemaphore, waiting};
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn cancellation_between_the_steps_leaves_nothing() {
+async fn cancelling_between_the_gate_lock_and_the_permit_leaks_no_nodes() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     assert_eq!(peer.request(&format!("acquire semaphore-1 {path} 0")).await, "got");
 
@@ -59,7 +59,7 @@ async fn cancellation_at_any_moment_leaves_no_node() {
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn contender_with_unnoticed_entry_loss_does_not_block() {
+async fn a_peer_that_silently_loses_the_gate_lock_causes_no_deadlock() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
     let held = semaphore.acquire().await.unwrap();
 
@@ -113,7 +113,7 @@ async fn removed_waiter_enqueues_again() {
 }
 
 #[tokio::test]
-async fn a_session_that_ends_in_either_step_is_never_a_grant() {
+async fn session_expiry_in_either_step_never_grants_an_extra_permit() {
     let endpoint = server().await.endpoint();
     let holder = coordinator(&endpoint).await;
     let path = path();
@@ -155,32 +155,32 @@ async fn a_session_that_ends_in_either_step_is_never_a_grant() {
 
 #[tokio::test]
 async fn foreign_node_in_either_directory_is_named_in_the_error() {
-    const OF_CURATOR: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000";
+    const CURATOR_LOCK_NODE: &str = "_c_0f8fad5b-d9cb-469f-a165-70867728950e-lock-0000000000";
     let endpoint = server().await.endpoint();
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
 
-    for (directory, stranger) in [
+    for (directory, foreign_node) in [
         ("locks", "0f8fad5bd9cb469fa16570867728950e__lock__0000000000"),
         ("locks", "settings"),
-        ("leases", OF_CURATOR),
+        ("leases", CURATOR_LOCK_NODE),
         ("leases", "settings"),
     ] {
         let path = path();
         let at = format!("{path}/{directory}");
         self::directory(&outside, &at).await;
-        create_foreign_node(&outside, &at, stranger).await;
+        create_foreign_node(&outside, &at, foreign_node).await;
 
         let semaphore = ours.at(CURATOR, &path).semaphore(3).unwrap();
         for error in [
             semaphore.acquire().await.map(drop).unwrap_err(),
             semaphore.try_acquire().await.map(drop).unwrap_err(),
         ] {
-            assert_error(&error, ErrorKind::Corrupt, &path, stranger);
+            assert_error(&error, ErrorKind::Corrupt, &path, foreign_node);
         }
-        assert_eq!(children(&outside, &at).await, [stranger]);
+        assert_eq!(children(&outside, &at).await, [foreign_node]);
 
-        outside.delete(&format!("{at}/{stranger}"), None).await.unwrap();
+        outside.delete(&format!("{at}/{foreign_node}"), None).await.unwrap();
         semaphore.acquire().await.unwrap().release().await.unwrap();
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::interop::ClientLayout;
 use leasehold::{ErrorKind, Semaphore, SemaphorePermit};
-use leasehold_fixtures::interop::{InteropRecorder, handover_rounds};
+use leasehold_fixtures::interop::{InteropRecorder, handoff_rounds};
 use leasehold_testkit::is_busy;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::sleep;
@@ -84,7 +84,7 @@ async fn permit_alternates_between_clients() {
     let acquire = format!("acquire semaphore-1 {path} 0");
     let release = format!("release semaphore-1 {path}");
     let mut last = None;
-    for _ in 0..handover_rounds() {
+    for _ in 0..handoff_rounds() {
         let permit = semaphore.try_acquire().await.expect("the peer has released the permit");
         assert!(last < Some(permit.fencing_token()));
         last = Some(permit.fencing_token());
@@ -206,7 +206,7 @@ async fn first_come_first_served_across_clients() {
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn permits_are_acquired_only_singly() {
+async fn permits_can_only_be_acquired_one_at_a_time() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(3).await;
     let acquire = format!("acquire semaphore-3 {path} 0");
     assert_eq!(peer.request(&acquire).await, "got");

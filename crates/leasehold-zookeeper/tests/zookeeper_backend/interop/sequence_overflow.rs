@@ -13,14 +13,14 @@ use tokio::time::sleep;
 use super::fixture::*;
 use super::peer::Peer;
 
-with_both!(
+test_with_curator_and_kazoo!(
     node_with_overflowed_sequence_blocks_the_lock,
-    own_entries_are_refused_near_sequence_overflow,
-    only_peers_acquire_at_sequence_overflow
+    acquiring_fails_when_the_sequence_is_about_to_overflow,
+    only_other_clients_can_acquire_after_the_sequence_overflows
 );
 
 /// The highest sequence number that leasehold accepts for its own entries.
-const LAST: i32 = i32::MAX - (1 << 24);
+const MAX_SEQUENCE: i32 = i32::MAX - (1 << 24);
 
 /// Starts a server on which the next sequence number of `path` is `counter`.
 async fn server_at(path: &str, counter: i32) -> ZooKeeperServer {
@@ -63,9 +63,9 @@ async fn node_with_overflowed_sequence_blocks_the_lock(layout: ClientLayout) {
     }
 }
 
-async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
+async fn acquiring_fails_when_the_sequence_is_about_to_overflow(layout: ClientLayout) {
     let path = path();
-    let server = server_at(&path, LAST).await;
+    let server = server_at(&path, MAX_SEQUENCE).await;
     let endpoint = server.endpoint();
     let ours = coordinator(&endpoint).await;
     let outside = raw_client(&endpoint).await;
@@ -76,7 +76,7 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
 
     let guard = mutex.lock().await.unwrap();
     let nodes = children(&outside, &path).await;
-    assert!(nodes.len() == 1 && nodes[0].ends_with(&format!("{LAST:010}")), "{nodes:?}");
+    assert!(nodes.len() == 1 && nodes[0].ends_with(&format!("{MAX_SEQUENCE:010}")), "{nodes:?}");
     assert_eq!(peer.request(&format!("acquire mutex {path} 0")).await, "busy");
 
     peer.send(&format!("acquire mutex {path} 10000")).await;
@@ -102,7 +102,7 @@ async fn own_entries_are_refused_near_sequence_overflow(layout: ClientLayout) {
     next.lock().await.unwrap().release().await.unwrap();
 }
 
-async fn only_peers_acquire_at_sequence_overflow(layout: ClientLayout) {
+async fn only_other_clients_can_acquire_after_the_sequence_overflows(layout: ClientLayout) {
     let path = path();
     let server = server_at(&path, i32::MAX - 1).await;
     let endpoint = server.endpoint();

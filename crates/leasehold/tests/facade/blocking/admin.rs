@@ -11,7 +11,7 @@ use leasehold_testkit::is_busy;
 use super::{SHORT_TIMEOUT, open, wait_until_empty};
 
 #[test]
-fn admin_lists_asks_and_force_releases_holders() {
+fn admin_can_list_holders_and_request_or_force_a_release() {
     let service = MemoryService::new();
     let owner = open(&service);
     let admin = open(&service).admin().grace(Duration::ZERO);
@@ -46,9 +46,9 @@ fn admin_lists_asks_and_force_releases_holders() {
 fn admin_lists_contenders_and_asks_the_holder_to_release() {
     let service = MemoryService::new();
     let owner = open(&service).mutex("one");
-    let node = open(&service);
-    let other = node.mutex("one");
-    let admin = node.admin();
+    let coordinator = open(&service);
+    let other = coordinator.mutex("one");
+    let admin = coordinator.admin();
     let guard = owner.lock().unwrap();
     assert!(is_busy(other.try_lock_for(SHORT_TIMEOUT)));
     let states: Vec<_> =

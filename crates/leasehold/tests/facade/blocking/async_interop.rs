@@ -36,7 +36,7 @@ fn message(panic: Box<dyn std::any::Any + Send>) -> String {
 
 /// A blocking call panics on both runtime flavours and leaves no entry.
 #[test]
-fn waiting_in_asynchronous_code_panics() {
+fn blocking_in_async_code_panics() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let runtimes = [
@@ -102,7 +102,7 @@ fn guard_is_released_in_async_code_too() {
 }
 
 #[test]
-fn spawn_blocking_threads_may_wait() {
+fn blocking_is_allowed_in_spawn_blocking_and_block_in_place() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
     let sums = runtime.block_on(async {
         let work = || blocking::connect("memory://").unwrap().mutex("may wait").with(|_| 1).unwrap();

@@ -22,7 +22,7 @@ fn values(members: &[Member]) -> Vec<&[u8]> {
 }
 
 #[test]
-fn members_come_change_and_go() {
+fn events_report_joins_updates_and_departures() {
     let service = MemoryService::new();
     let one = open(&service).group("one");
     let two = open(&service).group("one");
@@ -63,7 +63,7 @@ fn members_come_change_and_go() {
 }
 
 #[test]
-fn watching_ends_with_the_coordinator() {
+fn watch_iterators_end_on_shutdown() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let group = coordinator.group("one");
@@ -119,7 +119,7 @@ fn persistent_membership_rejoins_after_a_loss() {
 }
 
 #[test]
-fn work_under_a_persistent_membership_reports_its_end() {
+fn persistent_membership_work_returns_closed_after_shutdown() {
     let coordinator = open(&MemoryService::new());
     let group = coordinator.group("one");
     assert!(group.join_persistent("a").unwrap().with(|membership| membership.id().is_some()).unwrap());

@@ -12,20 +12,20 @@ use super::open;
 /// Runs `$check` for a guard of each kind. `$guard` is a guard on `$service`.
 macro_rules! for_every_guard {
     ($open:expr, |$service:ident, $guard:ident| $check:expr) => {
-        for_every_guard!($open, $service, $guard, $check, node: [
-            node.mutex("x").lock(),
-            node.mutex("x").cohort(CohortConfig::default()).lock(),
-            node.rw_lock("x").read(),
-            node.rw_lock("x").write(),
-            node.semaphore("x", 3).acquire_many(2),
-            node.election("x").value("value").campaign(),
-            node.group("x").join("value"),
-            MultiLock::new().member("a", node.mutex("x")).member("a", node.mutex("y")).lock()
+        for_every_guard!($open, $service, $guard, $check, coordinator: [
+            coordinator.mutex("x").lock(),
+            coordinator.mutex("x").cohort(CohortConfig::default()).lock(),
+            coordinator.rw_lock("x").read(),
+            coordinator.rw_lock("x").write(),
+            coordinator.semaphore("x", 3).acquire_many(2),
+            coordinator.election("x").value("value").campaign(),
+            coordinator.group("x").join("value"),
+            MultiLock::new().member("a", coordinator.mutex("x")).member("a", coordinator.mutex("y")).lock()
         ])
     };
-    ($open:expr, $service:ident, $guard:ident, $check:expr, $node:ident: [$($acquire:expr),*]) => {$({
+    ($open:expr, $service:ident, $guard:ident, $check:expr, $coordinator:ident: [$($acquire:expr),*]) => {$({
         let $service = MemoryService::new();
-        let $node = $open(&$service);
+        let $coordinator = $open(&$service);
         let $guard = $acquire.unwrap();
         $check;
     })*};
@@ -57,21 +57,21 @@ fn with_and_release_report_a_loss() {
 }
 
 #[test]
-fn only_release_reports_a_missing_confirmation() {
-    let impatient = |service: &MemoryService| {
+fn unconfirmed_release_is_an_error_only_for_explicit_release() {
+    let open_with_short_timeout = |service: &MemoryService| {
         let builder = leasehold::Coordinator::builder(service.backend());
         Coordinator::connect(builder.ttl(Duration::from_secs(600)).request_timeout(Duration::from_millis(50)))
             .unwrap()
     };
-    for_every_guard!(impatient, |service, guard| guard.with(|_| service.pause()).unwrap());
-    for_every_guard!(impatient, |service, guard| {
+    for_every_guard!(open_with_short_timeout, |service, guard| guard.with(|_| service.pause()).unwrap());
+    for_every_guard!(open_with_short_timeout, |service, guard| {
         service.pause();
         assert_eq!(guard.release().unwrap_err().kind(), ErrorKind::Indeterminate);
     });
 }
 
 #[test]
-fn with_leaves_a_double_barrier() {
+fn double_barrier_guard_leaves_after_running_the_closure() {
     let service = MemoryService::new();
     let barrier = open(&service).double_barrier("x", 1);
     assert!(barrier.enter().unwrap().with(|held| held.is_held()).unwrap());

@@ -72,7 +72,7 @@ fn a_waiting_thread_is_granted_when_another_releases() {
 }
 
 #[test]
-fn tries_and_time_outs_end_without_a_guard() {
+fn contended_try_lock_and_try_lock_for_return_busy() {
     let service = MemoryService::new();
     let one = open(&service);
     let two = open(&service);
@@ -131,7 +131,7 @@ fn loss_during_the_work_is_returned_afterwards() {
 }
 
 #[test]
-fn a_panic_in_the_work_gives_up_the_lock() {
+fn panic_in_the_closure_releases_the_lock() {
     let service = MemoryService::new();
     let mutex = open(&service).mutex("one");
     let panicked = catch_unwind(AssertUnwindSafe(|| mutex.with(|_| panic!("on purpose"))));
@@ -140,7 +140,7 @@ fn a_panic_in_the_work_gives_up_the_lock() {
 }
 
 #[test]
-fn a_shutdown_waits_for_the_threads_that_hold() {
+fn shutdown_waits_for_threads_holding_locks() {
     let service = MemoryService::new();
     let coordinator = open(&service);
 
@@ -171,7 +171,7 @@ fn a_shutdown_waits_for_the_threads_that_hold() {
 }
 
 #[test]
-fn readers_share_and_writers_are_alone() {
+fn readers_share_and_writers_are_exclusive() {
     let service = MemoryService::new();
     let one = open(&service).rw_lock("one");
     let two = open(&service).rw_lock("one");
@@ -189,7 +189,7 @@ fn readers_share_and_writers_are_alone() {
 }
 
 #[test]
-fn a_writer_becomes_a_reader() {
+fn writer_can_downgrade_to_a_reader() {
     let service = MemoryService::new();
     let one = open(&service).rw_lock("one");
     let two = open(&service).rw_lock("one");
@@ -200,7 +200,7 @@ fn a_writer_becomes_a_reader() {
 }
 
 #[test]
-fn a_semaphore_has_its_permits() {
+fn semaphore_enforces_its_limit() {
     let service = MemoryService::new();
     let one = open(&service).semaphore("one", 3);
     let two = open(&service).semaphore("one", 3);
@@ -217,7 +217,7 @@ fn a_semaphore_has_its_permits() {
 }
 
 #[test]
-fn a_multi_lock_of_two_services() {
+fn multi_lock_spans_two_services() {
     let services = [MemoryService::new(), MemoryService::new()];
     let old = open(&services[0]);
     let new = open(&services[1]);
@@ -273,7 +273,7 @@ fn a_guard_is_shared_by_threads() {
 }
 
 #[test]
-fn a_cohort_limits_its_wait_without_a_runtime() {
+fn cohort_timeout_works_without_a_runtime() {
     let service = MemoryService::new();
     let cohort = open(&service).mutex("one").cohort(CohortConfig::new());
 

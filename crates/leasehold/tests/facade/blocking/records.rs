@@ -10,7 +10,7 @@ use leasehold::memory::MemoryService;
 use super::{SHORT_TIMEOUT, expire, open};
 
 #[test]
-fn registers_and_counters_of_several_threads() {
+fn registers_and_counters_work_across_threads() {
     let service = MemoryService::new();
     let register = open(&service).register("one");
     let counter = open(&service).counter("two");
@@ -45,7 +45,7 @@ fn registers_and_counters_of_several_threads() {
 }
 
 #[test]
-fn threads_meet_at_barriers_and_latches() {
+fn barriers_and_latches_synchronise_threads() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let barrier = coordinator.barrier("one");

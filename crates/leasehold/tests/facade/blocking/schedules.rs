@@ -42,7 +42,7 @@ fn blocking_work_is_retried_and_sees_its_shutdown() {
 }
 
 #[test]
-fn a_timeout_ends_the_hold_of_work_that_blocks() {
+fn timeout_revokes_the_lock_from_blocked_work() {
     let coordinator = open(&MemoryService::new());
     let schedule = coordinator.schedule("job", Timetable::every(SHORT).unwrap()).timeout(SHORT).grace(SHORT);
     let shutdown = CancellationToken::new();
@@ -61,7 +61,7 @@ fn a_timeout_ends_the_hold_of_work_that_blocks() {
 }
 
 #[test]
-fn a_waiting_schedule_ends_when_its_runtime_is_gone() {
+fn idle_schedule_fails_when_its_runtime_is_dropped() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let service = MemoryService::new();
     let builder = leasehold::Coordinator::builder(service.backend()).runtime(runtime.handle().clone());

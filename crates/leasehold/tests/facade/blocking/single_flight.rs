@@ -13,16 +13,16 @@ use super::{SHORT_TIMEOUT, expire, open};
 fn threads_share_a_load() {
     let service = MemoryService::new();
     let cache = OnceLock::new();
-    let nodes = [open(&service), open(&service)];
+    let coordinators = [open(&service), open(&service)];
     let lookup = || Ok(cache.get().copied());
     let load = |_held| cache.set(42).map(|()| 42);
-    let guard = nodes[0].mutex("page").lock().unwrap();
-    let flight = nodes[1].single_flight("page");
+    let guard = coordinators[0].mutex("page").lock().unwrap();
+    let flight = coordinators[1].single_flight("page");
     assert!(is_busy(flight.try_get_or_load_for(SHORT_TIMEOUT, lookup, load)));
     thread::scope(|scope| {
-        for node in nodes.iter().cycle().take(8) {
+        for coordinator in coordinators.iter().cycle().take(8) {
             scope.spawn(move || {
-                assert_eq!(node.single_flight("page").get_or_load(lookup, load).unwrap(), Ok(42))
+                assert_eq!(coordinator.single_flight("page").get_or_load(lookup, load).unwrap(), Ok(42))
             });
         }
         drop(guard);
@@ -32,11 +32,11 @@ fn threads_share_a_load() {
 #[test]
 fn a_loss_is_reported_after_the_load() {
     let service = MemoryService::new();
-    let node = open(&service);
+    let coordinator = open(&service);
     let load = |held: leasehold::Held| {
-        expire(&service, &node);
+        expire(&service, &coordinator);
         Ok::<_, ()>(leasehold::blocking::wait_for(held.lost(), crate::blocking::TIMEOUT))
     };
-    let error = node.single_flight("page").get_or_load(|| Ok(None), load).unwrap_err();
+    let error = coordinator.single_flight("page").get_or_load(|| Ok(None), load).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Lost);
 }

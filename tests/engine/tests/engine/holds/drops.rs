@@ -1,4 +1,4 @@
-//! Tries that follow a drop while its withdrawal is slow.
+//! Calling `try_lock` while a dropped guard's entry is still being withdrawn.
 
 use std::future::pending;
 
@@ -10,29 +10,33 @@ use tokio::time::timeout;
 
 use super::*;
 
-async fn slow_node(delay: Duration) -> Coordinator {
-    let (service, [node]) = service_with_nodes().await;
+async fn connect_with_slow_withdrawals(delay: Duration) -> Coordinator {
+    let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Withdraw, Fault::Delay(delay));
-    node
+    coordinator
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_try_waits_for_the_withdrawal_of_a_dropped_guard_or_run() {
-    let nodes = [slow_node(millis(20)).await, slow_node(millis(20)).await, slow_node(millis(20)).await];
-    let mutex = nodes[0].mutex("one");
-    let job = nodes[0].once("one");
+async fn try_lock_and_try_run_succeed_right_after_a_drop() {
+    let coordinators = [
+        connect_with_slow_withdrawals(millis(20)).await,
+        connect_with_slow_withdrawals(millis(20)).await,
+        connect_with_slow_withdrawals(millis(20)).await,
+    ];
+    let mutex = coordinators[0].mutex("one");
+    let job = coordinators[0].once("one");
     assert_free_after_each_drop(async || mutex.try_lock().await).await;
-    let quorum = QuorumLock::new(["a", "b", "c"].into_iter().zip(nodes), "one").unwrap();
+    let quorum = QuorumLock::new(["a", "b", "c"].into_iter().zip(coordinators), "one").unwrap();
     assert_free_after_each_drop(async || quorum.try_lock().await).await;
     assert!(timeout(secs(1), job.run(|_| pending::<Result<(), ()>>())).await.is_err());
     assert!(job.try_run(async |_| Ok::<_, ()>(())).await.unwrap().unwrap().ran_here());
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unconfirmed_withdrawal_is_an_outage_and_a_minimum_hold_is_busy() {
-    let node = slow_node(TTL * 10).await;
-    drop((node.mutex("one").lock().await, node.mutex("two").min_hold(TTL).lock().await));
-    assert_eq!(node.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);
-    assert_eq!(node.mutex("one").try_lock_for(TICK).await.unwrap_err().kind(), ErrorKind::Unavailable);
-    assert!(is_busy(node.mutex("two").try_lock().await));
+async fn try_lock_distinguishes_a_hung_withdrawal_from_min_hold() {
+    let coordinator = connect_with_slow_withdrawals(TTL * 10).await;
+    drop((coordinator.mutex("one").lock().await, coordinator.mutex("two").min_hold(TTL).lock().await));
+    assert_eq!(coordinator.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert_eq!(coordinator.mutex("one").try_lock_for(TICK).await.unwrap_err().kind(), ErrorKind::Unavailable);
+    assert!(is_busy(coordinator.mutex("two").try_lock().await));
 }

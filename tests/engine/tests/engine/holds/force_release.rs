@@ -9,21 +9,21 @@ use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::{Error, ErrorKind, LossReason};
 use tokio::time::sleep;
 
-use super::{node_over, timed};
+use super::{connect_via, timed};
 use crate::fixture::*;
 
 /// Injects each kind of fault into each request of a forced release.
 #[tokio::test(start_paused = true)]
-async fn force_release_tolerates_every_lost_reply() {
+async fn force_release_survives_a_fault_in_any_request() {
     let faults = [Fault::LoseReply, Fault::LoseRequest, Fault::Refuse, Fault::DeliverLate(secs(1))];
     for hanging in [false, true] {
         for fault in faults {
             for nth in 1.. {
                 let service = MemoryService::with_tokio_time();
                 let backend = service.backend();
-                let holder = if hanging { node_over(&backend).await } else { node(&service).await };
-                let admin = node(&service).await;
-                let next = node(&service).await;
+                let holder = if hanging { connect_via(&backend).await } else { connect(&service).await };
+                let admin = connect(&service).await;
+                let next = connect(&service).await;
 
                 let guard = holder.mutex("one").lock().await.unwrap();
                 let waiting = tokio::spawn(async move { next.mutex("one").lock().await.unwrap() });
@@ -32,7 +32,7 @@ async fn force_release_tolerates_every_lost_reply() {
                     backend.cut();
                 }
 
-                let calls = disturb(&service, &admin, only_at(nth, fault, || {}));
+                let calls = inject_for(&service, &admin, only_at(nth, fault, || {}));
                 let label = format!("{fault:?} of call {nth}, hanging: {hanging}");
                 let admin = admin.admin().grace(secs(1));
                 let released = admin.force_release(Recipe::Mutex, "one", "a test").await.expect(&label);
@@ -48,7 +48,7 @@ async fn force_release_tolerates_every_lost_reply() {
                 assert_eq!(guard.lost().await, reason, "{label}");
 
                 if calls.load(Ordering::SeqCst) < nth {
-                    assert!(nth > 3, "{label}: all calls were disturbed");
+                    assert!(nth > 3, "{label}: a fault was injected into every call");
                     break;
                 }
             }
@@ -57,11 +57,11 @@ async fn force_release_tolerates_every_lost_reply() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_by_force_goes_on_without_its_caller() {
+async fn force_release_completes_after_its_future_is_dropped() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let holder = node_over(&backend).await;
-    let admin = node(&service).await;
+    let holder = connect_via(&backend).await;
+    let admin = connect(&service).await;
     let guard = holder.mutex("one").lock().await.unwrap();
     sleep(secs(1)).await;
     backend.cut();
@@ -76,15 +76,15 @@ async fn a_release_by_force_goes_on_without_its_caller() {
 
 /// The holder is notified of the loss after the grace period. Its entry is removed 3 s later.
 #[tokio::test(start_paused = true)]
-async fn holder_is_asked_then_notified_then_removed() {
+async fn unresponsive_holder_is_removed_after_grace_and_notice_periods() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
     for grace in [Duration::ZERO, secs(3)] {
-        let holder = node_over(&backend).await;
+        let holder = connect_via(&backend).await;
         let guard = holder.mutex("one").lock().await.unwrap();
         sleep(secs(1)).await;
         backend.cut();
-        let admin = node(&service).await.admin().grace(grace);
+        let admin = connect(&service).await.admin().grace(grace);
         let (released, took) = timed(admin.force_release(Recipe::Mutex, "one", "a test")).await;
         assert_eq!(released.unwrap(), Released::ByForce);
         assert_about(took, grace + secs(3));
@@ -95,10 +95,10 @@ async fn holder_is_asked_then_notified_then_removed() {
 
 /// A holder that releases within the grace period does not lose the lock.
 #[tokio::test(start_paused = true)]
-async fn a_holder_that_is_asked_ends_its_work() {
+async fn holder_can_release_voluntarily_within_the_grace_period() {
     let service = MemoryService::with_tokio_time();
-    let holder = node(&service).await;
-    let admin = node(&service).await.admin().grace(secs(10));
+    let holder = connect(&service).await;
+    let admin = connect(&service).await.admin().grace(secs(10));
     let guard = holder.mutex("one").lock().await.unwrap();
     let working = tokio::spawn(async move {
         let who = guard.asked_to_release().await;
@@ -112,15 +112,15 @@ async fn a_holder_that_is_asked_ends_its_work() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn administration_of_a_service_that_does_not_answer() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").lock().await.unwrap();
+async fn admin_calls_handle_an_unresponsive_service() {
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
     service.on_call(|call| match call.operation {
         Operation::Entries | Operation::Queues => Fault::LoseRequest,
         _ => Fault::None,
     });
 
-    let admin = node.admin();
+    let admin = coordinator.admin();
     let kind = |outcome: Result<(), Error>| outcome.unwrap_err().kind();
     let outcomes = [
         kind(admin.contenders(Recipe::Mutex, "one").await.map(drop)),
@@ -140,8 +140,8 @@ async fn administration_of_a_service_that_does_not_answer() {
     assert_eq!(guard.lost().await, LossReason::EntryRemoved);
 
     service.clear_on_call();
-    let guard = node.mutex("one").lock().await.unwrap();
-    node.shutdown(Duration::ZERO).await.unwrap_err();
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    coordinator.shutdown(Duration::ZERO).await.unwrap_err();
     assert_eq!(kind(admin.contenders(Recipe::Mutex, "one").await.map(drop)), ErrorKind::Closed);
     drop(guard);
 }

@@ -8,12 +8,12 @@ use leasehold::{Error, ErrorKind, LossReason};
 use leasehold_fixtures::spawn_lock;
 use tokio::time::{Instant, sleep};
 
-use super::{lost, node_over, timed};
+use super::{connect_via, lost, timed};
 use crate::fixture::*;
 
 #[tokio::test(start_paused = true)]
-async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
-    let (service, [holder, other]) = service_with_nodes().await;
+async fn max_hold_expires_on_time_and_the_next_waiter_takes_over() {
+    let (service, [holder, other]) = setup().await;
     let mutex = holder.mutex("one").max_hold(secs(60));
     let guard = mutex.lock().await.unwrap();
     let next = tokio::spawn(async move { other.mutex("one").lock().await.unwrap() });
@@ -32,10 +32,10 @@ async fn a_maximum_hold_is_lost_on_time_and_handed_over() {
 
 /// The holder is notified on time. The entry is removed when the service is reachable again.
 #[tokio::test(start_paused = true)]
-async fn maximum_hold_is_signalled_during_an_outage() {
+async fn max_hold_expires_on_time_during_an_outage() {
     let service = MemoryService::with_tokio_time();
     let backend = service.backend();
-    let holder = node_over(&backend).await;
+    let holder = connect_via(&backend).await;
     let guard = holder.mutex("one").max_hold(secs(3)).lock().await.unwrap();
     sleep(secs(1)).await;
     backend.cut();
@@ -50,14 +50,14 @@ async fn maximum_hold_is_signalled_during_an_outage() {
 
 /// In either order, `release` and `lost` report the same outcome, and the hold ends once.
 #[tokio::test(start_paused = true)]
-async fn a_release_that_races_the_maximum() {
+async fn release_racing_with_max_hold_reports_a_consistent_outcome() {
     let at = secs(5);
     let mut released = 0;
     let mut passed = 0;
 
     for offset in 0..=40_u64 {
-        let (service, [node]) = service_with_nodes().await;
-        let mutex = node.mutex("one").max_hold(at);
+        let (service, [coordinator]) = setup().await;
+        let mutex = coordinator.mutex("one").max_hold(at);
         let guard = mutex.lock().await.unwrap();
         let held = guard.held();
 
@@ -77,7 +77,7 @@ async fn a_release_that_races_the_maximum() {
             other => panic!("{offset}: {other:?}"),
         }
 
-        node.shutdown(secs(1)).await.unwrap();
+        coordinator.shutdown(secs(1)).await.unwrap();
         assert!(service.is_empty());
     }
 
@@ -85,8 +85,8 @@ async fn a_release_that_races_the_maximum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_minimum_hold_keeps_the_entry() {
-    let (service, [holder, other]) = service_with_nodes().await;
+async fn min_hold_delays_an_early_release() {
+    let (service, [holder, other]) = setup().await;
     for dropped in [false, true] {
         let mutex = holder.mutex("one").min_hold(secs(30));
         let guard = mutex.lock().await.unwrap();
@@ -121,10 +121,10 @@ async fn a_minimum_hold_keeps_the_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expiry_removal_and_force_end_a_minimum_hold() {
-    let (service, [other]) = service_with_nodes().await;
+async fn expiry_removal_and_force_release_override_min_hold() {
+    let (service, [other]) = setup().await;
     for ending in ["expiry", "removal", "force"] {
-        let holder = node(&service).await;
+        let holder = connect(&service).await;
         let guard = holder.mutex("one").min_hold(secs(3600)).lock().await.unwrap();
         sleep(secs(1)).await;
 
@@ -165,8 +165,8 @@ async fn expiry_removal_and_force_end_a_minimum_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_request_does_not_shorten_a_minimum_hold() {
-    let (_service, [holder]) = service_with_nodes().await;
+async fn release_request_does_not_shorten_min_hold() {
+    let (_service, [holder]) = setup().await;
     let mutex = holder.mutex("one");
     let guard = mutex.clone().min_hold(secs(30)).lock().await.unwrap();
     sleep(secs(1)).await;
@@ -179,15 +179,15 @@ async fn release_request_does_not_shorten_a_minimum_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
-    let (service, [holder]) = service_with_nodes().await;
+async fn shutdown_waits_for_min_hold_up_to_the_grace_period() {
+    let (service, [holder]) = setup().await;
     drop(holder.mutex("one").min_hold(secs(30)).lock().await.unwrap());
     let (outcome, took) = timed(holder.shutdown(secs(60))).await;
     outcome.unwrap();
     assert_about(took, secs(30));
     assert!(service.is_empty());
 
-    let holder = node(&service).await;
+    let holder = connect(&service).await;
     let guard = holder.mutex("one").min_hold(secs(3600)).lock().await.unwrap();
     let releasing = tokio::spawn(guard.release());
     let (outcome, took) = timed(holder.shutdown(secs(5))).await;
@@ -203,8 +203,8 @@ async fn a_shutdown_waits_for_a_minimum_hold_within_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_handle_does_not_cut_a_minimum_hold() {
-    let (service, [holder]) = service_with_nodes().await;
+async fn dropping_the_last_handle_does_not_shorten_min_hold() {
+    let (service, [holder]) = setup().await;
     let guard = holder.mutex("one").min_hold(secs(60)).lock().await.unwrap();
     drop(holder);
     drop(guard);
@@ -215,9 +215,9 @@ async fn the_last_handle_does_not_cut_a_minimum_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_that_cannot_work_are_refused() {
-    let (service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one");
+async fn invalid_hold_limits_are_rejected() {
+    let (service, [coordinator]) = setup().await;
+    let mutex = coordinator.mutex("one");
     let refused = |outcome: Result<_, Error>| outcome.map(drop).unwrap_err();
 
     for (limited, says) in [
@@ -243,15 +243,15 @@ async fn limits_that_cannot_work_are_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_beyond_every_clock_are_no_limits() {
-    let (service, [node]) = service_with_nodes().await;
-    let guard = node.mutex("one").max_hold(Duration::MAX).lock().await.unwrap();
+async fn hold_limits_of_duration_max_never_expire() {
+    let (service, [coordinator]) = setup().await;
+    let guard = coordinator.mutex("one").max_hold(Duration::MAX).lock().await.unwrap();
     sleep(secs(10_000)).await;
     guard.release().await.unwrap();
-    drop(node.mutex("one").min_hold(Duration::MAX).lock().await.unwrap());
+    drop(coordinator.mutex("one").min_hold(Duration::MAX).lock().await.unwrap());
     sleep(secs(10_000)).await;
     assert_eq!(entries(&service), 1);
-    node.shutdown(secs(1)).await.unwrap_err();
+    coordinator.shutdown(secs(1)).await.unwrap_err();
     sleep(TTL + TICK).await;
     assert!(service.is_empty());
 }

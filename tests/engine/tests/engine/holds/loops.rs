@@ -1,4 +1,4 @@
-//! Attacks on the argument of the loops: pauses, grace periods, panics and drops.
+//! Work loops: restart backoff, grace periods, panics and drops.
 
 use std::cell::Cell;
 use std::future::{pending, ready};
@@ -23,7 +23,7 @@ const LOOPS: [(Recipe, &str); 2] = [(Recipe::Election, "one"), (Recipe::Partitio
 
 /// Runs a loop until `shutdown`. Returns the time of each start. `work` gets the number of its run.
 async fn starts<W>(
-    node: &Coordinator,
+    coordinator: &Coordinator,
     recipe: Recipe,
     shutdown: impl Future,
     work: impl FnOnce(usize, Held) -> W + Clone + Send + 'static,
@@ -40,9 +40,9 @@ where
     };
 
     if recipe == Recipe::Election {
-        node.election("one").lead(shutdown, work).await.unwrap();
+        coordinator.election("one").lead(shutdown, work).await.unwrap();
     } else {
-        let partition = node.group("one").partition(["a"]).unwrap();
+        let partition = coordinator.group("one").partition(["a"]).unwrap();
         partition.run(shutdown, |item: OwnedItem| work(item.held().clone())).await.unwrap();
     }
     starts.lock().unwrap().clone()
@@ -53,12 +53,12 @@ fn gaps(starts: &[Instant]) -> Vec<Duration> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_returns_at_once_costs_an_acquisition_per_growing_pause() {
+async fn work_that_returns_immediately_restarts_with_exponential_backoff() {
     for (recipe, _) in LOOPS {
-        let (service, [node]) = service_with_nodes().await;
+        let (service, [coordinator]) = setup().await;
         let enqueues = inject(&service, Operation::Enqueue, Fault::None);
         let work = async |run, _| if run % 2 == 0 { Ok(()) } else { Err("broken".into()) };
-        let starts = starts(&node, recipe, sleep(secs(3_600)), work).await;
+        let starts = starts(&coordinator, recipe, sleep(secs(3_600)), work).await;
 
         let gaps = gaps(&starts);
         for (run, gap) in gaps.iter().enumerate() {
@@ -71,16 +71,16 @@ async fn work_that_returns_at_once_costs_an_acquisition_per_growing_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_shrinks_with_the_length_of_the_run() {
+async fn longer_runs_shorten_the_restart_backoff() {
     for (recipe, _) in LOOPS {
         for (length, longest) in [(1, secs(30)), (3, secs(15)), (9, millis(1_875)), (29, millis(100))] {
-            let (_service, [node]) = service_with_nodes().await;
+            let (_service, [coordinator]) = setup().await;
             let work = async move |_, held: Held| {
                 held.unless_stopped(sleep(secs(length))).await?;
                 Err("connection reset".into())
             };
 
-            let gaps = gaps(&starts(&node, recipe, sleep(secs(400)), work).await);
+            let gaps = gaps(&starts(&coordinator, recipe, sleep(secs(400)), work).await);
             let pause = gaps[10] - secs(length);
             assert!(pause >= longest / 2 && pause <= longest + TICK, "{recipe}: {pause:?} after {length} s");
         }
@@ -88,22 +88,22 @@ async fn a_pause_shrinks_with_the_length_of_the_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pauses_start_afresh_after_a_long_run() {
+async fn backoff_resets_after_a_long_run() {
     for (recipe, _) in LOOPS {
-        let (_service, [node]) = service_with_nodes().await;
+        let (_service, [coordinator]) = setup().await;
         let work = async |run, held: Held| {
             held.unless_stopped(sleep(secs(if run == 10 { 30 } else { 0 }))).await?;
             Err("broken".into())
         };
-        let gaps = gaps(&starts(&node, recipe, sleep(secs(300)), work).await);
+        let gaps = gaps(&starts(&coordinator, recipe, sleep(secs(300)), work).await);
         assert!(gaps[9] >= secs(15) && gaps[10] < secs(31) && gaps[11] < secs(1), "{recipe}: {gaps:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_first_restart_after_a_loss_has_no_pause() {
+async fn only_the_first_restart_after_a_loss_skips_the_backoff() {
     for (recipe, name) in LOOPS {
-        let (_service, [node, other]) = service_with_nodes().await;
+        let (_service, [coordinator, other]) = setup().await;
         let work = async move |run, _| {
             if run < 10 {
                 return Err("broken".into());
@@ -113,27 +113,27 @@ async fn only_the_first_restart_after_a_loss_has_no_pause() {
             });
             pending().await
         };
-        let gaps = gaps(&starts(&node, recipe, sleep(secs(300)), work).await);
+        let gaps = gaps(&starts(&coordinator, recipe, sleep(secs(300)), work).await);
         assert!(gaps[10] < secs(1) && gaps[11] >= secs(15), "{recipe}: {gaps:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_is_spent_outside_the_queue() {
+async fn loop_leaves_the_queue_while_backing_off() {
     for (recipe, name) in LOOPS {
-        let (_service, [node]) = service_with_nodes().await;
-        let look = async {
+        let (_service, [coordinator]) = setup().await;
+        let check = async {
             sleep(millis(50)).await;
-            assert!(node.admin().contenders(recipe, name).await.unwrap().is_empty(), "{recipe}");
+            assert!(coordinator.admin().contenders(recipe, name).await.unwrap().is_empty(), "{recipe}");
         };
-        assert_eq!(starts(&node, recipe, look, async |_, _| Err("broken".into())).await.len(), 1);
+        assert_eq!(starts(&coordinator, recipe, check, async |_, _| Err("broken".into())).await.len(), 1);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_ignores_a_release_request_is_dropped_and_blocks_for_a_ttl() {
+async fn work_ignoring_a_release_request_restarts_after_grace_plus_ttl() {
     for (recipe, name) in LOOPS {
-        let (_service, [node, other]) = service_with_nodes().await;
+        let (_service, [coordinator, other]) = setup().await;
         let ask = async {
             // Another request must not restart the grace period.
             for _ in 0..2 {
@@ -148,16 +148,16 @@ async fn work_that_ignores_a_release_request_is_dropped_and_blocks_for_a_ttl() {
             _ => held.unless_stopped(pending()).await?,
         };
 
-        let gaps = gaps(&starts(&node, recipe, ask, work).await);
+        let gaps = gaps(&starts(&coordinator, recipe, ask, work).await);
         assert_eq!(gaps.len(), 1, "{recipe}");
         assert_about(gaps[0], secs(5) + DEFAULT_GRACE + TTL);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_grace_period_passes_even_if_the_loop_is_not_polled() {
-    let (_service, [node, other]) = service_with_nodes().await;
-    let election = node.election("one").grace(secs(2));
+async fn grace_period_expires_even_if_the_loop_is_not_polled() {
+    let (_service, [coordinator, other]) = setup().await;
+    let election = coordinator.election("one").grace(secs(2));
     let mut leading = Box::pin(election.lead(sleep(secs(1)), |_| pending()));
     assert!(timeout(secs(1) + TICK, &mut leading).await.is_err());
     let held = election.held().unwrap();
@@ -169,28 +169,28 @@ async fn the_grace_period_passes_even_if_the_loop_is_not_polled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lock_is_busy_after_its_grace_period_until_a_forced_release() {
-    let (_service, [node]) = service_with_nodes().await;
-    let election = node.election("one").grace(Duration::ZERO);
+async fn force_release_frees_a_lock_whose_grace_period_expired() {
+    let (_service, [coordinator]) = setup().await;
+    let election = coordinator.election("one").grace(Duration::ZERO);
     election.lead(sleep(secs(1)), |_| pending()).await.unwrap();
     assert!(!election.is_leader() && is_busy(election.try_campaign().await));
 
-    let admin = node.admin().grace(Duration::ZERO);
+    let admin = coordinator.admin().grace(Duration::ZERO);
     let (released, took) = timed(admin.force_release(Recipe::Election, "one", "ops")).await;
     assert!(released.is_ok() && took < secs(1), "{took:?}");
     assert!(!is_busy(election.try_campaign().await));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_shorter_of_both_grace_periods_wins_and_neither_frees_the_lock_early() {
+async fn shorter_grace_period_wins_without_releasing_the_lock_early() {
     for (own, of_coordinator) in [(Duration::MAX, secs(3)), (secs(3), secs(5)), (secs(3), secs(600))] {
-        let (_service, [node, other]) = service_with_nodes().await;
-        let election = node.election("one").grace(own);
+        let (_service, [coordinator, other]) = setup().await;
+        let election = coordinator.election("one").grace(own);
         let successor = other.election("one");
         let ((led, leading), (_leadership, waiting), _) = tokio::join!(
             timed(election.lead(pending::<()>(), |_| pending())),
             timed(sleep(secs(1)).then(|()| successor.campaign())),
-            sleep(secs(1)).then(|()| node.shutdown(of_coordinator)),
+            sleep(secs(1)).then(|()| coordinator.shutdown(of_coordinator)),
         );
         led.unwrap();
         assert_about(leading, secs(4));
@@ -199,24 +199,24 @@ async fn the_shorter_of_both_grace_periods_wins_and_neither_frees_the_lock_early
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_passed_grace_period_frees_nested_guards_and_delays_the_coordinators_shutdown() {
-    let (_service, [node, other]) = service_with_nodes().await;
+async fn grace_expiry_releases_nested_guards_and_delays_shutdown() {
+    let (_service, [coordinator, other]) = setup().await;
     let work = async |_| {
-        let _nested = node.mutex("nested").lock().await?;
+        let _nested = coordinator.mutex("nested").lock().await?;
         pending().await
     };
-    node.election("one").grace(secs(1)).lead(sleep(secs(1)), work).await.unwrap();
+    coordinator.election("one").grace(secs(1)).lead(sleep(secs(1)), work).await.unwrap();
     assert!(!is_busy(other.mutex("nested").try_lock_for(secs(1)).await));
 
-    let (shut_down, took) = timed(node.shutdown(secs(2))).await;
+    let (shut_down, took) = timed(coordinator.shutdown(secs(2))).await;
     assert_eq!(shut_down.unwrap_err().kind(), ErrorKind::Unavailable);
     assert_about(took, secs(2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_unlimited_grace_period_keeps_the_leadership() {
-    let (_service, [node]) = service_with_nodes().await;
-    let election = node.election("one").grace(Duration::MAX);
+    let (_service, [coordinator]) = setup().await;
+    let election = coordinator.election("one").grace(Duration::MAX);
     let work = async |held: Held| {
         sleep(secs(3_600)).await;
         assert!(held.is_held());
@@ -225,13 +225,13 @@ async fn an_unlimited_grace_period_keeps_the_leadership() {
     let (led, took) = timed(election.lead(sleep(secs(1)), work)).await;
     led.unwrap();
     assert_about(took, secs(3_600));
-    assert_eq!(node.status().borrow().last_failure, None);
+    assert_eq!(coordinator.status().borrow().last_failure, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_item_that_ignores_its_token_starts_again_a_ttl_after_its_grace_period() {
-    let (_service, [node]) = service_with_nodes().await;
-    let partition = node.group("one").partition(["a"]).unwrap().grace(secs(2));
+async fn re_added_item_waits_grace_plus_ttl_if_its_old_task_hangs() {
+    let (_service, [coordinator]) = setup().await;
+    let partition = coordinator.group("one").partition(["a"]).unwrap().grace(secs(2));
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
     let changes = async {
         starts.recv().await;
@@ -248,7 +248,7 @@ async fn a_removed_item_that_ignores_its_token_starts_again_a_ttl_after_its_grac
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_before_the_first_poll_and_in_the_error_is_a_failure() {
+async fn panics_in_the_closure_or_error_display_count_as_failures() {
     #[derive(Debug)]
     struct Unprintable;
     impl std::error::Error for Unprintable {}
@@ -258,9 +258,9 @@ async fn a_panic_before_the_first_poll_and_in_the_error_is_a_failure() {
         }
     }
 
-    let (_service, [node]) = service_with_nodes().await;
-    let election = node.election("one");
-    let last_error = || node.status().borrow().last_failure.clone().unwrap().to_string();
+    let (_service, [coordinator]) = setup().await;
+    let election = coordinator.election("one");
+    let last_error = || coordinator.status().borrow().last_failure.clone().unwrap().to_string();
     let panics = |_| -> std::future::Pending<_> { resume_unwind(Box::new("early".to_owned())) };
     election.lead(sleep(secs(1)), panics).await.unwrap();
     assert_eq!(last_error(), r#"the work of "one" panicked: early"#);
@@ -270,15 +270,15 @@ async fn a_panic_before_the_first_poll_and_in_the_error_is_a_failure() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn outside_a_loop_a_panic_releases_reaches_the_caller_and_records_nothing() {
+async fn panic_outside_a_loop_propagates_and_releases_the_lock() {
     async fn panics<H, T>(_held: H) -> T {
         wait_until_idle().await;
         resume_unwind(Box::new(7))
     }
-    let (service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one");
-    let job = node.once("one");
-    let flight = node.single_flight("one");
+    let (service, [coordinator]) = setup().await;
+    let mutex = coordinator.mutex("one");
+    let job = coordinator.once("one");
+    let flight = coordinator.single_flight("one");
     for call in [
         mutex.with(panics::<_, ()>).map(drop).boxed_local(),
         job.run(panics::<_, Result<(), ()>>).map(drop).boxed_local(),
@@ -291,9 +291,9 @@ async fn outside_a_loop_a_panic_releases_reaches_the_caller_and_records_nothing(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dropped_run_releases_an_item_only_after_its_last_poll() {
+async fn dropping_run_keeps_an_item_locked_while_its_task_is_running() {
     // The work blocks a thread of this runtime, so the coordinator needs the library's own.
-    let node = leasehold::connect("memory://dropped-run").await.unwrap();
+    let coordinator = leasehold::connect("memory://dropped-run").await.unwrap();
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
     let blocker = Arc::new(Barrier::new(2));
     let in_work = blocker.clone();
@@ -303,12 +303,12 @@ async fn a_dropped_run_releases_an_item_only_after_its_last_poll() {
         pending().await
     };
 
-    let partition = node.group("one").partition(["a"]).unwrap();
+    let partition = coordinator.group("one").partition(["a"]).unwrap();
     let item = tokio::select! {
         ended = partition.run(pending::<()>(), work) => panic!("{ended:?}"),
         item = starts.recv() => item.unwrap(),
     };
-    while !node.group("one").members().await.unwrap().is_empty() {}
+    while !coordinator.group("one").members().await.unwrap().is_empty() {}
     let was_held = item.is_held();
 
     blocker.wait();
@@ -317,8 +317,8 @@ async fn a_dropped_run_releases_an_item_only_after_its_last_poll() {
 }
 
 #[tokio::test]
-async fn a_backlog_from_outside_tokio_hides_no_shutdown() {
-    let node = leasehold::connect("memory://backlog").await.unwrap();
+async fn always_ready_work_still_observes_shutdown() {
+    let coordinator = leasehold::connect("memory://backlog").await.unwrap();
     let working = Notify::new();
     let steps = Cell::new(0);
     let work = async |held: Held| {
@@ -329,14 +329,14 @@ async fn a_backlog_from_outside_tokio_hides_no_shutdown() {
         }
         Err("no stop was seen".into())
     };
-    node.election("one").lead(working.notified(), work).await.unwrap();
-    assert_eq!(node.status().borrow().last_failure, None);
+    coordinator.election("one").lead(working.notified(), work).await.unwrap();
+    assert_eq!(coordinator.status().borrow().last_failure, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn items_move_even_if_the_run_is_not_polled() {
-    let (_service, [node, other]) = service_with_nodes().await;
-    let partition = node.group("one").partition(["a"]).unwrap();
+    let (_service, [coordinator, other]) = setup().await;
+    let partition = coordinator.group("one").partition(["a"]).unwrap();
     let work = async |item: OwnedItem| item.unless_stopped(pending()).await?;
     let mut run = Box::pin(partition.run(pending::<()>(), work));
     timeout(secs(1), &mut run).await.unwrap_err();
@@ -349,14 +349,14 @@ async fn items_move_even_if_the_run_is_not_polled() {
 }
 
 #[tokio::test]
-async fn a_busy_neighbour_in_the_callers_task_delays_neither_an_item_nor_a_stop() {
-    let (_service, [node]) = service_with_nodes().await;
+async fn busy_sibling_future_does_not_starve_a_partition() {
+    let (_service, [coordinator]) = setup().await;
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
     let work = async move |item: OwnedItem| {
         started.send(())?;
         item.unless_stopped(pending()).await?
     };
-    let partition = node.group("one").partition(["a"]).unwrap();
+    let partition = coordinator.group("one").partition(["a"]).unwrap();
     let run = Box::pin(partition.run(starts.recv(), work));
 
     // This `select` always polls the neighbour first.
@@ -370,9 +370,9 @@ async fn a_busy_neighbour_in_the_callers_task_delays_neither_an_item_nor_a_stop(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_busy_shutdown_future_yields_to_further_tasks() {
+async fn busy_shutdown_future_yields_to_other_tasks() {
     for (recipe, _) in LOOPS {
-        let (_service, [node]) = service_with_nodes().await;
+        let (_service, [coordinator]) = setup().await;
         let shutdown = async {
             let bystander = tokio::spawn(async {});
             for _ in 0..100_000 {
@@ -380,22 +380,22 @@ async fn a_busy_shutdown_future_yields_to_further_tasks() {
             }
             assert!(bystander.is_finished(), "{recipe}");
         };
-        starts(&node, recipe, shutdown, async |_, held| held.unless_stopped(pending()).await?).await;
+        starts(&coordinator, recipe, shutdown, async |_, held| held.unless_stopped(pending()).await?).await;
     }
 }
 
 #[test]
 fn a_partition_needs_a_runtime() {
     futures::executor::block_on(async {
-        let node = leasehold::connect("memory://no-runtime").await.unwrap();
-        let partition = node.group("one").partition(["a"]).unwrap();
+        let coordinator = leasehold::connect("memory://no-runtime").await.unwrap();
+        let partition = coordinator.group("one").partition(["a"]).unwrap();
         let error = partition.run(pending::<()>(), |_| pending()).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidConfig, "{error}");
     });
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
+async fn large_future_in_nested_recipes_does_not_overflow_the_stack() {
     const SIZE: usize = 64 * 1024;
     async fn job() {
         let mut buffer = [0_u8; SIZE];
@@ -403,21 +403,21 @@ async fn a_large_buffer_under_nested_recipes_fits_the_stack_of_a_task() {
         black_box(&mut buffer);
     }
 
-    let (_service, [node]) = service_with_ttl(TTL * 60).await;
+    let (_service, [coordinator]) = setup_with_ttl(TTL * 60).await;
     let task = async move {
         let with = async |_| {
             let captured = job();
-            node.mutex("one").with(|_| captured).await?;
-            node.mutex("one").with(async |held| held.run_ignoring_stop(job()).await).await?
+            coordinator.mutex("one").with(|_| captured).await?;
+            coordinator.mutex("one").with(async |held| held.run_ignoring_stop(job()).await).await?
         };
 
         let done = Notify::new();
         let once = async |_| {
-            node.once("one").run(with).await??;
+            coordinator.once("one").run(with).await??;
             done.notify_one();
             Ok(())
         };
-        node.election("one").lead(done.notified(), once).await
+        coordinator.election("one").lead(done.notified(), once).await
     };
 
     assert!(size_of_val(&task) < SIZE / 4, "{} bytes", size_of_val(&task));

@@ -5,7 +5,7 @@ mod force_release;
 mod jobs;
 mod limits;
 mod loops;
-mod pauses;
+mod process_pauses;
 mod stop_checks;
 mod warnings;
 
@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use crate::fixture::*;
 
 /// Connects a coordinator with the default request timeout. The test can cut `backend`.
-async fn node_over(backend: &MemoryBackend) -> Coordinator {
+async fn connect_via(backend: &MemoryBackend) -> Coordinator {
     Coordinator::builder(backend.clone()).ttl(TTL).runtime(Handle::current()).connect().await.unwrap()
 }
 

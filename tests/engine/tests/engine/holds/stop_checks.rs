@@ -1,4 +1,4 @@
-//! The handover of a leader, with each way to check its hold.
+//! How long a leader takes to hand off, depending on how it checks for a stop request.
 
 use leasehold::config::DEFAULT_GRACE;
 use leasehold::{Held, Hold};
@@ -8,8 +8,8 @@ use super::*;
 const STEP: Duration = Duration::from_millis(100);
 
 /// Returns the time from a leader's shutdown signal until the next candidate leads.
-async fn handover(check: impl AsyncFn(&Held) -> Result<(), Error>) -> Duration {
-    let (_service, [leader, successor]) = service_with_nodes().await;
+async fn handoff_time(check: impl AsyncFn(&Held) -> Result<(), Error>) -> Duration {
+    let (_service, [leader, successor]) = setup().await;
     let signal_after = secs(5);
 
     let election = leader.election("one");
@@ -30,15 +30,15 @@ async fn handover(check: impl AsyncFn(&Held) -> Result<(), Error>) -> Duration {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_checks_for_a_stop_hands_over_within_a_step() {
-    assert!(handover(async |held| held.check_stop()).await <= STEP + TICK);
-    assert!(handover(async |held| held.unless_stopped(sleep(STEP)).await).await <= STEP + TICK);
+async fn leader_that_checks_for_shutdown_hands_off_promptly() {
+    assert!(handoff_time(async |held| held.check_stop()).await <= STEP + TICK);
+    assert!(handoff_time(async |held| held.unless_stopped(sleep(STEP)).await).await <= STEP + TICK);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_ignores_the_stop_hands_over_after_the_grace_period_and_a_ttl() {
+async fn leader_that_ignores_shutdown_hands_off_after_grace_plus_ttl() {
     let expected = DEFAULT_GRACE + TTL;
 
-    assert_about(handover(async |held| held.check_ignoring_stop()).await, expected);
-    assert_about(handover(async |held| held.run_ignoring_stop(sleep(STEP)).await).await, expected);
+    assert_about(handoff_time(async |held| held.check_ignoring_stop()).await, expected);
+    assert_about(handoff_time(async |held| held.run_ignoring_stop(sleep(STEP)).await).await, expected);
 }

@@ -1,4 +1,4 @@
-//! Early warnings.
+//! Warnings that a lock is about to expire.
 
 use leasehold::composite::MultiLock;
 use tokio::time::timeout;
@@ -6,13 +6,13 @@ use tokio::time::timeout;
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn the_early_warning_comes_by_the_margin_and_at_most_a_quarter_of_the_ttl() {
+async fn expiry_warning_margin_is_capped_at_a_quarter_of_the_ttl() {
     for (margin, expected) in [(secs(1), secs(1)), (Duration::MAX, TTL / 4), (Duration::ZERO, Duration::ZERO)]
     {
-        let (service, []) = service_with_nodes().await;
+        let (service, []) = setup().await;
         let backend = service.backend();
-        let node = node_over(&backend).await;
-        let guard = node.mutex("one").lock().await.unwrap();
+        let coordinator = connect_via(&backend).await;
+        let guard = coordinator.mutex("one").lock().await.unwrap();
         assert!(timeout(TTL * 20, guard.expiring(margin)).await.is_err(), "a healthy session was warned");
         backend.cut();
         guard.expiring(margin).await;
@@ -23,9 +23,9 @@ async fn the_early_warning_comes_by_the_margin_and_at_most_a_quarter_of_the_ttl(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_early_warning_precedes_the_maximum_hold_by_at_most_its_half() {
-    let (_service, [node]) = service_with_nodes().await;
-    let mutex = node.mutex("one").max_hold(secs(30));
+async fn expiry_warning_margin_is_capped_at_half_of_max_hold() {
+    let (_service, [coordinator]) = setup().await;
+    let mutex = coordinator.mutex("one").max_hold(secs(30));
     for (margin, expected) in [(0, 30), (1, 29), (100, 15)] {
         assert_about(timed(mutex.lock().await.unwrap().expiring(secs(margin))).await.1, secs(expected));
         let guard = MultiLock::new().member("a", mutex.clone()).lock().await.unwrap();
@@ -34,12 +34,12 @@ async fn the_early_warning_precedes_the_maximum_hold_by_at_most_its_half() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_multi_lock_is_warned_by_any_member() {
-    let (service, [sound]) = service_with_nodes().await;
+async fn multi_lock_warns_when_any_member_is_about_to_expire() {
+    let (service, [healthy]) = setup().await;
     let backend = service.backend();
-    let cut = node_over(&backend).await;
+    let cut = connect_via(&backend).await;
     let guard =
-        MultiLock::new().member("a", sound.mutex("a")).member("b", cut.mutex("b")).lock().await.unwrap();
+        MultiLock::new().member("a", healthy.mutex("a")).member("b", cut.mutex("b")).lock().await.unwrap();
     backend.cut();
     guard.expiring(secs(1)).await;
     assert!(guard.is_held());

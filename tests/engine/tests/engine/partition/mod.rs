@@ -1,16 +1,16 @@
-//! The promises and the figures of partitions, for whole fleets.
+//! The guarantees and costs of partitions, tested on whole fleets.
 
-mod refusals;
-mod shares;
-mod sickness;
+mod claim_failures;
+mod health;
+mod rebalancing;
 mod small_server;
 
 use leasehold::admin::{ClaimsInfo, MemberState, Recipe};
-use leasehold_fixtures::fleet::{Figures, Fleet, GROUP};
+use leasehold_fixtures::fleet::{Fleet, FleetStats, GROUP};
 
 /// Returns the claims of the members in join order, as an operator sees them.
 async fn claims(fleet: &Fleet) -> Vec<ClaimsInfo> {
-    let admin = crate::fixture::node(&fleet.service).await.admin();
+    let admin = crate::fixture::connect(&fleet.service).await.admin();
     let members = admin.contenders(Recipe::Group, GROUP).await.unwrap();
     members.into_iter().filter_map(|member| member.details?.claims).collect()
 }
@@ -34,6 +34,6 @@ fn assert_even(shares: &[usize], items: usize) {
     assert_eq!(shares.iter().sum::<usize>(), items, "{shares:?}");
 }
 
-async fn assert_at_rest(fleet: &Fleet) {
-    assert_eq!(fleet.run_for(100).await, Figures::default());
+async fn assert_stable(fleet: &Fleet) {
+    assert_eq!(fleet.run_for(100).await, FleetStats::default());
 }

@@ -13,24 +13,24 @@ use leasehold_testkit::hooks::BackendHooks;
 pub(super) struct SmallServer(Arc<Mutex<Items>>);
 
 struct Items {
-    room: usize,
+    capacity: usize,
     entries: BTreeSet<AttemptId>,
 }
 
 impl SmallServer {
     pub(super) const MAX_VALUE_BYTES: usize = 1_000;
 
-    pub(super) fn new(room: usize) -> Self {
-        Self(Arc::new(Mutex::new(Items { room, entries: BTreeSet::new() })))
+    pub(super) fn new(capacity: usize) -> Self {
+        Self(Arc::new(Mutex::new(Items { capacity, entries: BTreeSet::new() })))
     }
 
-    pub(super) fn set_room(&self, room: usize) {
-        self.0.lock().room = room;
+    pub(super) fn set_capacity(&self, capacity: usize) {
+        self.0.lock().capacity = capacity;
     }
 
     fn admit(&self, attempt: AttemptId) -> Result<(), BackendError> {
         let mut items = self.0.lock();
-        if items.entries.len() >= items.room {
+        if items.entries.len() >= items.capacity {
             return Err(BackendError::new(BackendErrorKind::SessionFull, "the session is full"));
         }
 

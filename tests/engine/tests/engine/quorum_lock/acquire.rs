@@ -13,16 +13,16 @@ use tokio::time::Instant;
 use super::fixture::*;
 
 #[tokio::test(start_paused = true)]
-async fn bad_sets_are_refused() {
+async fn invalid_member_sets_are_rejected() {
     let members = Members::paused(4);
-    let nodes = members.nodes(TTL).await;
-    let set = |labels: [&'static str; 3], nodes: [&Coordinator; 3]| {
-        QuorumLock::new(labels.into_iter().zip(nodes.map(Clone::clone)), "x")
+    let coordinators = members.coordinators(TTL).await;
+    let set = |labels: [&'static str; 3], coordinators: [&Coordinator; 3]| {
+        QuorumLock::new(labels.into_iter().zip(coordinators.map(Clone::clone)), "x")
     };
 
-    let a = &nodes[0];
-    let b = &nodes[1];
-    let c = &nodes[2];
+    let a = &coordinators[0];
+    let b = &coordinators[1];
+    let c = &coordinators[2];
     let sibling = a.to_builder().connect().await.unwrap();
 
     let bad = [
@@ -38,10 +38,10 @@ async fn bad_sets_are_refused() {
         assert!(error.to_string().contains(says), "{error}");
     }
 
-    let error = QuorumLock::new(["a", "b", "c"].into_iter().zip(nodes.clone()), "a\0").unwrap_err();
+    let error = QuorumLock::new(["a", "b", "c"].into_iter().zip(coordinators.clone()), "a\0").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidName, "{error}");
 
-    let lock = QuorumLock::new(["d", "c", "b", "a"].into_iter().zip(nodes), "x").unwrap();
+    let lock = QuorumLock::new(["d", "c", "b", "a"].into_iter().zip(coordinators), "x").unwrap();
     assert_eq!((lock.majority(), lock.labels().collect::<Vec<_>>()), (3, vec!["a", "b", "c", "d"]));
 }
 
@@ -51,21 +51,23 @@ async fn deadline_is_safe_if_majorities_share_a_safe_member() {
     for (members, unsafe_members, is_safe) in
         [(3, 0, true), (3, 1, false), (4, 1, true), (4, 2, false), (5, 0, true), (5, 1, false)]
     {
-        let mut nodes = Vec::new();
+        let mut coordinators = Vec::new();
         for at in 0..members {
             let service = MemoryService::with_tokio_time();
-            let mut promised = service.backend().capabilities();
+            let mut capabilities = service.backend().capabilities();
             if at < unsafe_members {
-                promised.safe_deadline = false;
-                promised.min_ttl = secs(1);
+                capabilities.safe_deadline = false;
+                capabilities.min_ttl = secs(1);
             }
-            nodes.push(builder_for(HookedBackend::new(service.backend(), promised)).connect().await.unwrap());
+            coordinators.push(
+                builder_for(HookedBackend::new(service.backend(), capabilities)).connect().await.unwrap(),
+            );
         }
 
-        let promised = Contender::over(nodes).lock.capabilities();
-        assert_eq!(promised.safe_deadline, is_safe, "{unsafe_members} of {members}");
-        assert!(!promised.durable_tokens);
-        assert_eq!(promised.min_ttl >= secs(1), unsafe_members > 0);
+        let capabilities = Contender::over(coordinators).lock.capabilities();
+        assert_eq!(capabilities.safe_deadline, is_safe, "{unsafe_members} of {members}");
+        assert!(!capabilities.durable_tokens);
+        assert_eq!(capabilities.min_ttl >= secs(1), unsafe_members > 0);
     }
 }
 
@@ -97,7 +99,7 @@ async fn holder_acquires_and_releases_all_members() {
 
 /// A hung minority does not delay an uncontended lock, and delays a busy one by one member timeout.
 #[tokio::test(start_paused = true)]
-async fn a_hung_minority_is_given_up_on() {
+async fn hung_minority_does_not_block_locking() {
     for (count, hung) in [(3, vec![0]), (3, vec![2]), (5, vec![0, 1]), (5, vec![1, 4])] {
         let members = Members::paused(count);
         let one = members.contender().await;
@@ -141,7 +143,7 @@ async fn a_hung_minority_is_given_up_on() {
 /// Without a responsive majority, a non-blocking attempt fails and releases the members it
 /// acquired.
 #[tokio::test(start_paused = true)]
-async fn a_hung_majority_is_no_contention() {
+async fn hung_majority_returns_unavailable_not_busy() {
     for (count, hung) in [(3, 2), (4, 2), (5, 3), (3, 3)] {
         let members = Members::paused(count);
         let one = members.contender().await;
@@ -189,14 +191,14 @@ async fn a_slow_member_joins_later() {
 
 /// The acquisition fails immediately if permanent errors make a majority impossible.
 #[tokio::test(start_paused = true)]
-async fn members_that_are_closed_do_not_count() {
+async fn closed_members_do_not_count_towards_the_majority() {
     let members = Members::paused(3);
     let one = members.contender().await;
-    one.nodes[0].shutdown(Duration::ZERO).await.unwrap();
+    one.coordinators[0].shutdown(Duration::ZERO).await.unwrap();
     let guard = one.lock_all().await;
     assert_eq!(held(&guard), [false, true, true]);
     guard.release().await.unwrap();
-    one.nodes[2].shutdown(Duration::ZERO).await.unwrap();
+    one.coordinators[2].shutdown(Duration::ZERO).await.unwrap();
     for error in [one.lock.lock().await.unwrap_err(), one.lock.try_lock().await.unwrap_err()] {
         assert_eq!(error.kind(), ErrorKind::Closed, "{error}");
         assert!(error.to_string().contains("member \"1\""), "{error}");
@@ -206,7 +208,7 @@ async fn members_that_are_closed_do_not_count() {
 
 /// A member that is lost before the majority is complete does not count.
 #[tokio::test(start_paused = true)]
-async fn a_grant_counts_only_while_it_is_held() {
+async fn member_lost_while_acquiring_does_not_count_towards_the_majority() {
     let members = Members::paused(3);
     let one = members.contender().await;
 
@@ -237,7 +239,7 @@ async fn a_grant_counts_only_while_it_is_held() {
 
 /// A release succeeds if enough members confirm. Otherwise the error lists each failed member.
 #[tokio::test(start_paused = true)]
-async fn a_release_is_reported_by_member() {
+async fn release_error_names_each_failed_member() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock_all().await;

@@ -34,17 +34,17 @@ impl Members {
         Self((0..count).map(|_| MemoryService::new()).collect())
     }
 
-    pub(crate) async fn nodes(&self, ttl: Duration) -> Vec<Coordinator> {
-        let mut nodes = Vec::new();
+    pub(crate) async fn coordinators(&self, ttl: Duration) -> Vec<Coordinator> {
+        let mut coordinators = Vec::new();
         for service in &self.0 {
-            nodes.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
+            coordinators.push(builder_for(service.backend()).ttl(ttl).connect().await.unwrap());
         }
-        nodes
+        coordinators
     }
 
     /// Returns a contender with its own sessions.
     pub(crate) async fn contender(&self) -> Contender {
-        Contender::over(self.nodes(TTL).await)
+        Contender::over(self.coordinators(TTL).await)
     }
 
     pub(crate) async fn contenders(&self, count: usize) -> Vec<Contender> {
@@ -79,13 +79,13 @@ impl Members {
 /// A simulated process that contends for the lock.
 pub(crate) struct Contender {
     pub(crate) lock: QuorumLock,
-    pub(crate) nodes: Vec<Coordinator>,
+    pub(crate) coordinators: Vec<Coordinator>,
 }
 
 impl Contender {
-    pub(crate) fn over(nodes: Vec<Coordinator>) -> Self {
+    pub(crate) fn over(coordinators: Vec<Coordinator>) -> Self {
         let labels = (1..).map(|at: usize| at.to_string());
-        Self { lock: QuorumLock::new(labels.zip(nodes.clone()), NAME).unwrap(), nodes }
+        Self { lock: QuorumLock::new(labels.zip(coordinators.clone()), NAME).unwrap(), coordinators }
     }
 
     /// Acquires the lock, and waits until the members beyond the majority are acquired too.
@@ -103,7 +103,7 @@ impl Contender {
 
     /// Returns the session ID on the member `at`.
     pub(crate) fn session(&self, at: usize) -> String {
-        self.nodes[at].status().borrow().session.clone().expect("a session")
+        self.coordinators[at].status().borrow().session.clone().expect("a session")
     }
 }
 
@@ -134,7 +134,7 @@ struct RecordedHold {
 
 impl ExclusionChecker {
     /// Counts a session that the test is about to expire on one of the services.
-    pub(crate) fn expiry(&self) {
+    pub(crate) fn record_expiry(&self) {
         self.expiries.fetch_add(1, Ordering::SeqCst);
     }
 

@@ -11,7 +11,7 @@ use super::fixture::{Members, SLACK, TTL, held, losses, soon, wait_until_idle};
 
 /// Each member in turn loses the holder's session. The holder keeps the lock.
 #[tokio::test(start_paused = true)]
-async fn a_holder_outlives_a_rolling_restart() {
+async fn lock_survives_a_rolling_restart() {
     for count in [3, 5] {
         let members = Members::paused(count);
         let one = members.contender().await;
@@ -37,7 +37,7 @@ async fn a_holder_outlives_a_rolling_restart() {
 
 /// A minority hangs for longer than the TTL, then resumes.
 #[tokio::test(start_paused = true)]
-async fn a_hung_minority_is_taken_again() {
+async fn hung_member_is_reacquired_when_it_recovers() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock_all().await;
@@ -60,7 +60,7 @@ async fn member_is_reacquired_after_another_client_releases() {
     let one = members.contender().await;
     let other = members.contender().await;
     let guard = one.lock_all().await;
-    let mutex = other.nodes[1].mutex("x");
+    let mutex = other.coordinators[1].mutex("x");
     let waiting = tokio::spawn(async move { mutex.lock().await });
     wait_until_idle().await;
     members.0[1].expire_session(one.session(1));
@@ -86,7 +86,7 @@ async fn force_released_member_is_not_reacquired() {
     tokio::time::sleep(Duration::from_millis(200)).await;
 
     let taken = async |at: usize| {
-        let admin = admin.nodes[at].admin().grace(Duration::ZERO);
+        let admin = admin.coordinators[at].admin().grace(Duration::ZERO);
         assert_eq!(admin.force_release(Recipe::Mutex, "x", "ops").await.unwrap(), Released::ByForce);
     };
 
@@ -108,20 +108,20 @@ async fn force_released_member_is_not_reacquired() {
 /// A coordinator's shutdown releases its member immediately if a majority remains. Otherwise the
 /// work is asked to stop.
 #[tokio::test(start_paused = true)]
-async fn coordinators_are_shut_down_under_a_holder() {
+async fn member_shutdown_stops_the_holder_only_if_it_breaks_the_majority() {
     const GRACE: Duration = Duration::from_secs(60);
     let members = Members::paused(3);
     let one = members.contender().await;
     let guard = one.lock_all().await;
     let start = tokio::time::Instant::now();
     let stop = guard.cancellation_token();
-    one.nodes[1].shutdown(GRACE).await.unwrap();
+    one.coordinators[1].shutdown(GRACE).await.unwrap();
     assert!(start.elapsed() <= SLACK, "the shutdown waited for the holder: {:?}", start.elapsed());
     assert!(guard.is_held() && !stop.is_cancelled());
     assert_eq!(held(&guard), [true, false, true]);
 
-    let node = one.nodes[0].clone();
-    let shutdown = tokio::spawn(async move { node.shutdown(GRACE).await });
+    let coordinator = one.coordinators[0].clone();
+    let shutdown = tokio::spawn(async move { coordinator.shutdown(GRACE).await });
     soon(stop.cancelled()).await;
     assert!(guard.is_held(), "the work may finish cleanly");
     tokio::time::sleep(GRACE / 2).await;
@@ -134,14 +134,15 @@ async fn coordinators_are_shut_down_under_a_holder() {
     let two = members.contender().await;
     let guard = two.lock_all().await;
     let brief = Duration::from_secs(1);
-    let (first, second) = tokio::join!(two.nodes[1].shutdown(brief), two.nodes[2].shutdown(brief));
+    let (first, second) =
+        tokio::join!(two.coordinators[1].shutdown(brief), two.coordinators[2].shutdown(brief));
     assert_eq!([first.is_ok(), second.is_ok()].iter().filter(|ok| **ok).count(), 1, "{first:?} {second:?}");
     let lost = soon(guard.lost()).await;
     assert!(losses(&guard).contains(&Some(LossReason::ShutDown)), "{lost}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shared_guard_is_released_with_its_last_owner() {
+async fn shared_guard_is_released_by_its_last_owner() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let shared = one.lock.lock().await.unwrap().share();

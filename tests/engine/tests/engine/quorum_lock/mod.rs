@@ -3,8 +3,8 @@
 //! `redis_backend` has the tests with real servers.
 
 mod acquire;
-mod cancelling;
-mod contending;
+mod cancellation;
+mod contention;
 mod fixture;
-mod losing;
+mod loss;
 mod maintenance;

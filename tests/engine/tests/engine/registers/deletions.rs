@@ -7,11 +7,11 @@ use leasehold::{Coordinator, Error, ErrorKind, OptionalExt};
 use tokio::time::{sleep, timeout};
 
 use super::{Race, TTL};
-use crate::fixture::{disturb, inject, millis, only_at, path, secs, service_with_ttl};
+use crate::fixture::{inject, inject_for, millis, only_at, path, secs, setup_with_ttl};
 
 /// Deletes the counter `one`, and returns the deleted number.
-async fn take(node: &Coordinator) -> i64 {
-    let register = node.register("one");
+async fn take(coordinator: &Coordinator) -> i64 {
+    let register = coordinator.register("one");
     while let Some(seen) = register.read().await.unwrap() {
         let deleted = register.compare_and_delete(seen.version).await.optional().unwrap();
         if deleted.is_some() {
@@ -23,7 +23,7 @@ async fn take(node: &Coordinator) -> i64 {
 
 /// Asserts that a change was applied as often as its outcome says.
 #[track_caller]
-fn assert_explains(outcome: &Result<bool, Error>, times: i64, context: &str) {
+fn assert_matches_outcome(outcome: &Result<bool, Error>, times: i64, context: &str) {
     let allowed = match outcome {
         Ok(true) => 1..=1,
         Err(error) if error.kind() == ErrorKind::Indeterminate => 0..=1,
@@ -43,7 +43,7 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
     for race in Race::all(4) {
         for writer in ["add", "add to a number", "compare_and_set"] {
             for steps in ["", "t", "p", "at", "ta", "ata"] {
-                let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+                let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
                 if writer == "add to a number" {
                     theirs.counter("one").add(1000).await.unwrap();
                 }
@@ -72,7 +72,7 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
                 let (outcome, taken) = race.run(&service, &mine, write, rival).await;
                 let context = format!("{race:?}, {writer}, rival {steps:?}");
 
-                assert_explains(&outcome, (taken + take(&theirs).await) % 1000, &context);
+                assert_matches_outcome(&outcome, (taken + take(&theirs).await) % 1000, &context);
                 assert!(steps.contains('a') || !matches!(outcome, Ok(false)), "no value existed: {context}");
                 assert!(!steps.is_empty() || !is_indeterminate(&outcome), "recoverable: {context}");
                 assert!(!theirs.register("one").delete().await.unwrap(), "{context}");
@@ -82,10 +82,10 @@ async fn a_write_is_applied_at_most_once_across_deletions() {
     }
 }
 
-async fn delete_placeholder(service: &MemoryService, node: &Coordinator) {
+async fn delete_placeholder(service: &MemoryService, coordinator: &Coordinator) {
     for (_, stored) in service.registers() {
         if stored.value.ends_with(b"reserved\n") {
-            node.register("one").compare_and_delete(stored.version).await.optional().unwrap();
+            coordinator.register("one").compare_and_delete(stored.version).await.optional().unwrap();
         }
     }
 }
@@ -96,7 +96,7 @@ async fn a_deletion_is_applied_at_most_once() {
     for race in Race::all(3) {
         for is_conditional in [false, true] {
             for rival in ["none", "update", "write", "take"] {
-                let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+                let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
                 let register = theirs.register("one");
                 let version = register.write("1").await.unwrap();
 
@@ -130,7 +130,7 @@ async fn a_deletion_is_applied_at_most_once() {
 
                 // After a lost reply, `delete` also reports the deletion of a rival as its own.
                 if is_conditional || rival != "take" || !matches!(outcome, Ok(true)) {
-                    assert_explains(&outcome, times, &context);
+                    assert_matches_outcome(&outcome, times, &context);
                 }
                 if !is_conditional && matches!(rival, "none" | "take") || rival == "update" && !found {
                     assert!(!is_indeterminate(&outcome), "recoverable: {context}");
@@ -142,9 +142,9 @@ async fn a_deletion_is_applied_at_most_once() {
 
 /// The rival sets the barrier, or resets the latch, while the deletion is on its way.
 #[tokio::test(start_paused = true)]
-async fn a_barrier_or_latch_that_comes_into_use_is_not_deleted() {
+async fn delete_does_not_remove_a_concurrently_reused_barrier_or_latch() {
     for race in Race::all(3) {
-        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
         let barrier = theirs.barrier("one");
         let latch = theirs.latch("one", 1);
         barrier.set().await.unwrap();
@@ -153,7 +153,7 @@ async fn a_barrier_or_latch_that_comes_into_use_is_not_deleted() {
         assert!(set.is_ok() && barrier.is_set().await.unwrap(), "{race:?}: {deleted:?}");
         latch.count_down().await.unwrap();
         let (deleted, reset) = race.run(&service, &mine, mine.latch("one", 1).delete(), latch.reset()).await;
-        assert_explains(&deleted, (!*reset.as_ref().unwrap()).into(), &format!("{race:?}"));
+        assert_matches_outcome(&deleted, (!*reset.as_ref().unwrap()).into(), &format!("{race:?}"));
         assert_eq!(service.registers().len(), 1 + usize::from(reset.unwrap()), "{race:?}");
     }
 }
@@ -161,7 +161,7 @@ async fn a_barrier_or_latch_that_comes_into_use_is_not_deleted() {
 /// The write is applied, its reply is lost, and then both the value and the hold disappear.
 #[tokio::test(start_paused = true)]
 async fn an_applied_guarded_write_is_not_reported_as_lost_after_a_deletion() {
-    let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+    let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
     let version = theirs.register("one").write("2").await.unwrap();
     let register = mine.register("one");
     let guard = mine.mutex("one").lock().await.unwrap();
@@ -176,32 +176,36 @@ async fn an_applied_guarded_write_is_not_reported_as_lost_after_a_deletion() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_first_write_that_loses_its_hold_leaves_no_key() {
+async fn losing_the_lock_during_the_first_write_leaves_no_key() {
     for nth in [1, 2] {
-        let (service, [node]) = service_with_ttl(TTL).await;
-        let guard = node.mutex("one").lock().await.unwrap();
+        let (service, [coordinator]) = setup_with_ttl(TTL).await;
+        let guard = coordinator.mutex("one").lock().await.unwrap();
         sleep(secs(2)).await;
         let admin = service.clone();
-        disturb(&service, &node, only_at(nth, Fault::None, move || admin.remove_queue(&path("one"))));
-        let error = node.register("one").compare_and_set_held(&guard, 0, "1").await.unwrap_err();
+        inject_for(
+            &service,
+            &coordinator,
+            only_at(nth, Fault::None, move || admin.remove_queue(&path("one"))),
+        );
+        let error = coordinator.register("one").compare_and_set_held(&guard, 0, "1").await.unwrap_err();
         assert_eq!((error.kind(), service.registers()), (ErrorKind::Lost, Vec::new()), "call {nth}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_the_first_write_costs_an_additional_request() {
-    let (service, [node]) = service_with_ttl(TTL).await;
-    let calls = disturb(&service, &node, |_| Fault::None);
+    let (service, [coordinator]) = setup_with_ttl(TTL).await;
+    let calls = inject_for(&service, &coordinator, |_| Fault::None);
     for expected in [3, 2] {
-        node.counter("one").add(1).await.unwrap();
+        coordinator.counter("one").add(1).await.unwrap();
         assert_eq!(calls.swap(0, Ordering::SeqCst), expected);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_deletion_spares_a_later_value() {
-    let (service, [node]) = service_with_ttl(TTL).await;
-    let register = node.register("one");
+async fn cancelled_delete_does_not_remove_a_later_value() {
+    let (service, [coordinator]) = setup_with_ttl(TTL).await;
+    let register = coordinator.register("one");
     register.write("old").await.unwrap();
     inject(&service, Operation::Delete, Fault::Delay(secs(1)));
     assert!(timeout(millis(100), register.delete()).await.is_err());

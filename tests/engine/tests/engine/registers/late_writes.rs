@@ -51,15 +51,15 @@ async fn a_write_reported_as_lost_is_not_applied_under_a_recreated_entry() {
 #[tokio::test(start_paused = true)]
 async fn a_pending_write_is_not_applied_after_a_downgrade() {
     for reply_delay in [Duration::ZERO, 3 * SECOND] {
-        let (service, node) = MemoryService::for_test().await;
+        let (service, coordinator) = MemoryService::for_test().await;
         service.on_call(move |call| match call.operation {
             Operation::Write => Fault::Delay(2 * SECOND),
             Operation::UpdateEntry => Fault::DelayReply(reply_delay),
             _ => Fault::None,
         });
 
-        let writer = node.rw_lock("job").write().await.unwrap();
-        let register = node.register("data");
+        let writer = coordinator.rw_lock("job").write().await.unwrap();
+        let register = coordinator.register("data");
         let held = writer.held();
         let (late, reader) = tokio::join!(register.write_held(&held, "late"), async {
             sleep(SECOND).await;

@@ -9,20 +9,21 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::{FAULTS, MARKS, REQUEST_TIMEOUT, TTL, is_too_slow};
-use crate::fixture::{disturb, only_at, path, service_with_ttl, session_of};
+use crate::fixture::{inject_for, only_at, path, session_of, setup_with_ttl};
 
 /// Injects each fault into each call of an increment. A rival makes from zero to more than `MARKS`
 /// increments.
 #[tokio::test(start_paused = true)]
-async fn an_increment_is_applied_once_whatever_is_lost() {
+async fn increment_is_never_applied_twice_despite_faults() {
     for fault in FAULTS {
         for others in [0, 1, MARKS - 1, MARKS, MARKS + 5] {
             for nth in 1.. {
-                let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+                let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
                 mine.counter("one").add(100).await.unwrap();
 
                 let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
-                let calls = disturb(&service, &mine, only_at(nth, fault, move || reached.send(()).unwrap()));
+                let calls =
+                    inject_for(&service, &mine, only_at(nth, fault, move || reached.send(()).unwrap()));
                 let rival: JoinHandle<()> = tokio::spawn({
                     let counter = theirs.counter("one");
                     async move {
@@ -39,7 +40,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                 let outcome = mine.counter("one").add(1).await;
                 assert!(start.elapsed() <= 5 * REQUEST_TIMEOUT, "{:?}", start.elapsed());
 
-                let disturbed = calls.load(Ordering::SeqCst) >= nth;
+                let was_injected = calls.load(Ordering::SeqCst) >= nth;
                 service.clear_on_call();
                 rival.await.unwrap();
 
@@ -47,13 +48,13 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                 let at_once = theirs.counter("one").read().await.unwrap();
                 sleep(Duration::from_secs(10)).await;
                 let sum = theirs.counter("one").read().await.unwrap();
-                let rivals = if disturbed { others * 1000 } else { 0 };
+                let rivals = if was_injected { others * 1000 } else { 0 };
                 let added = sum - 100 - rivals;
 
                 match &outcome {
-                    Ok(told) => {
+                    Ok(returned) => {
                         assert_eq!(added, 1, "{context}");
-                        assert_eq!(told % 10, 1, "{context}");
+                        assert_eq!(returned % 10, 1, "{context}");
                         assert_eq!(at_once, sum, "{context}");
                     }
                     Err(error) if error.kind() == ErrorKind::Indeterminate => {
@@ -67,7 +68,7 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
                     }
                 }
 
-                if !disturbed {
+                if !was_injected {
                     assert!(nth > 2, "expected at least a read and a write");
                     break;
                 }
@@ -80,12 +81,12 @@ async fn an_increment_is_applied_once_whatever_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn unanswered_write_is_indeterminate_in_bounded_time() {
     for (fault, applied) in [(Fault::LoseReply, true), (Fault::LoseRequest, false)] {
-        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
         theirs.register("one").write("before").await.unwrap();
         let version = mine.register("one").read().await.unwrap().unwrap().version;
 
         // Every call fails.
-        disturb(&service, &mine, move |_| fault);
+        inject_for(&service, &mine, move |_| fault);
         let start = Instant::now();
         let error = mine.register("one").compare_and_set(version, "after").await.unwrap_err();
         assert_eq!(
@@ -103,7 +104,7 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
         assert_eq!(theirs.register("two").read().await.unwrap().is_some(), applied);
 
         // A refused request was not applied, so its outcome is known.
-        disturb(&service, &mine, |_| Fault::Refuse);
+        inject_for(&service, &mine, |_| Fault::Refuse);
         let start = Instant::now();
         let error = mine.register("one").write("refused").await.unwrap_err();
         assert_eq!((error.kind(), error.is_retryable()), (ErrorKind::Unavailable, true), "{error}");
@@ -120,14 +121,14 @@ async fn unanswered_write_is_indeterminate_in_bounded_time() {
 /// An unconditional write is recognised by its mark, even after later updates. After an overwrite,
 /// its outcome is unknown.
 #[tokio::test(start_paused = true)]
-async fn an_unconditional_write_is_looked_for_and_not_repeated() {
+async fn unconfirmed_blind_write_is_verified_instead_of_retried() {
     for fault in FAULTS {
         for others in ["nobody", "updates", "writes"] {
-            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+            let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
             mine.register("one").write("before").await.unwrap();
 
             let (reached, mut reaching) = tokio::sync::mpsc::unbounded_channel();
-            disturb(&service, &mine, only_at(1, fault, move || reached.send(()).unwrap()));
+            inject_for(&service, &mine, only_at(1, fault, move || reached.send(()).unwrap()));
             let rival = tokio::spawn({
                 let register = theirs.register("one");
                 async move {
@@ -169,12 +170,12 @@ async fn an_unconditional_write_is_looked_for_and_not_repeated() {
 
 /// `update` keeps the marks of earlier writers. `write` and `compare_and_set` discard them.
 #[tokio::test(start_paused = true)]
-async fn blind_write_hides_earlier_writers() {
+async fn overwriting_an_unconfirmed_write_makes_it_indeterminate() {
     for (other, found) in [("update", true), ("compare_and_set", false), ("write", false)] {
-        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
         let version = theirs.register("one").write("before").await.unwrap();
         let delay = Fault::Delay(Duration::from_millis(500));
-        disturb(&service, &mine, move |nth| if nth == 1 { Fault::LoseReply } else { delay });
+        inject_for(&service, &mine, move |nth| if nth == 1 { Fault::LoseReply } else { delay });
 
         let register = mine.register("one");
         let (outcome, after) = tokio::join!(register.compare_and_set(version, "mine"), async {
@@ -203,7 +204,7 @@ async fn blind_write_hides_earlier_writers() {
 async fn conditional_write_reports_true_outcome_after_lock_loss() {
     for fault in FAULTS {
         for removed in [false, true] {
-            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+            let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
             let version = mine.register("one").write("before").await.unwrap();
             let guard = mine.mutex("one").lock().await.unwrap();
 
@@ -216,7 +217,7 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
                     tokio::spawn(async move { admin.remove_entry(&path("one"), entry) });
                 }
             };
-            disturb(&service, &mine, only_at(1, fault, remove));
+            inject_for(&service, &mine, only_at(1, fault, remove));
 
             let outcome = mine.register("one").compare_and_set_held(&guard, version, "mine").await;
             service.clear_on_call();
@@ -239,11 +240,11 @@ async fn conditional_write_reports_true_outcome_after_lock_loss() {
 
 /// Injects each fault into each call of a count-down.
 #[tokio::test(start_paused = true)]
-async fn a_count_down_is_counted_once_whatever_is_lost() {
+async fn count_down_is_never_applied_twice_despite_faults() {
     for fault in FAULTS {
         for created in [false, true] {
             for nth in 1.. {
-                let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+                let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
                 if created {
                     assert_eq!(
                         theirs.latch("one", 5).wait_for(Duration::ZERO).await.unwrap_err().kind(),
@@ -251,7 +252,7 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
                     );
                 }
 
-                let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
+                let calls = inject_for(&service, &mine, only_at(nth, fault, || {}));
                 let left = mine.latch("one", 5).count_down().await;
                 service.clear_on_call();
                 sleep(Duration::from_secs(10)).await;
@@ -277,12 +278,12 @@ async fn a_count_down_is_counted_once_whatever_is_lost() {
 
 /// The service rejects a conditional write once the entry is removed, so waiting is pointless.
 #[tokio::test(start_paused = true)]
-async fn a_write_that_was_lost_with_its_session_is_not_waited_for() {
-    let (service, [node]) = service_with_ttl(TTL).await;
-    let guard = node.mutex("one").lock().await.unwrap();
-    let session = session_of(&node).unwrap();
-    disturb(&service, &node, |_| Fault::LoseRequest);
-    let register = node.register("one");
+async fn guarded_write_fails_fast_when_its_session_expires() {
+    let (service, [coordinator]) = setup_with_ttl(TTL).await;
+    let guard = coordinator.mutex("one").lock().await.unwrap();
+    let session = session_of(&coordinator).unwrap();
+    inject_for(&service, &coordinator, |_| Fault::LoseRequest);
+    let register = coordinator.register("one");
     let begun = Instant::now();
     let (written, ()) = tokio::join!(register.write_held(&guard, "v"), async {
         // Expire the session while the backoff is still short. Later on, a single jittered delay

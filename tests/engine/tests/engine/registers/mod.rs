@@ -1,12 +1,12 @@
 //! Registers on paused time over the memory service. Injects each fault into each call, with and
 //! without concurrent writers.
 
-mod bounds;
-mod deleted_waits;
 mod deletions;
 mod late_writes;
 mod lost_replies;
 mod once;
+mod timeouts;
+mod waiters;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use leasehold::memory::{Fault, MemoryService};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::fixture::{REQUEST_TIMEOUT, disturb, millis};
+use crate::fixture::{REQUEST_TIMEOUT, inject_for, millis};
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -43,7 +43,7 @@ fn is_too_slow(fault: Fault) -> bool {
 #[derive(Debug, Clone, Copy)]
 struct Race {
     fault: Fault,
-    /// The number of the disturbed call.
+    /// The number of the call that gets the fault.
     nth: u64,
     /// How many calls later the rival starts.
     lag: u64,
@@ -58,18 +58,19 @@ impl Race {
         })
     }
 
-    /// Runs `work` on `node` against `rival`, and waits for late requests. Undisturbed calls are
-    /// slow, so the rival finishes between two calls. The rival starts at the latest after `work`.
+    /// Runs `work` on `coordinator` against `rival`, and waits for late requests. The other calls
+    /// are slow, so the rival finishes between two calls. The rival starts at the latest after
+    /// `work`.
     async fn run<T, R>(
         self,
         service: &MemoryService,
-        node: &Coordinator,
+        coordinator: &Coordinator,
         work: impl Future<Output = T>,
         rival: impl Future<Output = R>,
     ) -> (T, R) {
         let start = Arc::new(Notify::new());
         let starter = start.clone();
-        disturb(service, node, move |call| {
+        inject_for(service, coordinator, move |call| {
             if call == self.nth + self.lag {
                 starter.notify_one();
             }

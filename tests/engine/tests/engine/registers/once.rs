@@ -9,19 +9,19 @@ use leasehold::{Coordinator, ErrorKind};
 use tokio::time::sleep;
 
 use super::{FAULTS, TTL, is_too_slow};
-use crate::fixture::{disturb, inject, inject_once, only_at, service_with_ttl, session_of, wait_until_idle};
+use crate::fixture::{inject, inject_for, inject_once, only_at, session_of, setup_with_ttl, wait_until_idle};
 
 /// Injects each fault into each call of a run. The work runs once, and is recorded once.
 #[tokio::test(start_paused = true)]
-async fn a_run_is_completed_once_whatever_is_lost() {
+async fn job_runs_once_despite_a_fault_in_any_request() {
     for fault in FAULTS {
         for nth in 1.. {
-            let (service, [mine, theirs]) = service_with_ttl(TTL).await;
-            let calls = disturb(&service, &mine, only_at(nth, fault, || {}));
+            let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
+            let calls = inject_for(&service, &mine, only_at(nth, fault, || {}));
 
             let runs = AtomicU64::new(0);
-            let run = async |node: &Coordinator| {
-                let once = node.once("billing").occurrence("2026-11-23");
+            let run = async |coordinator: &Coordinator| {
+                let once = coordinator.once("billing").occurrence("2026-11-23");
                 let ran = once.run(|_held| async {
                     runs.fetch_add(1, Ordering::SeqCst);
                     Ok::<_, Infallible>("done")
@@ -59,9 +59,9 @@ async fn a_run_is_completed_once_whatever_is_lost() {
 /// A runner loses its entry without noticing. It then finds the next runner's completion, which has
 /// the same result.
 #[tokio::test(start_paused = true)]
-async fn completing_runner_is_identified_despite_equal_results() {
+async fn ran_here_is_correct_when_two_runners_have_the_same_result() {
     for _ in 0..20 {
-        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
         let session = session_of(&mine);
         service.on_call(move |call| match call.operation {
             Operation::Write if call.session == session => Fault::Refuse,
@@ -74,8 +74,8 @@ async fn completing_runner_is_identified_despite_equal_results() {
             leasehold_core::backend::KeyKind::OnceRun,
             "billing/",
         );
-        let run = async |node: &Coordinator| {
-            let once = node.once("billing");
+        let run = async |coordinator: &Coordinator| {
+            let once = coordinator.once("billing");
             let ran = once.run(|_held| async { Ok::<_, Infallible>("done") });
             ran.await.unwrap().unwrap().ran_here()
         };
@@ -95,8 +95,8 @@ async fn completing_runner_is_identified_despite_equal_results() {
 /// A shutdown abandons a completion that cannot be recorded. The error must not imply that the work
 /// never ran.
 #[tokio::test(start_paused = true)]
-async fn a_run_that_a_shutdown_cuts_off_is_lost() {
-    let (service, [mine]) = service_with_ttl(TTL).await;
+async fn shutdown_before_the_result_is_recorded_returns_lost() {
+    let (service, [mine]) = setup_with_ttl(TTL).await;
     inject(&service, Operation::Write, Fault::Refuse);
     let running = tokio::spawn({
         let once = mine.once("billing");
@@ -113,7 +113,7 @@ async fn a_run_that_a_shutdown_cuts_off_is_lost() {
 #[tokio::test(start_paused = true)]
 async fn run_does_not_start_on_a_stale_read() {
     for late in [Operation::Read, Operation::RegisterChanged] {
-        let (service, [mine, theirs]) = service_with_ttl(TTL).await;
+        let (service, [mine, theirs]) = setup_with_ttl(TTL).await;
         let session = session_of(&mine);
         let count = AtomicU64::new(0);
         service.on_call(move |call| {
@@ -153,12 +153,12 @@ async fn run_does_not_start_on_a_stale_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_without_a_reply_is_settled_after_the_loss_of_the_session() {
+async fn unconfirmed_completion_is_resolved_after_session_loss() {
     for (fault, expected) in [(Fault::LoseRequest, Err(ErrorKind::Lost)), (Fault::LoseReply, Ok(true))] {
-        let (service, [node]) = service_with_ttl(TTL).await;
+        let (service, [coordinator]) = setup_with_ttl(TTL).await;
         inject_once(&service, Operation::Write, fault);
-        let once = node.once("billing");
-        let session = session_of(&node).unwrap();
+        let once = coordinator.once("billing");
+        let session = session_of(&coordinator).unwrap();
         let expire = async {
             wait_until_idle().await;
             assert!(service.expire_session(&session));

@@ -1,57 +1,57 @@
-//! Clocks that go back, and series of timetables.
+//! Clocks that jump backwards, and timetable changes.
 
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold::Timetable;
 use tokio::time::sleep;
 
-use super::world::{DAY, HOUR, JOB, MINUTE, QUICK, SECOND, Work, World, hour};
+use super::fixture::{DAY, HOUR, JOB, MINUTE, QUICK, SECOND, Work, World, hour};
 
 #[tokio::test(start_paused = true)]
-async fn hours_in_1970_are_not_followed_by_decades_of_catching_up() {
+async fn clock_reset_to_1970_does_not_trigger_decades_of_catch_up() {
     let mut world = World::new(HOUR).await;
     let _replica = world.start_with(QUICK, |schedule| schedule.catch_up(u32::MAX)).await;
-    world.pass(hour(1), MINUTE).await;
+    world.jump_and_run(hour(1), MINUTE).await;
 
     // As on a machine without a battery, which boots twice.
     for _ in 0..2 {
-        world.pass(UNIX_EPOCH + SECOND, MINUTE).await;
-        world.pass(UNIX_EPOCH + 2 * HOUR, MINUTE).await;
+        world.jump_and_run(UNIX_EPOCH + SECOND, MINUTE).await;
+        world.jump_and_run(UNIX_EPOCH + 2 * HOUR, MINUTE).await;
     }
-    world.pass(hour(1) + 10 * MINUTE, MINUTE).await;
-    world.pass(hour(3), MINUTE).await;
+    world.jump_and_run(hour(1) + 10 * MINUTE, MINUTE).await;
+    world.jump_and_run(hour(3), MINUTE).await;
 
-    let mut dues = world.dues();
-    dues.retain(|due| *due > UNIX_EPOCH + 2 * HOUR);
-    assert_eq!(dues, [1, 2, 3].map(hour));
+    let mut due_times = world.due_times();
+    due_times.retain(|due| *due > UNIX_EPOCH + 2 * HOUR);
+    assert_eq!(due_times, [1, 2, 3].map(hour));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_corrected_clock_from_the_future_costs_only_the_occurrence_that_ran_early() {
+async fn correcting_a_fast_clock_does_not_repeat_the_early_occurrence() {
     let mut world = World::new(MINUTE).await;
     let _replica = world.start(QUICK).await;
     let minute = |count| hour(0) + count * MINUTE;
 
     world.service.set_wall_time(minute(50));
     sleep(2 * SECOND).await;
-    world.pass(minute(30) + 30 * SECOND, 22 * MINUTE).await;
+    world.jump_and_run(minute(30) + 30 * SECOND, 22 * MINUTE).await;
 
     let expected = [50].into_iter().chain(31..=49).chain(51..=52);
-    assert_eq!(world.dues(), expected.map(minute).collect::<Vec<_>>());
+    assert_eq!(world.due_times(), expected.map(minute).collect::<Vec<_>>());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_run_outlives_a_successor_with_a_slow_clock() {
+async fn interrupted_run_is_retried_by_a_successor_with_a_slow_clock() {
     for behind in [7 * MINUTE, 3 * DAY] {
         let mut world = World::new(DAY).await;
-        let first = world.start(Work::Obeys(HOUR)).await;
-        world.pass(hour(24), MINUTE).await;
+        let first = world.start(Work::Interruptible(HOUR)).await;
+        world.jump_and_run(hour(24), MINUTE).await;
         first.shut_down().await;
 
         world.service.set_wall_time(hour(24) + MINUTE - behind);
         let _second = world.start(QUICK).await;
-        world.pass(hour(24) + 2 * MINUTE, MINUTE).await;
-        assert_eq!(world.dues(), [hour(24); 2]);
+        world.jump_and_run(hour(24) + 2 * MINUTE, MINUTE).await;
+        assert_eq!(world.due_times(), [hour(24); 2]);
         assert!(world.skips().is_empty());
     }
 }
@@ -76,20 +76,20 @@ async fn change_during_a_pause(first: Duration, changes: &[(u32, Duration)], cat
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_timetable_counts_only_for_its_own_time() {
+async fn catch_up_uses_the_timetable_that_was_active_at_the_time() {
     let world = change_during_a_pause(HOUR, &[(24, DAY), (30, 2 * DAY)], 1).await;
-    assert_eq!(world.dues(), [hour(24)]);
+    assert_eq!(world.due_times(), [hour(24)]);
     assert_eq!(world.skips(), [[hour(1), hour(23)]]);
 
     let world = change_during_a_pause(DAY, &[(24, HOUR), (27, 2 * HOUR)], u32::MAX).await;
-    assert_eq!(world.dues(), [24, 25, 26, 27].map(hour));
+    assert_eq!(world.due_times(), [24, 25, 26, 27].map(hour));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_runs_of_a_forgotten_timetable_are_reported_as_skipped() {
+async fn runs_older_than_the_timetable_history_are_reported_as_skipped() {
     let changes: Vec<_> = (1..=9).map(|count| (2 * count, HOUR * (1 + count % 2))).collect();
     let world = change_during_a_pause(HOUR, &changes, u32::MAX).await;
 
     assert_eq!(world.skips(), [[hour(1), hour(2)]]);
-    assert_eq!(world.dues(), [4, 5, 6, 8, 9, 10, 12, 13, 14, 16, 17, 18].map(hour));
+    assert_eq!(world.due_times(), [4, 5, 6, 8, 9, 10, 12, 13, 14, 16, 17, 18].map(hour));
 }

@@ -1,9 +1,9 @@
-//! The moments at which the listing calls a job overdue or failing.
+//! When a job is listed as overdue or failing.
 
 use leasehold::schedule::ScheduleState;
 use tokio::time::sleep;
 
-use super::world::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
+use super::fixture::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
 
 /// Asserts that the running job becomes overdue within the next two seconds.
 async fn assert_becomes_overdue(world: &World) {
@@ -15,12 +15,12 @@ async fn assert_becomes_overdue(world: &World) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_run_is_overdue_once_its_successor_has_waited_for_a_minute() {
+async fn hung_job_is_overdue_a_minute_after_the_next_run_is_due() {
     let mut world = World::new(HOUR).await;
     let _replica = world.start(Work::Hangs).await;
-    world.pass(hour(1), SECOND).await;
+    world.jump_and_run(hour(1), SECOND).await;
 
-    world.pass(hour(2), 59 * SECOND).await;
+    world.jump_and_run(hour(2), 59 * SECOND).await;
     assert_becomes_overdue(&world).await;
 
     world.admin.pause(JOB).await.unwrap();
@@ -32,7 +32,7 @@ async fn a_hung_run_is_overdue_once_its_successor_has_waited_for_a_minute() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_may_take_twice_as_long_as_the_last_success() {
+async fn slow_job_is_overdue_only_after_twice_its_last_duration() {
     let mut world = World::new(MINUTE).await;
     let slow = world.start(Work::Takes(5 * MINUTE)).await;
     let _hung = world.start(Work::Hangs).await;
@@ -44,11 +44,11 @@ async fn a_run_may_take_twice_as_long_as_the_last_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_that_each_restart_interrupts_is_failing() {
+async fn repeatedly_interrupted_job_is_listed_as_failing() {
     let mut world = World::new(HOUR).await;
-    let work = Work::Obeys(20 * MINUTE);
+    let work = Work::Interruptible(20 * MINUTE);
     let mut replica = world.start(work).await;
-    world.pass(hour(1), SECOND).await;
+    world.jump_and_run(hour(1), SECOND).await;
 
     for _ in 0..4 {
         assert!(!world.job().await.is_failing());
@@ -64,10 +64,10 @@ async fn a_job_that_each_restart_interrupts_is_failing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_retry_of_a_dead_runner_can_be_called_off_without_a_replica() {
+async fn retry_after_a_crash_can_be_skipped_with_no_replica_running() {
     let mut world = World::new(HOUR).await;
     let killed = world.start(Work::Hangs).await;
-    world.pass(hour(1), SECOND).await;
+    world.jump_and_run(hour(1), SECOND).await;
     killed.kill();
     sleep(2 * TTL).await;
 
@@ -76,6 +76,6 @@ async fn the_retry_of_a_dead_runner_can_be_called_off_without_a_replica() {
 
     let _restarted = world.start(QUICK).await;
     sleep(5 * MINUTE).await;
-    assert_eq!(world.dues(), [hour(1)]);
+    assert_eq!(world.due_times(), [hour(1)]);
     assert_eq!(world.job().await.failures, 1);
 }

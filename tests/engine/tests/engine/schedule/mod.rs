@@ -1,11 +1,11 @@
-//! The schedule over long times and lost requests.
+//! Schedules over long periods and with lost requests.
 //!
 //! Scenarios S1 to S15 come from public bug reports about schedulers. S11 and S16 need the `cron`
 //! feature and are tested in the `leasehold` and core crates.
 
 mod changes;
+mod fixture;
 mod listing;
 mod races;
-mod situations;
+mod scenarios;
 mod stuck;
-mod world;

@@ -1,4 +1,4 @@
-//! Attacks on the numbered argument of the schedule, and its costs.
+//! Races that test the schedule's correctness argument, and its request counts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,10 +10,10 @@ use leasehold::memory::{Fault, MemoryService, Operation};
 use leasehold::schedule::Run;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::world::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
+use super::fixture::{HOUR, JOB, MINUTE, QUICK, SECOND, TTL, Work, World, hour};
 
 /// Applies `fault` to the write of this number, counted from 1.
-fn disturb_write(service: &MemoryService, number: usize, fault: Fault) {
+fn inject_at_write(service: &MemoryService, number: usize, fault: Fault) {
     let writes = AtomicUsize::new(0);
     service.on_call(move |call| match call.operation {
         Operation::Write if writes.fetch_add(1, Ordering::SeqCst) + 1 == number => fault,
@@ -27,42 +27,42 @@ async fn a_delayed_claim_does_not_overwrite_the_success() {
     let first = world.start(QUICK).await;
     let _second = world.start(QUICK).await;
 
-    disturb_write(&world.service, 1, Fault::DeliverLate(MINUTE));
-    world.pass(hour(1), 2 * MINUTE).await;
+    inject_at_write(&world.service, 1, Fault::DeliverLate(MINUTE));
+    world.jump_and_run(hour(1), 2 * MINUTE).await;
     first.shut_down().await;
 
     sleep(5 * MINUTE).await;
-    assert_eq!(world.dues(), [hour(1)]);
+    assert_eq!(world.due_times(), [hour(1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_success_outlives_an_outage_that_ends_the_hold() {
+async fn success_is_recorded_even_if_an_outage_expires_the_lock() {
     for attempts in [1, 3] {
         let mut world = World::new(HOUR).await;
         let first = world.start_with(Work::Takes(5 * SECOND), |schedule| schedule.attempts(attempts)).await;
         let _second = world.start_with(QUICK, |schedule| schedule.attempts(attempts)).await;
 
         // The successor counts the run as lost.
-        world.pass(hour(1), 4 * SECOND).await;
+        world.jump_and_run(hour(1), 4 * SECOND).await;
         first.link.cut();
         sleep(TTL + 2 * SECOND).await;
         assert!(world.job().await.is_failing());
         first.link.heal();
 
         sleep(5 * MINUTE).await;
-        assert_eq!(world.dues(), [hour(1)]);
+        assert_eq!(world.due_times(), [hour(1)]);
         let job = world.job().await;
         assert_eq!((job.is_failing(), job.last_success.unwrap().due), (false, hour(1)));
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_record_does_not_disturb_the_successors_run() {
+async fn late_result_does_not_affect_the_successors_run() {
     let mut world = World::new(HOUR).await;
     let first = world.start(Work::Takes(5 * SECOND)).await;
     let _second = world.start(Work::Hangs).await;
 
-    world.pass(hour(1), 4 * SECOND).await;
+    world.jump_and_run(hour(1), 4 * SECOND).await;
     first.link.cut();
     sleep(2 * MINUTE).await;
     first.link.heal();
@@ -73,10 +73,10 @@ async fn a_late_record_does_not_disturb_the_successors_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_record_does_not_revive_a_deleted_job() {
+async fn late_result_does_not_recreate_a_deleted_job() {
     let mut world = World::new(HOUR).await;
     let replica = world.start(Work::Takes(5 * SECOND)).await;
-    world.pass(hour(1), 4 * SECOND).await;
+    world.jump_and_run(hour(1), 4 * SECOND).await;
 
     replica.link.cut();
     sleep(2 * TTL).await;
@@ -88,14 +88,14 @@ async fn a_late_record_does_not_revive_a_deleted_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_during_the_claim_spends_not_even_the_only_attempt() {
+async fn shutdown_while_claiming_a_run_does_not_consume_an_attempt() {
     for fault in [Fault::Delay(2 * SECOND), Fault::DelayReply(2 * SECOND), Fault::DelayReply(MINUTE)] {
         let mut world = World::new(HOUR).await;
         let first = world.start_with(QUICK, |schedule| schedule.attempts(1)).await;
         let _second = world.start_with(QUICK, |schedule| schedule.attempts(1)).await;
 
-        disturb_write(&world.service, 1, fault);
-        world.pass(hour(1), SECOND).await;
+        inject_at_write(&world.service, 1, fault);
+        world.jump_and_run(hour(1), SECOND).await;
         first.shut_down().await;
 
         sleep(MINUTE).await;
@@ -105,14 +105,14 @@ async fn a_stop_during_the_claim_spends_not_even_the_only_attempt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_does_not_wait_for_a_service_that_refuses_the_record() {
+async fn shutdown_does_not_hang_if_the_result_cannot_be_recorded() {
     let mut world = World::new(HOUR).await;
     let replica = world.start(Work::Takes(5 * SECOND)).await;
-    world.pass(hour(1), SECOND).await;
+    world.jump_and_run(hour(1), SECOND).await;
 
     world.service.on_call(|call| if call.operation == Operation::Write { Fault::Deny } else { Fault::None });
     sleep(10 * SECOND).await;
-    assert!(!replica.node.status().borrow().is_healthy());
+    assert!(!replica.coordinator.status().borrow().is_healthy());
 
     let begun = Instant::now();
     replica.shut_down().await;
@@ -125,21 +125,21 @@ async fn a_leader_that_cannot_claim_is_listed_as_overdue() {
     let _replica = world.start(QUICK).await;
     world.service.on_call(|call| if call.operation == Operation::Write { Fault::Deny } else { Fault::None });
 
-    world.pass(hour(1), 55 * SECOND).await;
+    world.jump_and_run(hour(1), 55 * SECOND).await;
     assert!(!world.job().await.is_overdue());
     sleep(10 * SECOND).await;
     assert!(world.job().await.is_overdue());
 
     world.service.clear_on_call();
     sleep(10 * SECOND).await;
-    assert_eq!(world.dues(), [hour(1)]);
+    assert_eq!(world.due_times(), [hour(1)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_release_request_does_not_kill_a_run_of_an_hour() {
+async fn release_request_does_not_abort_a_long_run() {
     let mut world = World::new(HOUR).await;
     let _replica = world.start(Work::Takes(50 * MINUTE)).await;
-    world.pass(hour(1), SECOND).await;
+    world.jump_and_run(hour(1), SECOND).await;
 
     world.admin.ask_to_release(Recipe::Schedule, JOB, "ops").await.unwrap();
     sleep(51 * MINUTE).await;
@@ -159,9 +159,9 @@ async fn a_newer_occurrence_replaces_a_waiting_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stopped_run_now_is_served_again_during_a_pause() {
+async fn interrupted_manual_run_is_retried_while_the_job_is_paused() {
     let mut world = World::new(HOUR).await;
-    let first = world.start(Work::Obeys(MINUTE)).await;
+    let first = world.start(Work::Interruptible(MINUTE)).await;
     let _second = world.start(QUICK).await;
     world.admin.pause(JOB).await.unwrap();
 
@@ -175,17 +175,17 @@ async fn a_stopped_run_now_is_served_again_during_a_pause() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_of_the_skip_hook_does_not_end_the_schedule() {
+async fn panic_in_the_skip_hook_does_not_stop_the_schedule() {
     let mut world = World::new(HOUR).await;
     let panic = |_| std::panic::resume_unwind(Box::new("in the hook"));
     let _replica = world.start_with(QUICK, move |schedule| schedule.on_skip(panic)).await;
 
-    world.pass(hour(3) + MINUTE, MINUTE).await;
-    assert_eq!(world.dues(), [hour(3)]);
+    world.jump_and_run(hour(3) + MINUTE, MINUTE).await;
+    assert_eq!(world.due_times(), [hour(3)]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_run_costs_two_commits_with_any_number_of_replicas_and_a_wait_costs_none() {
+async fn each_run_costs_two_commits_regardless_of_replica_count() {
     for count in [3, 12] {
         let mut world = World::new(10 * MINUTE).await;
         let mut replicas = Vec::new();
@@ -210,36 +210,36 @@ async fn a_run_costs_two_commits_with_any_number_of_replicas_and_a_wait_costs_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_pauses_between_attempts_grow_to_an_hour() {
+async fn retry_backoff_doubles_up_to_an_hour() {
     let mut world = World::new(24 * HOUR).await;
     let _replica = world.start_with(Work::Fails, |schedule| schedule.attempts(5).backoff(20 * MINUTE)).await;
-    world.pass(hour(24), SECOND).await;
+    world.jump_and_run(hour(24), SECOND).await;
 
     for minutes in [20, 40, 60, 60] {
         let job = world.job().await;
         let retry = job.last_failure.unwrap().ended_at + minutes * MINUTE;
         assert_eq!(job.next_run, Some(retry));
-        world.pass(retry, SECOND).await;
+        world.jump_and_run(retry, SECOND).await;
     }
     assert_eq!(world.runs().len(), 5);
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_retry_starts_after_the_latest_start() {
+async fn no_retry_starts_after_max_delay() {
     let mut world = World::new(HOUR).await;
     let _replica = world.start_with(Work::Fails, |schedule| schedule.max_delay(MINUTE)).await;
 
     // The third attempt would start after 90 s.
-    world.pass(hour(1), 5 * MINUTE).await;
-    assert_eq!(world.dues(), [hour(1); 2]);
+    world.jump_and_run(hour(1), 5 * MINUTE).await;
+    assert_eq!(world.due_times(), [hour(1); 2]);
     assert_eq!(world.skips(), [[hour(1); 2]]);
 }
 
 /// The runs of a term share an entry, and the service checks only the entry.
 #[tokio::test(start_paused = true)]
-async fn a_guarded_write_in_flight_does_not_reach_the_next_run() {
-    let (service, node) = MemoryService::for_test().await;
-    let data = node.register("data");
+async fn late_guarded_write_is_not_applied_during_the_next_run() {
+    let (service, coordinator) = MemoryService::for_test().await;
+    let data = coordinator.register("data");
     data.write("old").await.unwrap();
     service.on_call(|call| match &call.path {
         Some(path) if call.operation == Operation::Write && path.name() == "data" => {
@@ -254,10 +254,10 @@ async fn a_guarded_write_in_flight_does_not_reach_the_next_run() {
         assert!(timeout(SECOND, data.write_held(&run, "late")).await.is_err());
         Ok(())
     };
-    let schedule = node.schedule(JOB, Timetable::every(MINUTE - 5 * SECOND).unwrap());
+    let schedule = coordinator.schedule(JOB, Timetable::every(MINUTE - 5 * SECOND).unwrap());
     schedule.run(sleep(5 * MINUTE), work).await.unwrap();
 
-    let job = node.admin().schedule(JOB).await.unwrap().unwrap();
+    let job = coordinator.admin().schedule(JOB).await.unwrap().unwrap();
     assert!(job.last_success.is_some() && job.last_failure.is_none(), "{job:?}");
     assert_eq!(data.read().await.unwrap().unwrap().value, "old");
 }

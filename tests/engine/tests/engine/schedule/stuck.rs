@@ -6,7 +6,7 @@ use leasehold::Schedule;
 use leasehold::memory::{Fault, Operation};
 use tokio::time::sleep;
 
-use super::world::{HOUR, JOB, MINUTE, QUICK, Replica, SECOND, Work, World, hour};
+use super::fixture::{HOUR, JOB, MINUTE, QUICK, Replica, SECOND, Work, World, hour};
 use crate::fixture::few_or_all;
 
 /// Starts an hourly job with a leader that runs `work`, and a standby.
@@ -32,7 +32,7 @@ fn delay_replies_to_writes(world: &World, delay: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_standby_runs_a_minute_after_the_due_time_and_the_leader_comes_back() {
+async fn standby_replaces_a_stuck_leader_a_minute_after_the_due_time() {
     let (world, leader, standby) = leader_and_standby(QUICK).await;
     leader.polls.stop();
     sleep(35 * MINUTE).await;
@@ -40,16 +40,16 @@ async fn a_standby_runs_a_minute_after_the_due_time_and_the_leader_comes_back() 
 
     leader.polls.resume();
     standby.shut_down().await;
-    world.pass(hour(2), MINUTE).await;
+    world.jump_and_run(hour(2), MINUTE).await;
     assert_eq!(starts(&world)[1..], [(0, hour(2))]);
     assert_eq!(world.job().await.last_failure, None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_polls_within_the_minute_keeps_the_job() {
+async fn leader_stuck_for_under_a_minute_keeps_the_job() {
     let (world, leader, _standby) = leader_and_standby(QUICK).await;
     leader.polls.stop();
-    world.pass(hour(1), 59 * SECOND).await;
+    world.jump_and_run(hour(1), 59 * SECOND).await;
 
     leader.polls.resume();
     sleep(HOUR).await;
@@ -57,7 +57,7 @@ async fn a_leader_that_polls_within_the_minute_keeps_the_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stuck_standby_gives_up_a_minute_after_its_grant() {
+async fn stuck_standby_steps_down_a_minute_after_being_elected() {
     let (mut world, leader, standby) = leader_and_standby(QUICK).await;
     let _healthy = world.start(QUICK).await;
     standby.polls.stop();
@@ -69,17 +69,17 @@ async fn a_stuck_standby_gives_up_a_minute_after_its_grant() {
     sleep(2 * SECOND).await;
     assert_eq!(world.job().await.replicas.len(), 1);
 
-    world.pass(hour(1), MINUTE).await;
+    world.jump_and_run(hour(1), MINUTE).await;
     assert_eq!(starts(&world), [(2, hour(1))]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_minute_counts_from_a_resume_or_a_request() {
+async fn takeover_timer_starts_at_resume_or_run_now() {
     for is_request in [false, true] {
         let (world, leader, _standby) = leader_and_standby(QUICK).await;
         leader.polls.stop();
         world.admin.pause(JOB).await.unwrap();
-        world.pass(hour(1), 10 * MINUTE).await;
+        world.jump_and_run(hour(1), 10 * MINUTE).await;
         assert_eq!(world.job().await.replicas.len(), 2);
 
         if is_request {
@@ -93,9 +93,9 @@ async fn the_minute_counts_from_a_resume_or_a_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_minute_counts_from_the_record_of_a_long_run() {
+async fn takeover_timer_starts_when_a_long_run_is_recorded() {
     let (world, leader, _standby) = leader_and_standby(Work::Takes(70 * MINUTE)).await;
-    world.pass(hour(1), MINUTE).await;
+    world.jump_and_run(hour(1), MINUTE).await;
 
     // The leader never sees the reply to its record.
     delay_replies_to_writes(&world, 2 * SECOND);
@@ -108,15 +108,15 @@ async fn the_minute_counts_from_the_record_of_a_long_run() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claimed_run_is_never_taken_away() {
+async fn stuck_leader_keeps_a_run_it_has_already_claimed() {
     // The leader gets stuck before the reply to its claim, or in its work.
     for stuck_after in [SECOND, 10 * SECOND] {
         let (world, leader, _standby) = leader_and_standby(Work::Takes(MINUTE)).await;
         delay_replies_to_writes(&world, 2 * SECOND);
-        world.pass(hour(1), stuck_after).await;
+        world.jump_and_run(hour(1), stuck_after).await;
 
         leader.polls.stop();
-        world.pass(hour(2), 10 * MINUTE).await;
+        world.jump_and_run(hour(2), 10 * MINUTE).await;
         assert!(world.job().await.is_overdue());
 
         leader.polls.resume();
@@ -128,13 +128,13 @@ async fn a_claimed_run_is_never_taken_away() {
 
 /// As when a neighbour with the same due time blocks the runtime.
 #[tokio::test(start_paused = true)]
-async fn the_timeout_ends_a_claim_before_its_work_has_begun() {
+async fn claimed_run_times_out_even_if_its_work_never_starts() {
     let mut world = World::new(HOUR).await;
     let leader = world.start_with(QUICK, |schedule| schedule.timeout(5 * MINUTE)).await;
     let _standby = world.start(QUICK).await;
 
     delay_replies_to_writes(&world, 2 * SECOND);
-    world.pass(hour(1), SECOND).await;
+    world.jump_and_run(hour(1), SECOND).await;
     leader.polls.stop();
     world.service.clear_on_call();
 
@@ -146,7 +146,7 @@ async fn the_timeout_ends_a_claim_before_its_work_has_begun() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_the_service_does_not_count() {
+async fn leader_waiting_for_the_service_is_not_considered_stuck() {
     for fault in [Fault::Deny, Fault::Refuse, Fault::LoseRequest] {
         let (world, _leader, _standby) = leader_and_standby(QUICK).await;
         let entry = world.job().await.replicas[0].entry;
@@ -154,22 +154,22 @@ async fn waiting_for_the_service_does_not_count() {
         world
             .service
             .on_call(move |call| if call.operation == Operation::Write { fault } else { Fault::None });
-        world.pass(hour(1), 10 * MINUTE).await;
+        world.jump_and_run(hour(1), 10 * MINUTE).await;
         world.service.clear_on_call();
 
         sleep(MINUTE).await;
         assert_eq!(world.job().await.replicas[0].entry, entry, "{fault:?}");
-        assert_eq!(world.dues(), [hour(1)]);
+        assert_eq!(world.due_times(), [hour(1)]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_at_the_last_moment_gives_a_single_run() {
+async fn leader_resuming_at_the_takeover_deadline_causes_no_duplicate_run() {
     for millis in few_or_all(59_999..60_002, 59_995..60_005) {
         let (world, leader, _standby) = leader_and_standby(QUICK).await;
         world.service.on_call(|_| Fault::Delay(Duration::from_millis(1)));
         leader.polls.stop();
-        world.pass(hour(1), Duration::from_millis(millis)).await;
+        world.jump_and_run(hour(1), Duration::from_millis(millis)).await;
 
         leader.polls.resume();
         sleep(5 * MINUTE).await;

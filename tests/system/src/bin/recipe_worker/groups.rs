@@ -73,7 +73,7 @@ impl Actor {
 
 /// Keeps the item until the work is cancelled.
 async fn work_on_item(reporter: Reporter, dir: PathBuf, item: OwnedItem) -> Result<(), BoxError> {
-    let _witnessed =
+    let _file_lock =
         exit_on_violation(FlockChecker::new(&dir, item.item()).enter_exclusive(item.held().fencing_token()));
     reporter.report(format_args!("owns {}", item.item()));
     let _given = ReportOnDrop { reporter, item: item.item().to_owned() };

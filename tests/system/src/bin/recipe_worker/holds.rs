@@ -54,8 +54,8 @@ impl Actor {
     }
 
     /// Holds the guard until the `release` command.
-    pub(crate) async fn hold(&mut self, mut place: AnyGuard) -> Result<(), Error> {
-        let held = place.held();
+    pub(crate) async fn hold(&mut self, mut current: AnyGuard) -> Result<(), Error> {
+        let held = current.held();
         self.report(format_args!("granted {}", held.fencing_token()));
 
         let mut lost = pin!(held.lost());
@@ -79,9 +79,9 @@ impl Actor {
             let Some(command) = command else { return Ok(()) };
 
             let words: Vec<&str> = command.split_whitespace().collect();
-            place = match (words.as_slice(), place) {
-                (["release"], place) => {
-                    place.release().await?;
+            current = match (words.as_slice(), current) {
+                (["release"], current) => {
+                    current.release().await?;
                     self.report("released");
                     return Ok(());
                 }
@@ -90,12 +90,12 @@ impl Actor {
                     self.report("downgraded");
                     AnyGuard::Reader(reader)
                 }
-                (words, place) => {
-                    match self.act(&held, &place, words).await {
+                (words, current) => {
+                    match self.act(&held, &current, words).await {
                         Ok(outcome) => self.report(outcome),
                         Err(error) => self.report_error(&error),
                     }
-                    place
+                    current
                 }
             };
         }

@@ -56,12 +56,14 @@ impl Actor {
                 for round in 0..self.parse::<u32>(times) {
                     if round % 3 == 0 {
                         lock.with_write(|held| {
-                            stay_inside(vec![checker.enter_exclusive(held.fencing_token())])
+                            hold_file_locks(vec![checker.enter_exclusive(held.fencing_token())])
                         })
                         .await?;
                     } else {
-                        lock.with_read(|held| stay_inside(vec![checker.enter_shared(held.fencing_token())]))
-                            .await?;
+                        lock.with_read(|held| {
+                            hold_file_locks(vec![checker.enter_shared(held.fencing_token())])
+                        })
+                        .await?;
                     }
                 }
 
@@ -152,7 +154,7 @@ impl Actor {
                             FlockChecker::new(Path::new(dir), member.name())
                                 .enter_exclusive(member.fencing_token().expect("a token"))
                         });
-                        stay_inside(inside.collect())
+                        hold_file_locks(inside.collect())
                     })
                     .await?;
                 }
@@ -171,12 +173,12 @@ impl Actor {
 }
 
 /// Keeps all file locks for `HOLD_TIME`.
-async fn stay_inside(witnessed: Vec<io::Result<FlockGuard>>) {
-    let _inside: Vec<_> = witnessed.into_iter().map(exit_on_violation).collect();
+async fn hold_file_locks(checked: Vec<io::Result<FlockGuard>>) {
+    let _inside: Vec<_> = checked.into_iter().map(exit_on_violation).collect();
     sleep(HOLD_TIME).await;
 }
 
 /// Unwraps a checker's result, or exits the process if the check failed.
-pub(crate) fn exit_on_violation<T>(witnessed: io::Result<T>) -> T {
-    witnessed.unwrap_or_else(|error| exit_with_error(&format!("a lock failed: {error}")))
+pub(crate) fn exit_on_violation<T>(checked: io::Result<T>) -> T {
+    checked.unwrap_or_else(|error| exit_with_error(&format!("a lock failed: {error}")))
 }

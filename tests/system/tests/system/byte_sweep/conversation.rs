@@ -1,4 +1,4 @@
-//! A single conversation, interrupted by a connection cut.
+//! A single conversation, interrupted by a disconnect.
 
 use std::time::{Duration, Instant};
 
@@ -37,11 +37,11 @@ pub(crate) struct Outcome {
     pub(crate) bytes: usize,
     pub(crate) counts: ProxyCounts,
     /// `true` if cutting the connection made the first `connect` fail.
-    pub(crate) connected_again: bool,
+    pub(crate) reconnected: bool,
     /// `true` if the release was not confirmed.
     pub(crate) release_unknown: bool,
     /// The time the next contender waited for the lock.
-    pub(crate) handed_over_after: Duration,
+    pub(crate) handoff_time: Duration,
 }
 
 /// Runs a conversation and cuts its connections after `bytes` bytes. `direct` bypasses the proxy.
@@ -71,7 +71,7 @@ pub(crate) async fn run_with_cut(
         std::future::pending().await
     };
 
-    let (connected_again, release_unknown, handed_over_after) = tokio::select! {
+    let (reconnected, release_unknown, handoff_time) = tokio::select! {
         biased;
         outcome = converse(&name, &proxy, &healed, builder, direct) => outcome,
         () = healing => unreachable!("the healing future never completes"),
@@ -80,7 +80,7 @@ pub(crate) async fn run_with_cut(
     let left = direct.admin().contenders(Recipe::Mutex, &name).await.unwrap();
     assert!(left.is_empty(), "{name}: {left:?}");
     let counts = within(&name, "a connection", proxy.wait_until(|counts| counts.connections == 0)).await;
-    Outcome { bytes, counts, connected_again, release_unknown, handed_over_after }
+    Outcome { bytes, counts, reconnected, release_unknown, handoff_time }
 }
 
 async fn converse(
@@ -94,12 +94,12 @@ async fn converse(
         builder(&proxy.endpoint()).ttl(TTL).connect_timeout(SLACK).request_timeout(REQUEST_TIMEOUT).connect()
     };
 
-    let mut connected_again = false;
+    let mut reconnected = false;
     let coordinator = match within(name, "connect", connect()).await {
         Ok(coordinator) => coordinator,
         Err(error) => {
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{name}: {error:?}");
-            connected_again = true;
+            reconnected = true;
             within(name, "the cut", healed.notified()).await;
             within(name, "connect again", connect()).await.unwrap_or_else(|error| panic!("{name}: {error:?}"))
         }
@@ -109,7 +109,7 @@ async fn converse(
     let guard = locked.unwrap_or_else(|error| panic!("{name}: {error:?}"));
     let entries = direct.admin().contenders(Recipe::Mutex, name).await.unwrap();
     // The session survives the disconnection, so the lock must still be held.
-    assert!(guard.held().is_held(), "{name}: lock lost after a brief cut");
+    assert!(guard.held().is_held(), "{name}: lock lost after a brief disconnect");
 
     let first = entries.first().unwrap_or_else(|| panic!("{name}: granted without an entry"));
     assert_eq!(
@@ -146,14 +146,14 @@ async fn converse(
 
     let began = Instant::now();
     let next = within(name, "the next lock", direct.mutex(name).lock()).await.unwrap();
-    let handed_over_after = began.elapsed();
+    let handoff_time = began.elapsed();
     assert!(next.fencing_token() > token, "{name}");
     next.release().await.unwrap();
 
     within(name, "shutdown", coordinator.shutdown(REQUEST_TIMEOUT))
         .await
         .unwrap_or_else(|error| panic!("{name}: {error:?}"));
-    (connected_again, release_unknown, handed_over_after)
+    (reconnected, release_unknown, handoff_time)
 }
 
 async fn within<T>(name: &str, what: &str, future: impl Future<Output = T>) -> T {

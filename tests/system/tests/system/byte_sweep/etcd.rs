@@ -7,7 +7,7 @@ use super::sweep::{Sweep, assert_no_leftovers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes"]
-async fn etcd() {
+async fn locking_survives_a_disconnect_at_any_byte() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let builder = |endpoint: &str| {
         Coordinator::builder(EtcdBackend::new(EtcdConfig::new([endpoint])).expect("a good address"))

@@ -1,4 +1,4 @@
-//! Connection cuts at every byte offset of a conversation, in each direction. In a conversation, a
+//! Disconnects at every byte offset of a conversation, in each direction. In a conversation, a
 //! client connects, acquires a lock, is asked to release, releases and shuts down.
 //!
 //! `LEASEHOLD_NIGHTLY=1` tests every offset. Otherwise the stride is `LEASEHOLD_SWEEP_STRIDE` or

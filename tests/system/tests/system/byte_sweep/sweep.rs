@@ -45,7 +45,7 @@ impl Sweep {
             let how_many =
                 |such: fn(&Outcome) -> bool| outcomes.iter().filter(|outcome| such(outcome)).count();
             let was_cut = |outcome: &Outcome| outcome.counts.cut_after_bytes > 0;
-            let slowest = outcomes.iter().map(|outcome| outcome.handed_over_after).max().unwrap_or_default();
+            let slowest = outcomes.iter().map(|outcome| outcome.handoff_time).max().unwrap_or_default();
             let last = outcomes.iter().filter(|outcome| was_cut(outcome)).map(|outcome| outcome.bytes).max();
             let last = last.unwrap_or_default();
 
@@ -53,7 +53,7 @@ impl Sweep {
                 "{service}: {direction:?}: cut after 0, {stride}, {} … {last} bytes: {} cuts, {} failed first connects, {} releases not confirmed, handed over within {slowest:?}",
                 2 * stride,
                 how_many(was_cut),
-                how_many(|outcome| outcome.connected_again),
+                how_many(|outcome| outcome.reconnected),
                 how_many(|outcome| outcome.release_unknown),
             );
             assert!(slowest < TTL - REQUEST_TIMEOUT, "waited for the end of a session: {slowest:?}");

@@ -6,7 +6,7 @@ use super::sweep::{Sweep, assert_no_leftovers};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "takes minutes"]
-async fn zookeeper() {
+async fn locking_survives_a_disconnect_at_any_byte() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let builder = |endpoint: &str| {
         Coordinator::builder(ZooKeeperBackend::new(ZooKeeperConfig::new([endpoint])).expect("a good address"))

@@ -30,11 +30,11 @@ impl Drop for Working {
 }
 
 impl Owned {
-    fn serve(&self, node: &Coordinator) -> JoinHandle<Result<(), Error>> {
-        let node = node.clone();
+    fn serve(&self, coordinator: &Coordinator) -> JoinHandle<Result<(), Error>> {
+        let coordinator = coordinator.clone();
         let owned = self.clone();
         tokio::spawn(async move {
-            let serving = tenants::serve(&node, pending::<()>(), async move |tenant, mut tenants| {
+            let serving = tenants::serve(&coordinator, pending::<()>(), async move |tenant, mut tenants| {
                 let _working = Working(owned.clone(), tenant.item().to_owned());
                 loop {
                     let settings = tenants.borrow_and_update().get(tenant.item()).cloned();
@@ -54,9 +54,9 @@ impl Owned {
     }
 }
 
-async fn set(node: &Coordinator, tenant: &str, batch_size: Option<u32>) {
+async fn set(coordinator: &Coordinator, tenant: &str, batch_size: Option<u32>) {
     let settings = batch_size.map(|batch_size| Settings { batch_size });
-    tenants::set(node, tenant, settings).await.unwrap();
+    tenants::set(coordinator, tenant, settings).await.unwrap();
 }
 
 async fn two_processes_work_on_exactly_the_stored_tenants(service: Service) {
@@ -78,33 +78,33 @@ async fn two_processes_work_on_exactly_the_stored_tenants(service: Service) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_invalid_value_stops_no_tenant_and_refuses_a_new_process() {
-    let (_service, node) = MemoryService::for_test().await;
+async fn invalid_config_fails_startup_but_keeps_existing_tenants_running() {
+    let (_service, coordinator) = MemoryService::for_test().await;
     let owned = Owned::default();
-    owned.serve(&node);
-    set(&node, "a", Some(1)).await;
+    owned.serve(&coordinator);
+    set(&coordinator, "a", Some(1)).await;
     owned.until_equal(&[("a", 1)]).await;
 
-    let refusal = tenants::set(&node, "\n", Some(Settings { batch_size: 1 })).await.unwrap_err();
+    let refusal = tenants::set(&coordinator, "\n", Some(Settings { batch_size: 1 })).await.unwrap_err();
     assert_eq!(refusal.kind(), ErrorKind::InvalidName);
     for invalid in ["{", r#"{"\n":{"batch_size":1}}"#] {
-        node.register("tenants").write(invalid).await.unwrap();
+        coordinator.register("tenants").write(invalid).await.unwrap();
         sleep(MINUTE).await;
         owned.until_equal(&[("a", 1)]).await;
-        assert!(owned.serve(&node).await.unwrap().is_err());
+        assert!(owned.serve(&coordinator).await.unwrap().is_err());
     }
 
-    node.register("tenants").write(r#"{"b":{"batch_size":2}}"#).await.unwrap();
+    coordinator.register("tenants").write(r#"{"b":{"batch_size":2}}"#).await.unwrap();
     owned.until_equal(&[("b", 2)]).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_change_keeps_the_unknown_fields_of_other_tenants() {
-    let (_service, node) = MemoryService::for_test().await;
-    let register = node.register("tenants");
+    let (_service, coordinator) = MemoryService::for_test().await;
+    let register = coordinator.register("tenants");
     register.write(r#"{"a":{"batch_size":1,"paused":true},"b":"invalid"}"#).await.unwrap();
 
-    set(&node, "b", Some(2)).await;
+    set(&coordinator, "b", Some(2)).await;
     let stored = register.read().await.unwrap().unwrap();
     assert_eq!(stored.value, r#"{"a":{"batch_size":1,"paused":true},"b":{"batch_size":2}}"#);
 }

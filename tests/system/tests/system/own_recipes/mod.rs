@@ -21,7 +21,7 @@ async fn connect(service: &Service) -> Coordinator {
 }
 
 #[test]
-fn the_page_shows_the_tested_code() {
+fn guide_matches_the_tested_code() {
     let page = include_str!("../../../../../crates/leasehold/src/guide/own_recipes.md");
     let queue = include_str!("../../../../../examples/work_queue/queue.rs");
     let tenants = include_str!("../../../../../examples/configuration/tenants.rs");

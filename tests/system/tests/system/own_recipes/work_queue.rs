@@ -15,7 +15,7 @@ use super::queue::{Put, Task, WorkQueue};
 use super::{MINUTE, connect};
 use crate::processes::process::{Service, on_every_service};
 
-on_every_service!(every_task_is_done_although_its_first_attempt_fails);
+on_every_service!(every_task_completes_after_a_failed_first_attempt);
 
 /// The tasks that have started, and the tasks that have returned `Ok`.
 #[derive(Default)]
@@ -31,8 +31,8 @@ struct Workers {
 }
 
 impl Workers {
-    fn start(&self, node: &Coordinator) -> tokio::task::JoinHandle<()> {
-        let queue = WorkQueue::new(node, "q");
+    fn start(&self, coordinator: &Coordinator) -> tokio::task::JoinHandle<()> {
+        let queue = WorkQueue::new(coordinator, "q");
         let Self { runs, shutdown } = self.clone();
         let work = async move |task: Task, _held| {
             runs.send_modify(|runs| runs.started.push(task.clone()));
@@ -65,11 +65,11 @@ fn distinct_keys(tasks: &[Task]) -> usize {
     tasks.iter().map(|task| &task.key).collect::<BTreeSet<_>>().len()
 }
 
-async fn put(node: &Coordinator, key: impl ToString, payload: &str) {
-    assert_eq!(WorkQueue::new(node, "q").put(&key.to_string(), payload).await.unwrap(), Put::Stored);
+async fn put(coordinator: &Coordinator, key: impl ToString, payload: &str) {
+    assert_eq!(WorkQueue::new(coordinator, "q").put(&key.to_string(), payload).await.unwrap(), Put::Stored);
 }
 
-async fn every_task_is_done_although_its_first_attempt_fails(service: Service) {
+async fn every_task_completes_after_a_failed_first_attempt(service: Service) {
     let producer = connect(&service).await;
     let workers = Workers::default();
     let first = workers.start(&connect(&service).await);
@@ -85,25 +85,25 @@ async fn every_task_is_done_although_its_first_attempt_fails(service: Service) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_put_replaces_a_waiting_task_and_follows_a_running_task() {
-    let (_service, node) = MemoryService::for_test().await;
+async fn put_replaces_a_pending_task_but_queues_behind_a_running_one() {
+    let (_service, coordinator) = MemoryService::for_test().await;
     let workers = Workers::default();
-    workers.start(&node);
+    workers.start(&coordinator);
 
-    put(&node, "a", "slow 1").await;
+    put(&coordinator, "a", "slow 1").await;
     workers.until(|runs| runs.started.len() == 1).await;
-    put(&node, "a", "slow 2").await;
-    put(&node, "a", "slow 1").await;
+    put(&coordinator, "a", "slow 2").await;
+    put(&coordinator, "a", "slow 1").await;
     sleep(10 * MINUTE).await;
 
     assert_eq!(workers.done_payloads(), ["slow 1", "slow 1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lane_starts_its_tasks_in_the_order_of_their_arrival() {
-    let (_service, node) = MemoryService::for_test().await;
+async fn each_lane_starts_tasks_in_fifo_order() {
+    let (_service, coordinator) = MemoryService::for_test().await;
     for key in (0..200).rev() {
-        put(&node, key, "").await;
+        put(&coordinator, key, "").await;
     }
 
     // Each lane has its own lock, so the name of the hold tells the lanes apart.
@@ -114,7 +114,7 @@ async fn a_lane_starts_its_tasks_in_the_order_of_their_arrival() {
         lanes.send_modify(|lanes| lanes.entry(held.name().to_owned()).or_default().push(key));
         Ok(())
     };
-    soon(WorkQueue::new(&node, "q").run(all_started, work)).await.unwrap();
+    soon(WorkQueue::new(&coordinator, "q").run(all_started, work)).await.unwrap();
 
     let lanes = started.borrow();
     assert_eq!(lanes.len(), 16);
@@ -122,48 +122,48 @@ async fn a_lane_starts_its_tasks_in_the_order_of_their_arrival() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tasks_that_fail_panic_or_hang_stay_and_block_no_lane() {
-    let (_service, node) = MemoryService::for_test().await;
+async fn failing_or_hung_tasks_are_retried_without_blocking_their_lane() {
+    let (_service, coordinator) = MemoryService::for_test().await;
     for payload in ["fail", "panic", "hang"] {
-        put(&node, payload, payload).await;
+        put(&coordinator, payload, payload).await;
     }
     for key in 0..200 {
-        put(&node, key, "").await;
+        put(&coordinator, key, "").await;
     }
 
     let workers = Workers::default();
-    workers.start(&node);
+    workers.start(&coordinator);
     workers.until(|runs| runs.done.len() == 200).await;
     for key in ["fail", "panic", "hang"] {
         workers.until(|runs| runs.started.iter().any(|task| task.key == key && task.attempt == 5)).await;
     }
 
     assert_eq!(workers.runs.borrow().done.len(), 200);
-    assert!(node.status().borrow().last_failure.is_some());
+    assert!(coordinator.status().borrow().last_failure.is_some());
 }
 
 #[tokio::test(start_paused = true)]
 async fn scattered_failures_hardly_delay_a_backlog() {
-    let (_service, node) = MemoryService::for_test().await;
+    let (_service, coordinator) = MemoryService::for_test().await;
     for key in 0..1_600 {
-        put(&node, key, "flaky").await;
+        put(&coordinator, key, "flaky").await;
     }
 
     let workers = Workers::default();
-    workers.start(&node);
+    workers.start(&coordinator);
     sleep(MINUTE / 20).await;
     assert_eq!(workers.runs.borrow().done.len(), 1_600);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_worker_interrupts_no_task() {
-    let (service, node) = MemoryService::for_test().await;
+async fn adding_a_worker_does_not_interrupt_tasks() {
+    let (service, coordinator) = MemoryService::for_test().await;
     for key in 0..50 {
-        put(&node, key, "slow").await;
+        put(&coordinator, key, "slow").await;
     }
 
     let workers = Workers::default();
-    workers.start(&node);
+    workers.start(&coordinator);
     workers.until(|runs| runs.started.len() >= 10).await;
     workers.start(&service.backend().connect().await.unwrap());
     workers.until(|runs| runs.done.len() == 50).await;
@@ -171,16 +171,16 @@ async fn a_new_worker_interrupts_no_task() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_task_of_a_dead_worker_runs_again() {
-    let (service, node) = MemoryService::for_test().await;
+async fn task_is_retried_after_its_worker_dies() {
+    let (service, coordinator) = MemoryService::for_test().await;
     let backend = service.backend();
     let workers = Workers::default();
     workers.start(&backend.connect().await.unwrap());
-    put(&node, "a", "slow").await;
+    put(&coordinator, "a", "slow").await;
     workers.until(|runs| runs.started.len() == 1).await;
 
     backend.cut();
-    workers.start(&node);
+    workers.start(&coordinator);
     sleep(10 * MINUTE).await;
 
     let attempts: Vec<_> = workers.runs.borrow().done.iter().map(|task| task.attempt).collect();
@@ -189,8 +189,8 @@ async fn the_task_of_a_dead_worker_runs_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_full_queue_refuses_tasks_until_it_is_drained() {
-    let (_service, node) = MemoryService::for_test().await;
-    let queue = WorkQueue::new(&node, "q");
+    let (_service, coordinator) = MemoryService::for_test().await;
+    let queue = WorkQueue::new(&coordinator, "q");
     assert_eq!(queue.put("a", &"x".repeat(1024)).await.unwrap_err().kind(), ErrorKind::TooLarge);
 
     // About 100 bytes each.
@@ -202,19 +202,19 @@ async fn a_full_queue_refuses_tasks_until_it_is_drained() {
     assert!((2_000..2_700).contains(&stored), "{stored}");
 
     let workers = Workers::default();
-    workers.start(&node);
+    workers.start(&coordinator);
     workers.until(|runs| runs.done.len() == stored).await;
-    put(&node, format!("key-{stored}"), &payload).await;
+    put(&coordinator, format!("key-{stored}"), &payload).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_task_costs_three_writes_with_any_number_of_workers() {
-    let (service, node) = MemoryService::for_test().await;
+    let (service, coordinator) = MemoryService::for_test().await;
     let workers = Workers::default();
     for _ in 0..10 {
         workers.start(&service.backend().connect().await.unwrap());
     }
-    put(&node, "a", "creates the lane").await;
+    put(&coordinator, "a", "creates the lane").await;
     sleep(MINUTE).await;
 
     let writes = Arc::new(AtomicU64::new(0));
@@ -224,7 +224,7 @@ async fn a_task_costs_three_writes_with_any_number_of_workers() {
         counted.fetch_add(u64::from(is_write), Ordering::Relaxed);
         Fault::None
     });
-    put(&node, "a", "is counted").await;
+    put(&coordinator, "a", "is counted").await;
     sleep(MINUTE).await;
 
     assert_eq!(workers.done_payloads(), ["creates the lane", "is counted"]);
@@ -232,14 +232,14 @@ async fn a_task_costs_three_writes_with_any_number_of_workers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_and_late_requests_lose_no_task() {
+async fn tasks_survive_lost_and_late_requests() {
     const FAULTS: [Fault; 4] =
         [Fault::Refuse, Fault::LoseRequest, Fault::LoseReply, Fault::DeliverLate(MINUTE)];
 
     for seed in 0..10 {
-        let (service, node) = MemoryService::for_test().await;
+        let (service, coordinator) = MemoryService::for_test().await;
         let workers = Workers::default();
-        let first = workers.start(&node);
+        let first = workers.start(&coordinator);
         let second = workers.start(&service.backend().connect().await.unwrap());
         let random = std::sync::Mutex::new(fastrand::Rng::with_seed(seed));
         service.on_call(move |call| match call.operation {
@@ -250,7 +250,7 @@ async fn lost_and_late_requests_lose_no_task() {
         });
 
         // Each key is replaced several times, and its last payload must be done.
-        let queue = WorkQueue::new(&node, "q");
+        let queue = WorkQueue::new(&coordinator, "q");
         for number in 0..100 {
             while queue.put(&(number % 20).to_string(), &number.to_string()).await.is_err() {}
         }

@@ -4,8 +4,8 @@ use super::process::{LONG_TTL, SHORT_TTL, Service, on_every_service};
 
 on_every_service!(
     holder_receives_the_release_request,
-    a_lock_is_taken_from_another_process,
-    a_lock_is_taken_from_a_process_that_is_stopped,
+    force_release_revokes_a_lock_held_by_another_process,
+    force_release_revokes_a_lock_held_by_a_paused_process,
 );
 
 async fn holder_receives_the_release_request(service: Service) {
@@ -38,7 +38,7 @@ fn is_forced_loss(lost: &str) -> bool {
     matches!(lost, "lost ForceReleased" | "lost EntryRemoved")
 }
 
-async fn a_lock_is_taken_from_another_process(service: Service) {
+async fn force_release_revokes_a_lock_held_by_another_process(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
     let first = a.acquire("m mutex lock users").await;
     b.send("m mutex lock users").await;
@@ -64,7 +64,7 @@ async fn a_lock_is_taken_from_another_process(service: Service) {
     c.request_expecting("now election leader one", "nobody").await;
 }
 
-async fn a_lock_is_taken_from_a_process_that_is_stopped(service: Service) {
+async fn force_release_revokes_a_lock_held_by_a_paused_process(service: Service) {
     // A long TTL, so that expiry does not free the lock during the test.
     let mut a = service.process(4 * LONG_TTL).await;
     let [mut b, mut c] = service.processes(SHORT_TTL).await;

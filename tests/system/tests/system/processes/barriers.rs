@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::process::{QUIET, SHORT_TTL, Service, on_every_service};
 
-on_every_service!(barrier_outlives_the_process_that_set_it, a_latch_opens_when_all_have_counted);
+on_every_service!(barrier_outlives_the_process_that_set_it, latch_opens_after_every_process_counts_down);
 
 async fn barrier_outlives_the_process_that_set_it(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
@@ -24,7 +24,7 @@ async fn barrier_outlives_the_process_that_set_it(service: Service) {
     assert_eq!(c.receive("w").await, "passed");
 }
 
-async fn a_latch_opens_when_all_have_counted(service: Service) {
+async fn latch_opens_after_every_process_counts_down(service: Service) {
     let mut processes: [_; 3] = service.processes(SHORT_TTL).await;
     let [mut waiting, mut stranger] = service.processes(SHORT_TTL).await;
     waiting.send("w latch wait loaded 4").await;

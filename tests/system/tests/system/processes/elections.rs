@@ -2,9 +2,9 @@
 
 use super::process::{SHORT_TTL, Service, on_every_service};
 
-on_every_service!(a_leader_is_watched_and_followed_when_it_is_killed, leader_paused_past_its_ttl_is_notified,);
+on_every_service!(watcher_sees_failover_when_the_leader_is_killed, leader_paused_past_its_ttl_is_notified,);
 
-async fn a_leader_is_watched_and_followed_when_it_is_killed(service: Service) {
+async fn watcher_sees_failover_when_the_leader_is_killed(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
     c.request_expecting("seen election watch one", "nobody").await;
     let first = a.acquire("l election campaign one alice").await;

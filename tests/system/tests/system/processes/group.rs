@@ -2,9 +2,9 @@
 
 use super::process::{SHORT_TTL, Service, on_every_service};
 
-on_every_service!(members_are_seen_to_come_and_go);
+on_every_service!(watcher_sees_members_join_and_leave);
 
-async fn members_are_seen_to_come_and_go(service: Service) {
+async fn watcher_sees_members_join_and_leave(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
     c.send("seen group events workers").await;
     c.request_expecting("x group members workers", "members").await;

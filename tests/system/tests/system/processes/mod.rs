@@ -6,16 +6,16 @@ mod barriers;
 mod double_barrier;
 mod elections;
 mod group;
-mod handovers;
+mod handoffs;
 mod multi_lock;
 mod once;
-mod one_lock;
 mod partition;
 pub(crate) mod process;
 mod registers;
 mod restart;
 mod rw_lock;
 mod semaphore;
+mod shared_counter;
 
 use std::io::Write;
 use std::process::{Child, Command, Output, Stdio};

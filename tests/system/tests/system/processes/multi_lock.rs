@@ -4,9 +4,9 @@ use leasehold::FencingToken;
 
 use super::process::{LONG_TTL, SHORT_TTL, Service, on_every_service};
 
-on_every_service!(opposite_orders_do_not_block_each_other, members_of_a_killed_process_come_back);
+on_every_service!(opposite_lock_orders_do_not_deadlock, all_members_are_released_when_the_holder_is_killed);
 
-async fn opposite_orders_do_not_block_each_other(service: Service) {
+async fn opposite_lock_orders_do_not_deadlock(service: Service) {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path().display();
     let mut processes: [_; 3] = service.processes(LONG_TTL).await;
@@ -26,7 +26,7 @@ fn pair(outcome: &str) -> [FencingToken; 2] {
     tokens.try_into().expect("one token per member")
 }
 
-async fn members_of_a_killed_process_come_back(service: Service) {
+async fn all_members_are_released_when_the_holder_is_killed(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
     let first = pair(&a.request("both multi lock left right").await);
     b.send("both multi lock right left").await;

@@ -7,7 +7,7 @@ use super::process::{LONG_TTL, SHORT_TTL, Service, is_expiry, on_every_service, 
 on_every_service!(
     completion_is_visible_to_all_processes,
     waiter_runs_when_the_runner_is_killed,
-    a_runner_that_was_stopped_too_long_records_nothing,
+    runner_paused_past_its_ttl_cannot_record_a_result,
 );
 
 fn running(outcome: &str) -> FencingToken {
@@ -56,7 +56,7 @@ async fn waiter_runs_when_the_runner_is_killed(service: Service) {
     c.request_expecting("o once run billing monday again", "done by-b elsewhere").await;
 }
 
-async fn a_runner_that_was_stopped_too_long_records_nothing(service: Service) {
+async fn runner_paused_past_its_ttl_cannot_record_a_result(service: Service) {
     let [mut a, mut b] = service.processes(SHORT_TTL).await;
     running(&a.request("o once run billing monday by-a").await);
     a.worker.pause();

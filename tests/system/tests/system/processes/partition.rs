@@ -30,7 +30,7 @@ impl Participant {
     }
 
     /// Stops participating. All items must be released before the worker reports `over`.
-    async fn stops(&mut self) {
+    async fn stop(&mut self) {
         self.process.send("p stop").await;
         loop {
             match self.process.receive("p").await.as_str() {
@@ -75,7 +75,7 @@ async fn every_item_has_one_owner(service: Service) {
     wait_until_assigned(&mut sharing, ITEMS).await;
 
     // So are the items of a process that stops cleanly.
-    sharing.remove(0).stops().await;
+    sharing.remove(0).stop().await;
     wait_until_assigned(&mut sharing, ITEMS).await;
-    sharing[0].stops().await;
+    sharing[0].stop().await;
 }

@@ -5,8 +5,8 @@ use super::process::{LONG_TTL, SHORT_TTL, Service, on_every_service, value_after
 on_every_service!(
     every_addition_is_counted_once,
     every_update_is_applied_once,
-    one_of_two_writes_on_a_version_wins,
-    a_holder_that_was_stopped_too_long_writes_nothing,
+    exactly_one_concurrent_compare_and_set_wins,
+    holder_paused_past_its_ttl_cannot_write,
 );
 
 async fn every_addition_is_counted_once(service: Service) {
@@ -47,7 +47,7 @@ async fn every_update_is_applied_once(service: Service) {
     }
 }
 
-async fn one_of_two_writes_on_a_version_wins(service: Service) {
+async fn exactly_one_concurrent_compare_and_set_wins(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
     let mut version = version(&a.request("r register write owner none").await);
     for _ in 0..20 {
@@ -74,7 +74,7 @@ fn version(outcome: &str) -> u64 {
     value_after("version ", outcome)
 }
 
-async fn a_holder_that_was_stopped_too_long_writes_nothing(service: Service) {
+async fn holder_paused_past_its_ttl_cannot_write(service: Service) {
     let [mut a, mut b] = service.processes(SHORT_TTL).await;
     let first = a.acquire("m mutex lock job").await;
     let before = version(&a.request("m write position first").await);

@@ -21,9 +21,12 @@ use tokio::time::sleep;
 
 use super::process::{Service, on_every_service};
 
-on_every_service!(a_restart_removes_the_dead_entries_of_every_recipe, a_living_process_loses_nothing);
+on_every_service!(
+    restart_after_a_crash_removes_stale_entries_for_every_recipe,
+    recovery_never_takes_locks_from_a_live_process
+);
 test_module!(postgres, super::Service::postgres().await,
-    a_restart_removes_the_dead_entries_of_every_recipe a_living_process_loses_nothing);
+    restart_after_a_crash_removes_stale_entries_for_every_recipe recovery_never_takes_locks_from_a_live_process);
 
 /// No session expires during a test, so only a recovery can remove an entry.
 const TTL: u64 = 600;
@@ -44,25 +47,27 @@ fn new_directory() -> (TempDir, PathBuf) {
 /// The process that dies. Starts a child for `child`, and prints the token of its last mutex.
 #[tokio::test]
 #[ignore = "runs only as a worker process"]
-async fn holder() {
+async fn holder_process() {
     let Some([url, what]) = test_arguments() else { return };
-    let node = leasehold::connect(&url).await.unwrap();
+    let coordinator = leasehold::connect(&url).await.unwrap();
 
     let mut kept = Vec::<Box<dyn Send>>::new();
     for word in what.split(' ') {
         kept.push(match word {
-            "writer" => Box::new(node.rw_lock(word).write().await.unwrap()),
-            "reader" => Box::new(node.rw_lock(word).read().await.unwrap()),
-            "permit" => Box::new(node.semaphore(word, 1).acquire().await.unwrap()),
-            "leader" => Box::new(node.election(word).value("old").campaign().await.unwrap()),
-            "member" => Box::new(node.group(word).join("old").await.unwrap()),
-            "waiter" => Box::new(spawn_lock(node.mutex(word))),
-            "minimum" => Box::new(node.mutex(word).min_hold(Duration::from_secs(TTL)).lock().await.unwrap()),
+            "writer" => Box::new(coordinator.rw_lock(word).write().await.unwrap()),
+            "reader" => Box::new(coordinator.rw_lock(word).read().await.unwrap()),
+            "permit" => Box::new(coordinator.semaphore(word, 1).acquire().await.unwrap()),
+            "leader" => Box::new(coordinator.election(word).value("old").campaign().await.unwrap()),
+            "member" => Box::new(coordinator.group(word).join("old").await.unwrap()),
+            "waiter" => Box::new(spawn_lock(coordinator.mutex(word))),
+            "minimum" => {
+                Box::new(coordinator.mutex(word).min_hold(Duration::from_secs(TTL)).lock().await.unwrap())
+            }
             "/foreign" => {
                 // The value of an own entry, which has the id of this process.
                 let value =
-                    node.admin().contenders(Recipe::Mutex, "plain").await.unwrap().remove(0).raw_value;
-                let election = node.at(ClientLayout::EtcdV3, word).election().unwrap();
+                    coordinator.admin().contenders(Recipe::Mutex, "plain").await.unwrap().remove(0).raw_value;
+                let election = coordinator.at(ClientLayout::EtcdV3, word).election().unwrap();
                 Box::new(election.clone().value(value).campaign().await.unwrap())
             }
             "child" => {
@@ -70,24 +75,25 @@ async fn holder() {
                 println!("child {}", child.arg("600").stdout(Stdio::null()).spawn().unwrap().id());
                 continue;
             }
-            _ => Box::new(node.mutex(word).lock().await.unwrap()),
+            _ => Box::new(coordinator.mutex(word).lock().await.unwrap()),
         });
     }
 
-    let guard = node.mutex("last").lock().await.unwrap();
+    let guard = coordinator.mutex("last").lock().await.unwrap();
     println!("holds {}", guard.fencing_token());
     commands().recv().await;
 }
 
 fn start(url: &str, what: &str) -> Worker {
-    Worker::start_test("processes::restart::holder", &[url, what])
+    Worker::start_test("processes::restart::holder_process", &[url, what])
 }
 
-async fn wait_for_len(node: &Coordinator, recipe: Recipe, name: &str, length: usize) {
-    soon(async { while node.admin().contenders(recipe, name).await.unwrap().len() != length {} }).await;
+async fn wait_for_len(coordinator: &Coordinator, recipe: Recipe, name: &str, length: usize) {
+    soon(async { while coordinator.admin().contenders(recipe, name).await.unwrap().len() != length {} })
+        .await;
 }
 
-async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
+async fn restart_after_a_crash_removes_stale_entries_for_every_recipe(service: Service) {
     let (_parent, directory) = new_directory();
     let url = url(&service, &directory);
     let other = leasehold::connect(&service.url(TTL)).await.unwrap();
@@ -101,21 +107,23 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     }
     old.kill().await;
 
-    let node = leasehold::connect(&url).await.unwrap();
-    assert!(node.mutex("last").try_lock().await.unwrap().fencing_token() > token);
-    drop(soon(node.rw_lock("writer").read()).await.unwrap());
-    drop(soon(node.semaphore("permit", 1).acquire()).await.unwrap());
-    drop(soon(node.election("leader").value("new").campaign()).await.unwrap());
+    let coordinator = leasehold::connect(&url).await.unwrap();
+    assert!(coordinator.mutex("last").try_lock().await.unwrap().fencing_token() > token);
+    drop(soon(coordinator.rw_lock("writer").read()).await.unwrap());
+    drop(soon(coordinator.semaphore("permit", 1).acquire()).await.unwrap());
+    drop(soon(coordinator.election("leader").value("new").campaign()).await.unwrap());
 
-    let _shared =
-        (node.rw_lock("reader").read().await.unwrap(), node.group("member").join("new").await.unwrap());
+    let _shared = (
+        coordinator.rw_lock("reader").read().await.unwrap(),
+        coordinator.group("member").join("new").await.unwrap(),
+    );
     wait_for_len(&other, Recipe::RwLock, "reader", 1).await;
     wait_for_len(&other, Recipe::Group, "member", 1).await;
 
-    // The restarted process does not overtake, and removes no living holder.
-    let behind = ["next", "waiter"].map(|name| spawn_lock(node.mutex(name)));
+    // The restarted process does not overtake, and does not remove live holders.
+    let behind = ["next", "waiter"].map(|name| spawn_lock(coordinator.mutex(name)));
     let next = soon(next).await.unwrap().unwrap();
-    assert!(is_busy(node.mutex("minimum").try_lock_for(QUIET).await));
+    assert!(is_busy(coordinator.mutex("minimum").try_lock_for(QUIET).await));
     assert!(blocking.is_held() && next.is_held() && !behind.iter().any(|wait| wait.is_finished()));
 
     drop((next, blocking));
@@ -125,7 +133,7 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
     wait_for_len(&other, Recipe::Mutex, "unused", 1).await;
 
     drop(_shared);
-    node.shutdown(Duration::from_secs(TTL)).await.unwrap();
+    coordinator.shutdown(Duration::from_secs(TTL)).await.unwrap();
     soon(async {
         while fs::read_dir(&directory).unwrap().count() != 1 {
             sleep(QUIET / 10).await;
@@ -135,24 +143,24 @@ async fn a_restart_removes_the_dead_entries_of_every_recipe(service: Service) {
 }
 
 #[tokio::test]
-async fn the_waiter_of_a_single_flight_notices_the_death_of_the_holder() {
+async fn single_flight_waiter_detects_a_crashed_holder() {
     let service = Service::etcd().await;
     let (_parent, directory) = new_directory();
     let url = url(&service, &directory);
     let mut holder = start(&url, "plain");
     holder.expect("holds ").await;
 
-    let node = leasehold::connect(&url).await.unwrap();
-    let flight = node.single_flight("last");
+    let coordinator = leasehold::connect(&url).await.unwrap();
+    let flight = coordinator.single_flight("last");
     let loading = flight.get_or_load(async || Ok::<_, ()>(None), async |_| Ok(7));
     let kill = async {
-        wait_for_len(&node, Recipe::Mutex, "last", 2).await;
+        wait_for_len(&coordinator, Recipe::Mutex, "last", 2).await;
         holder.kill().await;
     };
     assert_eq!(tokio::join!(soon(loading), kill).0.unwrap(), Ok(7));
 }
 
-async fn a_living_process_loses_nothing(service: Service) {
+async fn recovery_never_takes_locks_from_a_live_process(service: Service) {
     let (parent, directory) = new_directory();
     let direct = url(&service, &directory);
     let endpoint = direct.split(['/', '@', '?']).find(|part| part.starts_with("127.")).unwrap();
@@ -162,10 +170,10 @@ async fn a_living_process_loses_nothing(service: Service) {
     let file = fs::read_dir(&directory).unwrap().next().unwrap().unwrap().path();
 
     let assert_kept = async |case: &str, directory: &Path| {
-        let node = leasehold::connect(&url(&service, directory)).await.unwrap();
-        assert!(is_busy(node.mutex("last").try_lock().await), "{case}");
+        let coordinator = leasehold::connect(&url(&service, directory)).await.unwrap();
+        assert!(is_busy(coordinator.mutex("last").try_lock().await), "{case}");
         // A slow service gives an error.
-        let error = node.mutex("last").try_lock_for(QUIET).await.expect_err(case);
+        let error = coordinator.mutex("last").try_lock_for(QUIET).await.expect_err(case);
         assert!(matches!(error.kind(), ErrorKind::Busy | ErrorKind::Unavailable), "{error}");
     };
     assert_kept("a second start", &directory).await;
@@ -177,7 +185,7 @@ async fn a_living_process_loses_nothing(service: Service) {
     link.cut();
     assert_kept("a cut connection", &directory).await;
 
-    // Only the holder's file is copied: the dropped nodes are still deleting their files.
+    // Only the holder's file is copied: the dropped coordinators are still deleting their files.
     let copy = parent.path().join("copy");
     DirBuilder::new().mode(0o700).create(&copy).unwrap();
     assert!(Command::new("cp").arg("-a").args([&file, &copy]).status().unwrap().success());
@@ -192,7 +200,7 @@ async fn a_living_process_loses_nothing(service: Service) {
 }
 
 #[tokio::test]
-async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
+async fn recovery_waits_for_child_processes_and_skips_foreign_entries() {
     let service = Service::etcd().await;
     let (_parent, directory) = new_directory();
     let url = url(&service, &directory);
@@ -205,8 +213,8 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
         old.kill().await;
         let kill_child = || assert!(Command::new("kill").arg(&child).status().unwrap().success());
 
-        let node = leasehold::connect(&url).await.unwrap();
-        let waiting = spawn_lock(node.mutex("last"));
+        let coordinator = leasehold::connect(&url).await.unwrap();
+        let waiting = spawn_lock(coordinator.mutex("last"));
         if include {
             sleep(QUIET).await;
             assert!(!waiting.is_finished());
@@ -218,13 +226,13 @@ async fn included_children_keep_the_lock_and_a_foreign_value_is_no_proof() {
             kill_child();
         }
 
-        let foreign = node.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
+        let foreign = coordinator.at(ClientLayout::EtcdV3, "/foreign").election().unwrap();
         assert!(is_busy(foreign.try_campaign().await));
     }
 }
 
 #[tokio::test]
-async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
+async fn recovery_costs_one_read_and_only_for_contended_locks() {
     let (_parent, directory) = new_directory();
     let mut old = start(&format!("memory://?ttl={TTL}s&recovery_dir={}", directory.display()), "plain");
     old.expect("holds ").await;
@@ -239,7 +247,7 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
     });
 
     let builder = Coordinator::builder(service.backend()).ttl(Duration::from_secs(TTL));
-    let node = builder.recovery_dir(&directory).connect().await.unwrap();
+    let coordinator = builder.recovery_dir(&directory).connect().await.unwrap();
     let files = || {
         let describe = |file: fs::DirEntry| (file.file_name(), file.metadata().unwrap().modified().unwrap());
         fs::read_dir(&directory).unwrap().flatten().map(describe).collect::<Vec<_>>()
@@ -247,13 +255,13 @@ async fn after_a_death_free_locks_cost_nothing_and_a_busy_name_costs_a_read() {
     let before = files();
 
     let _free = (
-        node.mutex("a").lock().await.unwrap(),
-        node.rw_lock("a").read().await.unwrap(),
-        node.semaphore("a", 2).acquire().await.unwrap(),
-        node.group("a").join("").await.unwrap(),
+        coordinator.mutex("a").lock().await.unwrap(),
+        coordinator.rw_lock("a").read().await.unwrap(),
+        coordinator.semaphore("a", 2).acquire().await.unwrap(),
+        coordinator.group("a").join("").await.unwrap(),
     );
     for _ in 0..3 {
-        assert!(is_busy(node.mutex("a").try_lock().await));
+        assert!(is_busy(coordinator.mutex("a").try_lock().await));
     }
 
     assert_eq!((reads.load(Ordering::Relaxed), files()), (1, before));

@@ -3,13 +3,13 @@
 use super::process::{LONG_TTL, SHORT_TTL, Service, on_every_service};
 
 on_every_service!(
-    readers_share_and_writers_are_alone,
-    a_downgrade_lets_readers_of_other_processes_in,
-    a_writer_that_is_killed_makes_way,
+    readers_share_and_writers_are_exclusive,
+    downgrade_admits_readers_from_other_processes,
+    lock_is_released_when_its_holders_are_killed,
     writers_are_exclusive_under_load,
 );
 
-async fn readers_share_and_writers_are_alone(service: Service) {
+async fn readers_share_and_writers_are_exclusive(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
     let one = a.acquire("r rw_lock read routes").await;
     let other = b.acquire("r rw_lock read routes").await;
@@ -27,7 +27,7 @@ async fn readers_share_and_writers_are_alone(service: Service) {
     assert!(a.acquire("r rw_lock try_read routes").await > writer);
 }
 
-async fn a_downgrade_lets_readers_of_other_processes_in(service: Service) {
+async fn downgrade_admits_readers_from_other_processes(service: Service) {
     let [mut a, mut b, mut c] = service.processes(LONG_TTL).await;
     let writer = a.acquire("w rw_lock write routes").await;
     b.send("r rw_lock read routes").await;
@@ -44,7 +44,7 @@ async fn a_downgrade_lets_readers_of_other_processes_in(service: Service) {
     assert!(c.expect_grant("w").await > reader);
 }
 
-async fn a_writer_that_is_killed_makes_way(service: Service) {
+async fn lock_is_released_when_its_holders_are_killed(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
     let writer = a.acquire("w rw_lock write routes").await;
     b.send("r rw_lock read routes").await;

@@ -4,7 +4,7 @@ use super::process::{LONG_TTL, Process, QUIET, SHORT_TTL, Service, on_every_serv
 
 on_every_service!(
     permits_are_counted_across_processes,
-    permits_of_a_killed_process_come_back,
+    permits_are_released_when_the_holder_is_killed,
     a_limit_is_reached_and_never_exceeded,
     a_rolling_deploy_changes_the_limit,
 );
@@ -30,7 +30,7 @@ async fn permits_are_counted_across_processes(service: Service) {
     a.acquire("two semaphore try pool 3 1").await;
 }
 
-async fn permits_of_a_killed_process_come_back(service: Service) {
+async fn permits_are_released_when_the_holder_is_killed(service: Service) {
     let [mut a, mut b, mut c] = service.processes(SHORT_TTL).await;
     a.acquire("one semaphore acquire pool 3 1").await;
     a.acquire("two semaphore acquire pool 3 1").await;

@@ -25,7 +25,7 @@ async fn refused_connection_is_reported_immediately() {
 
 /// The host accepts connections but never replies.
 #[tokio::test]
-async fn a_silent_host_is_given_up_within_the_connect_time_out() {
+async fn connecting_to_an_unresponsive_host_times_out() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = silent.local_addr().unwrap();
     for scheme in ["etcd", "zookeeper"] {
@@ -106,7 +106,7 @@ async fn the_granted_ttl_is_reported() {
 }
 
 #[tokio::test]
-async fn a_busy_try_writes_nothing_on_etcd() {
+async fn contended_try_lock_writes_nothing_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = format!("etcd://{}", server.endpoint());
     let a = leasehold::connect(&url).await.unwrap();
@@ -128,7 +128,11 @@ async fn a_busy_try_writes_nothing_on_etcd() {
 
 /// A restarted server restarts all TTLs, even after a long outage. A process's dead session must
 /// not block its new session.
-async fn a_lock_is_free_after_an_outage(url: &str, kill: impl AsyncFnOnce(), restart: impl AsyncFnOnce()) {
+async fn lock_can_be_reacquired_after_an_outage(
+    url: &str,
+    kill: impl AsyncFnOnce(),
+    restart: impl AsyncFnOnce(),
+) {
     let coordinator = leasehold::connect(url).await.unwrap();
     let mutex = coordinator.mutex("a");
     let guard = mutex.lock().await.unwrap();
@@ -147,21 +151,31 @@ async fn a_lock_is_free_after_an_outage(url: &str, kill: impl AsyncFnOnce(), res
 }
 
 #[tokio::test]
-async fn a_lock_is_free_after_an_outage_of_etcd() {
+async fn lock_can_be_reacquired_after_an_etcd_outage() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = format!("etcd://{}?ttl=5s&request_timeout=10s", server.endpoint());
-    a_lock_is_free_after_an_outage(&url, async || server.kill().await, async || server.restart().await).await;
+    lock_can_be_reacquired_after_an_outage(
+        &url,
+        async || server.kill().await,
+        async || server.restart().await,
+    )
+    .await;
 }
 
 #[tokio::test]
-async fn a_lock_is_free_after_an_outage_of_zookeeper() {
+async fn lock_can_be_reacquired_after_a_zookeeper_outage() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}?ttl=5s&request_timeout=10s", server.endpoint());
-    a_lock_is_free_after_an_outage(&url, async || server.kill().await, async || server.restart().await).await;
+    lock_can_be_reacquired_after_an_outage(
+        &url,
+        async || server.kill().await,
+        async || server.restart().await,
+    )
+    .await;
 }
 
 /// Every reply takes longer than the request timeout, as with a slow disk. Renewals still count.
-async fn a_slow_service_ends_no_session(scheme: &str, server: String) {
+async fn assert_session_survives_slow_replies(scheme: &str, server: String) {
     let proxy = Proxy::start(&server).await;
     let url = format!("{scheme}://{}?ttl=9s&request_timeout=1s", proxy.endpoint());
     let coordinator = leasehold::connect(&url).await.unwrap();
@@ -173,13 +187,13 @@ async fn a_slow_service_ends_no_session(scheme: &str, server: String) {
 }
 
 #[tokio::test]
-async fn slow_services_end_no_session() {
+async fn sessions_survive_slow_replies() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let zookeeper = ZooKeeperServer::start(ServerOptions::default()).await;
     let redis = RedisServer::start(ServerOptions::default()).await;
     tokio::join!(
-        a_slow_service_ends_no_session("etcd", etcd.endpoint()),
-        a_slow_service_ends_no_session("zookeeper", zookeeper.endpoint()),
-        a_slow_service_ends_no_session("redis", redis.endpoint()),
+        assert_session_survives_slow_replies("etcd", etcd.endpoint()),
+        assert_session_survives_slow_replies("zookeeper", zookeeper.endpoint()),
+        assert_session_survives_slow_replies("redis", redis.endpoint()),
     );
 }

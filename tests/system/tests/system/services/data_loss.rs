@@ -82,10 +82,15 @@ async fn open(backend: &Arc<dyn LockBackend>) -> Arc<dyn Session> {
 /// Takes the same steps on each empty service so that it hands out the same numbers again. Each
 /// kind of request gets its own session, because the first refusal can terminate a session.
 async fn populate(backend: &Arc<dyn LockBackend>) -> (Coordinator, MutexGuard, [Holder; 5]) {
-    let node = Coordinator::builder(backend.clone()).ttl(LONG).connect_timeout(LONG).connect().await.unwrap();
-    let guard = node.mutex("job").lock().await.unwrap();
+    let coordinator =
+        Coordinator::builder(backend.clone()).ttl(LONG).connect_timeout(LONG).connect().await.unwrap();
+    let guard = coordinator.mutex("job").lock().await.unwrap();
     let enter = async |name| Holder::enter(open(backend).await, name).await;
-    (node, guard, [enter("a").await, enter("b").await, enter("c").await, enter("d").await, enter("e").await])
+    (
+        coordinator,
+        guard,
+        [enter("a").await, enter("b").await, enter("c").await, enter("d").await, enter("e").await],
+    )
 }
 
 /// The stale sessions reach the service again only after `heal`.
@@ -94,14 +99,14 @@ async fn stale_requests_change_nothing(
     cut_and_lose_data: impl AsyncFnOnce(),
     heal: impl FnOnce(),
 ) {
-    let (_stale_node, stale_guard, stale) = populate(&stale).await;
+    let (_stale_coordinator, stale_guard, stale) = populate(&stale).await;
     cut_and_lose_data().await;
-    let (_next_node, next_guard, next) = populate(&next).await;
+    let (_next_coordinator, next_guard, next) = populate(&next).await;
     heal();
 
     tokio::join!(
         async { assert!(stale_guard.release().await.is_err(), "the stale release is reported as done") },
-        // The engine takes `NotFound` after an unanswered try for a success.
+        // The engine treats `NotFound` after an unanswered request as success.
         async { stale[0].withdraw(EnqueueStatus::Confirmed).await.expect_err("the session has ended") },
         async { stale[1].withdraw(EnqueueStatus::Unknown).await.expect_err("the session has ended") },
         stale[2].assert_cannot_update(),
@@ -175,7 +180,7 @@ async fn stale_requests_change_nothing_in_memory() {
 
 /// Only etcd gives a key of a released attempt to a later attempt.
 #[tokio::test]
-async fn an_attempt_does_not_adopt_the_restored_entry_under_its_key_on_etcd() {
+async fn restored_entry_with_a_reused_key_is_not_adopted_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let mut url = ServiceUrl::parse(&format!("etcd://{}", server.endpoint())).unwrap();
     let session = open(&leasehold_etcd::EtcdScheme.backend(&mut url).unwrap()).await;

@@ -13,7 +13,7 @@ use leasehold_testkit::{is_busy, soon};
 use tokio::time::sleep;
 
 #[tokio::test]
-async fn a_fence_moves_from_zookeeper_to_etcd() {
+async fn fence_can_be_migrated_from_zookeeper_to_etcd() {
     let zookeeper = ZooKeeperServer::start(ServerOptions::default()).await;
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let old = leasehold::connect(&format!("zookeeper://{}", zookeeper.endpoint())).await.unwrap();
@@ -38,7 +38,7 @@ async fn a_fence_moves_from_zookeeper_to_etcd() {
 }
 
 #[tokio::test]
-async fn a_mixed_quorum_excludes_and_is_lost_with_its_majority() {
+async fn quorum_lock_works_across_etcd_zookeeper_and_redis() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     let zookeeper = ZooKeeperServer::start(ServerOptions::default()).await;
     let redis = RedisServer::start(ServerOptions::default()).await;

@@ -57,7 +57,7 @@ async fn exclude_each_other(urls: [String; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_and_zookeeper() {
+async fn multi_lock_is_exclusive_across_etcd_and_zookeeper() {
     let (etcd, zookeeper) = tokio::join!(
         EtcdServer::start(ServerOptions::default()),
         ZooKeeperServer::start(ServerOptions::default())
@@ -67,7 +67,7 @@ async fn etcd_and_zookeeper() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn memory_and_etcd() {
+async fn multi_lock_is_exclusive_across_memory_and_etcd() {
     let etcd = EtcdServer::start(ServerOptions::default()).await;
     exclude_each_other(["memory://two-services".into(), format!("etcd://{}", etcd.endpoint())]).await;
 }
@@ -75,7 +75,7 @@ async fn memory_and_etcd() {
 /// While the second service is down, an attempt releases the first member. The lock works again
 /// when the service returns.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_second_service_is_down() {
+async fn first_member_is_released_if_the_second_service_is_down() {
     let (etcd, zookeeper) = tokio::join!(
         EtcdServer::start(ServerOptions::default()),
         ZooKeeperServer::start(ServerOptions::default())
@@ -182,7 +182,7 @@ impl HoldTokens {
 /// Workers increment a number throughout the migration, and advance at different times. Some lose
 /// their locks during the work and still write. The final value must equal the accepted writes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
+async fn migration_preserves_updates_and_rejects_stale_writes() {
     const WORKERS: usize = 4;
     let services = [MemoryService::new(), MemoryService::new()];
     let store = Arc::new(FencedRegister::new(0));
@@ -237,15 +237,15 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                 let guard = locks.lock().await.unwrap();
                 let [token_of_old, token_of_new] =
                     ["old", "new"].map(|label| guard.member_fencing_token(label, "the number"));
-                let tenure = HoldTokens { step, old: token_of_old, new: token_of_new };
+                let tokens = HoldTokens { step, old: token_of_old, new: token_of_new };
 
-                let Some(read) = tenure.accepted(&store, |token| store.read(token)) else {
-                    panic!("{step:?}: a holder is not rejected, {tenure:?} {:?}", store.fence());
+                let Some(read) = tokens.accepted(&store, |token| store.read(token)) else {
+                    panic!("{step:?}: a holder is not rejected, {tokens:?} {:?}", store.fence());
                 };
                 tokio::task::yield_now().await;
 
                 if round % 5 != worker {
-                    let written = tenure.accepted(&store, |token| store.write(token, read + 1));
+                    let written = tokens.accepted(&store, |token| store.write(token, read + 1));
                     assert!(written.is_some(), "{step:?}: a holder is not rejected");
                     accepted.fetch_add(1, Ordering::SeqCst);
                     guard.release().await.unwrap();
@@ -254,8 +254,8 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
 
                 // The worker loses its locks and writes late, possibly several migration steps
                 // later.
-                for (service, node) in services.iter().zip([&old, &new]) {
-                    let session = node.status().borrow().session.clone();
+                for (service, coordinator) in services.iter().zip([&old, &new]) {
+                    let session = coordinator.status().borrow().session.clone();
                     session.map(|session| service.expire_session(&session));
                 }
 
@@ -264,7 +264,7 @@ async fn a_migration_loses_no_update_and_accepts_nothing_stale() {
                 let rejected = rejected.clone();
                 late.spawn(async move {
                     tokio::time::sleep(Duration::from_millis((round as u64 * 7) % 150)).await;
-                    let written = tenure.accepted(&store, |token| store.write(token, read + 1));
+                    let written = tokens.accepted(&store, |token| store.write(token, read + 1));
                     let counter = if written.is_some() { accepted } else { rejected };
                     counter.fetch_add(1, Ordering::SeqCst);
                     drop(guard);

@@ -42,7 +42,7 @@ impl Subscriber for FullPipe {
     fn exit(&self, _: &Id) {}
 }
 
-/// The loss of a lock causes a warning. A second lock must outlast the TTL.
+/// The loss of a lock causes a warning. A second lock must stay held for longer than the TTL.
 async fn locks_are_kept(scheme: impl Scheme, url: String) {
     static INSTALL: Once = Once::new();
     INSTALL.call_once(|| tracing::subscriber::set_global_default(FullPipe).unwrap());

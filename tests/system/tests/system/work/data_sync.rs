@@ -135,19 +135,19 @@ async fn all_tenants_advance_after_each_fault<S: Service>((server, url): (Server
     let damaged = tempfile::tempdir().unwrap();
     let target = Connection::open(damaged.path().join("target.db")).unwrap();
     target.execute_batch("CREATE TABLE checkpoints (wrong TEXT)").unwrap();
-    let _sick = start_in(damaged.path());
+    let _unhealthy = start_in(damaged.path());
     wait_for_claims(|all| all.iter().any(|claims| claims.state == MemberState::Offering)).await;
-    databases.assert_all_advance("the join of a sick replica").await;
+    databases.assert_all_advance("an unhealthy replica joined").await;
 }
 
 #[tokio::test]
 #[ignore = "needs an idle machine, because the example has the default timeouts"]
-async fn on_etcd() {
+async fn all_tenants_sync_despite_faults_on_etcd() {
     all_tenants_advance_after_each_fault(etcd(8).await).await;
 }
 
 #[tokio::test]
 #[ignore = "needs an idle machine, because the example has the default timeouts"]
-async fn on_zookeeper() {
+async fn all_tenants_sync_despite_faults_on_zookeeper() {
     all_tenants_advance_after_each_fault(zookeeper(8).await).await;
 }

@@ -18,8 +18,8 @@ const ITEMS: [&str; 4] = ["a", "b", "c", "d"];
 /// The names of the locks under which a write has succeeded.
 type Writers = watch::Sender<BTreeSet<String>>;
 
-async fn save_positions(node: Coordinator, held: Held, writers: Writers) -> Result<(), BoxError> {
-    let position = node.register(held.name());
+async fn save_positions(coordinator: Coordinator, held: Held, writers: Writers) -> Result<(), BoxError> {
+    let position = coordinator.register(held.name());
     loop {
         position.write_held(&held, "4711").await?;
         writers.send_modify(|names| names.extend([held.name().to_owned()]));
@@ -27,19 +27,19 @@ async fn save_positions(node: Coordinator, held: Held, writers: Writers) -> Resu
     }
 }
 
-async fn all_write_again<S: Service>((server, url): (Server<S>, String)) {
-    let node = leasehold::connect(&url).await.unwrap();
+async fn assert_writes_resume<S: Service>((server, url): (Server<S>, String)) {
+    let coordinator = leasehold::connect(&url).await.unwrap();
     let writers = Writers::default();
     let shutdown = CancellationToken::new();
 
-    let election = node.election("boss");
-    let leading =
-        election.lead(shutdown.cancelled(), |held| save_positions(node.clone(), held, writers.clone()));
-    let partition = node.group("shards").partition(ITEMS).unwrap();
+    let election = coordinator.election("boss");
+    let leading = election
+        .lead(shutdown.cancelled(), |held| save_positions(coordinator.clone(), held, writers.clone()));
+    let partition = coordinator.group("shards").partition(ITEMS).unwrap();
     let running = partition.run(shutdown.cancelled(), {
-        let node = node.clone();
+        let coordinator = coordinator.clone();
         let writers = writers.clone();
-        move |item: OwnedItem| save_positions(node, item.held().clone(), writers)
+        move |item: OwnedItem| save_positions(coordinator, item.held().clone(), writers)
     });
 
     let all_write = async || {
@@ -57,16 +57,16 @@ async fn all_write_again<S: Service>((server, url): (Server<S>, String)) {
     };
     tokio::try_join!(leading, running, faults).unwrap();
 
-    let status = node.status().borrow();
+    let status = coordinator.status().borrow();
     assert!(status.last_failure.is_some() || status.last_loss.is_some(), "the outage had no effect");
 }
 
 #[tokio::test]
-async fn a_leader_and_items_write_again_after_a_restart_of_etcd() {
-    all_write_again(etcd(30).await).await;
+async fn leader_and_partition_resume_after_an_etcd_restart() {
+    assert_writes_resume(etcd(30).await).await;
 }
 
 #[tokio::test]
-async fn a_leader_and_items_write_again_after_a_restart_of_zookeeper() {
-    all_write_again(zookeeper(30).await).await;
+async fn leader_and_partition_resume_after_a_zookeeper_restart() {
+    assert_writes_resume(zookeeper(30).await).await;
 }

@@ -1,4 +1,5 @@
-//! The bytes that a leave costs a partition. The guide's page "Scaling" has the printed figures.
+//! A partition's traffic when a member leaves. The guide's "Scaling" page quotes the printed
+//! figures.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -18,14 +19,14 @@ use super::{etcd, zookeeper};
 const ITEMS_PER_MEMBER: usize = 20;
 const TTL_SECONDS: u64 = 30;
 
-/// The time for a start of all members at once. They share a single driver thread.
-const PATIENCE: Duration = Duration::from_secs(600);
+/// The timeout for starting all members at once. They share a single driver thread.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The period of a session's renewals and checks.
 const PERIOD: Duration = Duration::from_secs(TTL_SECONDS / 3);
 
-/// Returns the bytes of all members during a leave, without the bytes of the same time at rest.
-async fn bytes_of_a_leave<S: Service>((server, url): (Server<S>, String), members: usize) -> usize {
+/// Returns the total traffic caused by a member leaving, minus the idle traffic.
+async fn rebalancing_bytes<S: Service>((server, url): (Server<S>, String), members: usize) -> usize {
     let proxy = Proxy::start(&server.endpoint()).await;
     let proxied_url = url.replace(&server.endpoint(), &proxy.endpoint());
     let bytes = || proxy.counts().request_bytes + proxy.counts().reply_bytes;
@@ -35,20 +36,21 @@ async fn bytes_of_a_leave<S: Service>((server, url): (Server<S>, String), member
     let admin = leasehold::connect(&url).await.unwrap().admin();
     let wait_until_even = async |count: usize| {
         let even = items / count..=items.div_ceil(count);
-        until_within(PATIENCE, async || {
+        until_within(STARTUP_TIMEOUT, async || {
             let listed = admin.contenders(Recipe::Group, "a").await.unwrap();
             let shares: Vec<_> = listed.into_iter().filter_map(|member| member.details?.claims).collect();
             shares.len() == count && shares.iter().all(|share| even.contains(&share.count))
         })
         .await;
-        until_within(PATIENCE, async || Arc::strong_count(&running) == items + 1).await;
+        until_within(STARTUP_TIMEOUT, async || Arc::strong_count(&running) == items + 1).await;
     };
 
     let mut runs = JoinSet::new();
     let mut stops = Vec::new();
     for _ in 0..members {
-        let node = leasehold::connect(&proxied_url).await.unwrap();
-        let partition = node.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
+        let coordinator = leasehold::connect(&proxied_url).await.unwrap();
+        let partition =
+            coordinator.group("a").partition((0..items).map(|item| format!("tenant-{item}"))).unwrap();
         let stop = CancellationToken::new();
         stops.push(stop.clone());
 
@@ -70,7 +72,7 @@ async fn bytes_of_a_leave<S: Service>((server, url): (Server<S>, String), member
     let left_at = Instant::now();
     stops[0].cancel();
     wait_until_even(members - 1).await;
-    sleep(PERIOD.checked_sub(left_at.elapsed()).expect("the leave takes less than a period")).await;
+    sleep(PERIOD.checked_sub(left_at.elapsed()).expect("rebalancing takes less than a period")).await;
 
     let of_leave = bytes() - before - at_rest;
     println!("{members} members: {of_leave} bytes for a leave, and {at_rest} per {PERIOD:?} at rest");
@@ -84,16 +86,16 @@ fn assert_linear(of_20: usize, of_100: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs minutes on an idle machine"]
-async fn a_leave_of_twenty_items_costs_each_member_the_same_on_etcd() {
-    let of_20 = bytes_of_a_leave(etcd(TTL_SECONDS).await, 20).await;
-    let of_100 = bytes_of_a_leave(etcd(TTL_SECONDS).await, 100).await;
+async fn rebalancing_traffic_scales_linearly_on_etcd() {
+    let of_20 = rebalancing_bytes(etcd(TTL_SECONDS).await, 20).await;
+    let of_100 = rebalancing_bytes(etcd(TTL_SECONDS).await, 100).await;
     assert_linear(of_20, of_100);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs minutes on an idle machine"]
-async fn a_leave_of_twenty_items_costs_each_member_the_same_on_zookeeper() {
-    let of_20 = bytes_of_a_leave(zookeeper(TTL_SECONDS).await, 20).await;
-    let of_100 = bytes_of_a_leave(zookeeper(TTL_SECONDS).await, 100).await;
+async fn rebalancing_traffic_scales_linearly_on_zookeeper() {
+    let of_20 = rebalancing_bytes(zookeeper(TTL_SECONDS).await, 20).await;
+    let of_100 = rebalancing_bytes(zookeeper(TTL_SECONDS).await, 100).await;
     assert_linear(of_20, of_100);
 }

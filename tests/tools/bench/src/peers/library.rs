@@ -1,4 +1,4 @@
-//! The libraries in Rust, and the floors.
+//! The libraries in Rust, and the baselines.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use super::{advisory_lock, etcd_lock, file_lock, leasehold, rslock, single_key, zookeeper_client};
 use crate::contest::{Contest, Recipe};
 use crate::results::Work;
-use crate::{Failure, floors};
+use crate::{Failure, baselines};
 
 /// A held lock. Awaiting the future releases the lock, and waits for the server's reply.
 pub(crate) type Release = BoxFuture<'static, Result<(), Failure>>;
@@ -46,15 +46,15 @@ pub(crate) enum Library {
     ZooKeeperClient,
     AdvisoryLock,
     FileLock,
-    EtcdFloor,
-    ZooKeeperFloor,
-    PostgresFloor,
-    RedisFloor,
-    SqliteFloor,
+    EtcdBaseline,
+    ZooKeeperBaseline,
+    PostgresBaseline,
+    RedisBaseline,
+    SqliteBaseline,
 }
 
 impl Library {
-    const FLOOR: &str = "the floor";
+    const BASELINE: &str = "the floor";
 
     pub(crate) const fn name(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ impl Library {
             Self::ZooKeeperClient => "zookeeper-client",
             Self::AdvisoryLock => "advisory lock",
             Self::FileLock => "file lock",
-            _ => Self::FLOOR,
+            _ => Self::BASELINE,
         }
     }
 
@@ -76,10 +76,10 @@ impl Library {
         rest.split('"').next().map(str::to_owned)
     }
 
-    pub(super) fn is_suited_for(self, work: Work) -> bool {
+    pub(super) fn supports(self, work: Work) -> bool {
         match (self, work) {
             (Self::Leasehold, _) | (_, Work::Free | Work::NewNames) => true,
-            _ if self.name() == Self::FLOOR => false,
+            _ if self.name() == Self::BASELINE => false,
             // A waiting file lock would block the benchmark's thread.
             (Self::FileLock, Work::Contended(_) | Work::AtOnce(_)) => false,
             (_, Work::Contended(contest)) => contest.recipe == Recipe::Mutex,
@@ -96,11 +96,11 @@ impl Library {
             Self::ZooKeeperClient => Arc::new(zookeeper_client::connect(address, ttl).await?),
             Self::AdvisoryLock => Arc::new(advisory_lock::connect(address).await?),
             Self::FileLock => Arc::new(file_lock::connect(address)),
-            Self::EtcdFloor => Arc::new(floors::etcd::connect(address).await?),
-            Self::ZooKeeperFloor => Arc::new(floors::zookeeper::connect(address).await?),
-            Self::PostgresFloor => Arc::new(floors::postgres::connect(address).await?),
-            Self::RedisFloor => Arc::new(floors::redis::connect(address).await?),
-            Self::SqliteFloor => Arc::new(floors::sqlite::connect(address)?),
+            Self::EtcdBaseline => Arc::new(baselines::etcd::connect(address).await?),
+            Self::ZooKeeperBaseline => Arc::new(baselines::zookeeper::connect(address).await?),
+            Self::PostgresBaseline => Arc::new(baselines::postgres::connect(address).await?),
+            Self::RedisBaseline => Arc::new(baselines::redis::connect(address).await?),
+            Self::SqliteBaseline => Arc::new(baselines::sqlite::connect(address)?),
         })
     }
 }

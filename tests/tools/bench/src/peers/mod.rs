@@ -34,7 +34,7 @@ pub(crate) trait Peer {
     /// Returns the ID of the process that runs the clients.
     fn pid(&self) -> u32;
 
-    fn is_suited_for(&self, work: Work) -> bool;
+    fn supports(&self, work: Work) -> bool;
 
     /// Returns the command line of a process for a [takeover](crate::takeover). Only leasehold uses
     /// the `recovery_dir`.

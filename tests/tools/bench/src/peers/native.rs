@@ -68,8 +68,8 @@ impl Peer for Native {
         std::process::id()
     }
 
-    fn is_suited_for(&self, work: Work) -> bool {
-        self.library.is_suited_for(work)
+    fn supports(&self, work: Work) -> bool {
+        self.library.supports(work)
     }
 
     fn holder_command(&self, recovery_dir: Option<&Path>) -> Vec<String> {

@@ -115,7 +115,7 @@ impl Peer for Program {
         self.worker.pid().expect("the program runs")
     }
 
-    fn is_suited_for(&self, work: Work) -> bool {
+    fn supports(&self, work: Work) -> bool {
         match (self.library, work) {
             (Foreign::ClientGo, _) => matches!(work, Work::Handoff | Work::Takeover),
             (Foreign::Curator, Work::Contended(_) | Work::Join(_)) => true,

@@ -18,7 +18,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         Native::boxed(Library::Leasehold, &format!("etcd://{endpoint}"), ttl),
         Program::start(Foreign::Go, endpoint, ttl).await,
         Native::boxed(Library::EtcdLock, endpoint, ttl),
-        Native::boxed(Library::EtcdFloor, endpoint, ttl),
+        Native::boxed(Library::EtcdBaseline, endpoint, ttl),
     ];
     Ok((setup, peers))
 }

@@ -10,7 +10,7 @@ use tokio_postgres::{NoTls, Statement};
 use super::{Counters, Counts, SERVER, Setup, Started};
 use crate::options::Options;
 use crate::peers::{Client, Library, Native, Release};
-use crate::{Failure, floors};
+use crate::{Failure, baselines};
 
 const SETTINGS: [&str; 5] = [
     "shared_preload_libraries=pg_stat_statements",
@@ -37,7 +37,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
 
     let client = connect(&direct).await?;
     client
-        .batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {}", floors::postgres::TABLE))
+        .batch_execute(&format!("CREATE EXTENSION pg_stat_statements; {}", baselines::postgres::TABLE))
         .await?;
 
     let version: String = client.query_one("SHOW server_version", &[]).await?.try_get(0)?;
@@ -51,7 +51,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
     let peers = vec![
         Native::boxed(Library::Leasehold, &url.replace(&direct, endpoint), ttl),
         Native::boxed(Library::AdvisoryLock, endpoint, ttl),
-        Native::boxed(Library::PostgresFloor, endpoint, ttl),
+        Native::boxed(Library::PostgresBaseline, endpoint, ttl),
     ];
     Ok((setup, peers))
 }

@@ -26,7 +26,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         Native::boxed(Library::Rslock, &url, ttl),
         Program::start(Foreign::RedisPy, &setup.endpoint, ttl).await,
         Native::boxed(Library::SingleKey, &url, ttl),
-        Native::boxed(Library::RedisFloor, &url, ttl),
+        Native::boxed(Library::RedisBaseline, &url, ttl),
     ];
     Ok((setup, peers))
 }

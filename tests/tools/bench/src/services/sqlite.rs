@@ -20,7 +20,7 @@ pub(super) fn start(options: &Options) -> Result<Started, Failure> {
     let peers = vec![
         Native::boxed(Library::Leasehold, &format!("sqlite://{path}/locks.db"), ttl),
         Native::boxed(Library::FileLock, &path, ttl),
-        Native::boxed(Library::SqliteFloor, &path, ttl),
+        Native::boxed(Library::SqliteBaseline, &path, ttl),
     ];
 
     let setup = Setup {

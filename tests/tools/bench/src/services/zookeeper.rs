@@ -39,7 +39,7 @@ pub(super) async fn start(options: &Options) -> Result<Started, Failure> {
         curator,
         Native::boxed(Library::ZooKeeperClient, endpoint, ttl),
         Program::start(Foreign::Kazoo, endpoint, ttl).await,
-        Native::boxed(Library::ZooKeeperFloor, endpoint, ttl),
+        Native::boxed(Library::ZooKeeperBaseline, endpoint, ttl),
     ];
     Ok((setup, peers))
 }

@@ -38,7 +38,7 @@ impl Summary {
         for recipe in Recipe::OTHERS {
             contests.extend([5, 0].map(|work_ms| Contest::new(recipe, work_ms, USUAL_CLIENTS)));
         }
-        contests.push(self.latest(Network, "permits", is_of_permits)?);
+        contests.push(self.latest(Network, "permits", is_permits_scenario)?);
 
         let lock_call = Pair(Etcd, Network, Library::Leasehold, Library::EtcdLock.name());
         let pairs = [go(Network), lock_call, curator(Network)];
@@ -46,7 +46,7 @@ impl Summary {
 
         Ok(vec![
             ("conditions", conditions(self.run(ZooKeeper, Network, Work::NewNames)?)),
-            ("zookeeper", self.beside_curator(Network, &contests)?),
+            ("zookeeper", self.compared_with_curator(Network, &contests)?),
             ("etcd", self.alone_on_etcd(Network, &contests)?),
             ("new-names", self.details(new_names)?),
         ])
@@ -54,7 +54,7 @@ impl Summary {
 
     fn packets(&self) -> Result<Parts, Failure> {
         let mutex = self.latest(Packets, "contention", |contest| contest.recipe == Recipe::Mutex)?;
-        let semaphore = self.latest(Packets, "permits", is_of_permits)?;
+        let semaphore = self.latest(Packets, "permits", is_permits_scenario)?;
 
         let mutex_rate = (Work::Contended(mutex), RATE);
         let run = self.run(ZooKeeper, Packets, mutex_rate.0)?;
@@ -65,7 +65,7 @@ impl Summary {
             ("clients", mutex.clients.to_string()),
             ("work", mutex.work_ms.to_string()),
             ("mutex", self.details([go(Packets), curator(Packets)].map(|pair| (None, pair, mutex_rate)))?),
-            ("zookeeper", self.beside_curator(Packets, &[semaphore])?),
+            ("zookeeper", self.compared_with_curator(Packets, &[semaphore])?),
             ("etcd", self.alone_on_etcd(Packets, &[semaphore])?),
         ])
     }
@@ -85,7 +85,7 @@ impl Summary {
         Ok(contest.ok_or_else(|| format!("no result of {setting:?}, {measurement}; run all.sh"))?)
     }
 
-    fn beside_curator(&self, setting: Setting, contests: &[Contest]) -> Result<String, Failure> {
+    fn compared_with_curator(&self, setting: Setting, contests: &[Contest]) -> Result<String, Failure> {
         let row =
             |&contest: &Contest| (Some(contest.title()), curator(setting), (Work::Contended(contest), RATE));
         self.details(contests.iter().map(row))
@@ -111,7 +111,7 @@ impl Summary {
 }
 
 /// Returns whether a scenario is that of the measurement `permits`.
-fn is_of_permits(contest: Contest) -> bool {
+fn is_permits_scenario(contest: Contest) -> bool {
     contest.variation > 0
 }
 

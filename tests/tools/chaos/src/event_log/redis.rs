@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_is_read_once_it_is_whole() {
+    fn transaction_is_parsed_only_when_complete() {
         let text = b"*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n#TS:1\r\n*1\r\n$5\r\nMULTI\r\n*2\r\n$3\r\nDEL\r\n$1\r\na\r\n*1\r\n$4\r\nEXEC\r\n";
         let (commands, rest) = transaction(text).unwrap();
         assert_eq!(commands, [[b"SELECT".to_vec(), b"0".to_vec()]]);

@@ -17,7 +17,7 @@ const FORWARD: RangeInclusive<u64> = 10_000..=15_000;
 
 /// The longest extra delay of an expiry. Expiries are delayed by a backward jump, and by the
 /// correction of a forward jump.
-const LATER: Duration = Duration::from_millis(*FORWARD.end());
+const MAX_EXPIRY_DELAY: Duration = Duration::from_millis(*FORWARD.end());
 
 /// A jump of the clock shared by all servers: forward beyond every TTL, or back by some seconds.
 ///
@@ -57,7 +57,12 @@ impl Fault for ClockJump {
     }
 
     fn exemptions(&self) -> Exemptions {
-        Exemptions { only_the_fence: true, clock_jumps: true, recovery: LATER, ..Exemptions::default() }
+        Exemptions {
+            expects_stale_rejection: true,
+            clock_jumps: true,
+            recovery: MAX_EXPIRY_DELAY,
+            ..Exemptions::default()
+        }
     }
 
     async fn choose_target(&mut self, context: &FaultContext, rng: &SeededRng) -> Option<Injection> {

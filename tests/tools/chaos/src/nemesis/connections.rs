@@ -41,8 +41,8 @@ pub(super) struct ConnectionFault {
 }
 
 impl ConnectionFault {
-    pub(super) fn new(trouble: ConnectionFaultKind) -> Self {
-        Self { kind: trouble, routes: Vec::new() }
+    pub(super) fn new(kind: ConnectionFaultKind) -> Self {
+        Self { kind, routes: Vec::new() }
     }
 
     fn proxies<'a>(&'a self, context: &'a FaultContext) -> impl Iterator<Item = &'a Proxy> {

@@ -64,7 +64,7 @@ pub enum FaultClass {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Exemptions {
     /// `true` if only the fence protects the resource. The run must then have a stale rejection.
-    pub only_the_fence: bool,
+    pub expects_stale_rejection: bool,
     /// `true` if the servers' clock jumps, which can give a Redis lock two holders.
     pub clock_jumps: bool,
     /// The additional delay allowed for the event log.

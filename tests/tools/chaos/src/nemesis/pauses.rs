@@ -11,7 +11,7 @@ use leasehold_testkit::SeededRng;
 use super::fault::{Exemptions, Fault, FaultClass, FaultContext, Injection};
 use crate::worker_pool::{ReservedWorker, WorkerHandle};
 
-/// The longest wait for an expiry. A disturbed service may not expire any session.
+/// The longest wait for an expiry. Under faults, the service may not expire any session.
 const LONGEST_PAUSE: Duration = Duration::from_secs(12);
 
 /// SIGSTOP, then SIGCONT, usually after the sessions have expired. Prefers a holder, which sends a
@@ -35,7 +35,7 @@ impl Fault for Pause {
     }
 
     fn exemptions(&self) -> Exemptions {
-        Exemptions { only_the_fence: true, ..Exemptions::default() }
+        Exemptions { expects_stale_rejection: true, ..Exemptions::default() }
     }
 
     fn records_own_events(&self) -> bool {

@@ -22,17 +22,17 @@ pub(super) type AnyGuard = Box<dyn Send>;
 /// a coordinator could not acquire.
 pub(super) async fn blocked_locks(plan: &WorkerPlan, coordinators: &[Coordinator]) -> Vec<String> {
     // A session has one TTL to remove an entry without an owner.
-    let limit = Duration::from_millis(plan.ttl_ms) + TIME_FOR_TURNS;
+    let timeout = Duration::from_millis(plan.ttl_ms) + TIME_FOR_TURNS;
     let locks = plan.recipes.iter().flat_map(|recipe| (0..plan.names).map(move |number| (*recipe, number)));
     let probes = locks.map(|(recipe, number)| async move {
         let name = lock_name(recipe, number);
         for coordinator in coordinators {
-            let why = match acquire_alone(coordinator, recipe, &name, limit).await {
+            let why = match acquire_alone(coordinator, recipe, &name, timeout).await {
                 Ok(Some(_guard)) => continue,
                 Ok(None) => blocking_entry(coordinator, recipe, &name).await,
                 Err(error) => error.to_string(),
             };
-            return Some(format!("could not acquire {name} within {limit:?}: {why}"));
+            return Some(format!("could not acquire {name} within {timeout:?}: {why}"));
         }
         None
     });
@@ -44,19 +44,19 @@ pub(super) async fn acquire_alone(
     coordinator: &Coordinator,
     recipe: Recipe,
     name: &str,
-    limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<AnyGuard>, Error> {
     fn erase(guard: Option<impl Send + 'static>) -> Option<AnyGuard> {
         guard.map(|guard| Box::new(guard) as AnyGuard)
     }
     Ok(match recipe {
-        Recipe::Mutex => erase(coordinator.mutex(name).try_lock_for(limit).await.optional()?),
-        Recipe::RwLock => erase(coordinator.rw_lock(name).try_write_for(limit).await.optional()?),
+        Recipe::Mutex => erase(coordinator.mutex(name).try_lock_for(timeout).await.optional()?),
+        Recipe::RwLock => erase(coordinator.rw_lock(name).try_write_for(timeout).await.optional()?),
         Recipe::Semaphore => {
-            erase(coordinator.semaphore(name, LIMIT).try_acquire_many_for(LIMIT, limit).await.optional()?)
+            erase(coordinator.semaphore(name, LIMIT).try_acquire_many_for(LIMIT, timeout).await.optional()?)
         }
         Recipe::Election => {
-            erase(coordinator.election(name).value("candidate").try_campaign_for(limit).await.optional()?)
+            erase(coordinator.election(name).value("candidate").try_campaign_for(timeout).await.optional()?)
         }
     })
 }

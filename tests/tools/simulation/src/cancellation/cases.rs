@@ -20,10 +20,10 @@ const LIMIT: u32 = 3;
 
 /// Builds a case for each operation, named by its source text. See [`Case`] for the parts.
 macro_rules! cases {
-    (|$node:ident| [$($operation:expr),+ $(,)?], $obstacle:expr, $next:expr $(,)?) => {
+    (|$coordinator:ident| [$($operation:expr),+ $(,)?], $obstacle:expr, $next:expr $(,)?) => {
         vec![$(Case {
             name: stringify!($operation),
-            operate: |$node| Box::pin(async move {
+            operate: |$coordinator| Box::pin(async move {
                 let _outcome = $operation.await;
                 Ok(())
             }),
@@ -44,26 +44,26 @@ fn obstacle(guard: impl Send + 'static) -> Obstacle {
     Box::new(guard)
 }
 
-fn multi(node: &Coordinator) -> MultiLock {
-    MultiLock::new().member("it", node.mutex("m0")).member("it", node.mutex("m1"))
+fn multi(coordinator: &Coordinator) -> MultiLock {
+    MultiLock::new().member("it", coordinator.mutex("m0")).member("it", coordinator.mutex("m1"))
 }
 
-fn cohort(node: &Coordinator) -> CohortMutex {
-    node.mutex("m0").cohort(CohortConfig::new().linger(WAIT))
+fn cohort(coordinator: &Coordinator) -> CohortMutex {
+    coordinator.mutex("m0").cohort(CohortConfig::new().linger(WAIT))
 }
 
-fn semaphore(node: &Coordinator) -> Semaphore {
-    node.semaphore("s", LIMIT)
+fn semaphore(coordinator: &Coordinator) -> Semaphore {
+    coordinator.semaphore("s", LIMIT)
 }
 
-fn schedule(node: &Coordinator) -> Schedule {
-    node.schedule("s", Timetable::every(WAIT / 2).expect("a valid period"))
+fn schedule(coordinator: &Coordinator) -> Schedule {
+    coordinator.schedule("s", Timetable::every(WAIT / 2).expect("a valid period"))
 }
 
 /// Creates the state of the schedule.
-async fn deployed(node: &Coordinator) -> Result<Admin, Error> {
-    schedule(node).run(sleep(WAIT), async |_| Ok(())).await?;
-    Ok(node.admin())
+async fn deployed(coordinator: &Coordinator) -> Result<Admin, Error> {
+    schedule(coordinator).run(sleep(WAIT), async |_| Ok(())).await?;
+    Ok(coordinator.admin())
 }
 
 async fn work<H>(_held: H) {
@@ -96,22 +96,22 @@ fn mutexes() -> Vec<Case> {
         cohort.lock().await?.release().await
     }
     cases!(
-        |node| [
-            node.mutex("m0").lock(),
-            node.mutex("m0").try_lock(),
-            node.mutex("m0").try_lock_for(WAIT),
-            node.mutex("m0").with(work),
-            node.mutex("m0").lock().await?.release(),
-            node.mutex("m0").min_hold(WAIT).lock().await?.release(),
-            node.single_flight("m0").get_or_load(miss, result),
-            node.single_flight("m0").try_get_or_load_for(WAIT, miss, result),
-            node.admin().ask_to_release(Recipe::Mutex, "m0", "the enumeration"),
-            node.admin().grace(Duration::from_millis(20)).force_release(Recipe::Mutex, "m0", "a test"),
-            cohort(node).lock(),
-            cohort(node).try_lock(),
-            cohort(node).try_lock_for(WAIT),
-            cohort(node).with(work),
-            release_second_turn(cohort(node)),
+        |coordinator| [
+            coordinator.mutex("m0").lock(),
+            coordinator.mutex("m0").try_lock(),
+            coordinator.mutex("m0").try_lock_for(WAIT),
+            coordinator.mutex("m0").with(work),
+            coordinator.mutex("m0").lock().await?.release(),
+            coordinator.mutex("m0").min_hold(WAIT).lock().await?.release(),
+            coordinator.single_flight("m0").get_or_load(miss, result),
+            coordinator.single_flight("m0").try_get_or_load_for(WAIT, miss, result),
+            coordinator.admin().ask_to_release(Recipe::Mutex, "m0", "the enumeration"),
+            coordinator.admin().grace(Duration::from_millis(20)).force_release(Recipe::Mutex, "m0", "a test"),
+            cohort(coordinator).lock(),
+            cohort(coordinator).try_lock(),
+            cohort(coordinator).try_lock_for(WAIT),
+            cohort(coordinator).with(work),
+            release_second_turn(cohort(coordinator)),
         ],
         Some(action!(|other| obstacle(other.mutex("m0").lock().await?))),
         action!(|other| other.mutex("m0").try_lock().await.optional()?.is_some()),
@@ -120,16 +120,16 @@ fn mutexes() -> Vec<Case> {
 
 fn rw_locks() -> Vec<Case> {
     cases!(
-        |node| [
-            node.rw_lock("rw").read(),
-            node.rw_lock("rw").try_read(),
-            node.rw_lock("rw").try_read_for(WAIT),
-            node.rw_lock("rw").with_read(work),
-            node.rw_lock("rw").write(),
-            node.rw_lock("rw").try_write(),
-            node.rw_lock("rw").try_write_for(WAIT),
-            node.rw_lock("rw").with_write(work),
-            node.rw_lock("rw").write().await?.downgrade().await?.release(),
+        |coordinator| [
+            coordinator.rw_lock("rw").read(),
+            coordinator.rw_lock("rw").try_read(),
+            coordinator.rw_lock("rw").try_read_for(WAIT),
+            coordinator.rw_lock("rw").with_read(work),
+            coordinator.rw_lock("rw").write(),
+            coordinator.rw_lock("rw").try_write(),
+            coordinator.rw_lock("rw").try_write_for(WAIT),
+            coordinator.rw_lock("rw").with_write(work),
+            coordinator.rw_lock("rw").write().await?.downgrade().await?.release(),
         ],
         Some(action!(|other| obstacle(other.rw_lock("rw").write().await?))),
         action!(|other| other.rw_lock("rw").try_write().await.optional()?.is_some()),
@@ -138,15 +138,15 @@ fn rw_locks() -> Vec<Case> {
 
 fn semaphores() -> Vec<Case> {
     cases!(
-        |node| [
-            semaphore(node).acquire(),
-            semaphore(node).acquire_many(2),
-            semaphore(node).try_acquire(),
-            semaphore(node).try_acquire_many(2),
-            semaphore(node).try_acquire_for(WAIT),
-            semaphore(node).try_acquire_many_for(2, WAIT),
-            semaphore(node).with(work),
-            semaphore(node).acquire_many(2).await?.release(),
+        |coordinator| [
+            semaphore(coordinator).acquire(),
+            semaphore(coordinator).acquire_many(2),
+            semaphore(coordinator).try_acquire(),
+            semaphore(coordinator).try_acquire_many(2),
+            semaphore(coordinator).try_acquire_for(WAIT),
+            semaphore(coordinator).try_acquire_many_for(2, WAIT),
+            semaphore(coordinator).with(work),
+            semaphore(coordinator).acquire_many(2).await?.release(),
         ],
         Some(action!(|other| obstacle(semaphore(other).acquire_many(LIMIT - 1).await?))),
         // Acquire all permits to show that none leaked.
@@ -156,13 +156,13 @@ fn semaphores() -> Vec<Case> {
 
 fn elections() -> Vec<Case> {
     cases!(
-        |node| [
-            node.election("e").value("node").campaign(),
-            node.election("e").value("node").try_campaign(),
-            node.election("e").value("node").try_campaign_for(WAIT),
-            node.election("e").value("node").campaign().await?.set_value("leader"),
-            node.election("e").value("node").campaign().await?.release(),
-            node.election("e").lead(sleep(WAIT), failing_work),
+        |coordinator| [
+            coordinator.election("e").value("node").campaign(),
+            coordinator.election("e").value("node").try_campaign(),
+            coordinator.election("e").value("node").try_campaign_for(WAIT),
+            coordinator.election("e").value("node").campaign().await?.set_value("leader"),
+            coordinator.election("e").value("node").campaign().await?.release(),
+            coordinator.election("e").lead(sleep(WAIT), failing_work),
         ],
         Some(action!(|other| obstacle(other.election("e").value("other").campaign().await?))),
         action!(|other| other.election("e").value("other").try_campaign().await.optional()?.is_some()),
@@ -171,12 +171,12 @@ fn elections() -> Vec<Case> {
 
 fn multi_locks() -> Vec<Case> {
     cases!(
-        |node| [
-            multi(node).lock(),
-            multi(node).try_lock(),
-            multi(node).try_lock_for(WAIT),
-            multi(node).with(work),
-            multi(node).lock().await?.release(),
+        |coordinator| [
+            multi(coordinator).lock(),
+            multi(coordinator).try_lock(),
+            multi(coordinator).try_lock_for(WAIT),
+            multi(coordinator).with(work),
+            multi(coordinator).lock().await?.release(),
         ],
         // Block the second mutex so that the caller holds the first while it waits.
         Some(action!(|other| obstacle(other.mutex("m1").lock().await?))),
@@ -185,17 +185,17 @@ fn multi_locks() -> Vec<Case> {
 }
 
 fn groups() -> Vec<Case> {
-    async fn set_value_and_leave(node: &Coordinator) -> Result<(), Error> {
-        let membership = node.group("g").join("node").await?;
+    async fn set_value_and_leave(coordinator: &Coordinator) -> Result<(), Error> {
+        let membership = coordinator.group("g").join("node").await?;
         membership.set_value("other").await?;
         membership.release().await
     }
     cases!(
-        |node| [
-            node.group("g").join("node"),
-            set_value_and_leave(node),
-            node.group("g").join_persistent("node"),
-            node.group("g").join_persistent("node").await?.release(),
+        |coordinator| [
+            coordinator.group("g").join("node"),
+            set_value_and_leave(coordinator),
+            coordinator.group("g").join_persistent("node"),
+            coordinator.group("g").join_persistent("node").await?.release(),
         ],
         None,
         action!(|other| other.group("g").members().await?.is_empty()),
@@ -204,11 +204,11 @@ fn groups() -> Vec<Case> {
 
 fn double_barriers() -> Vec<Case> {
     cases!(
-        |node| [
-            timeout(WAIT, node.double_barrier("d", 2).enter()),
+        |coordinator| [
+            timeout(WAIT, coordinator.double_barrier("d", 2).enter()),
             // A separate barrier, because all parties of a barrier must agree on their number.
-            node.double_barrier("alone", 1).enter(),
-            node.double_barrier("alone", 1).enter().await?.leave(),
+            coordinator.double_barrier("alone", 1).enter(),
+            coordinator.double_barrier("alone", 1).enter().await?.leave(),
         ],
         None,
         // Two new parties must meet each other, not an earlier party.
@@ -223,9 +223,9 @@ fn double_barriers() -> Vec<Case> {
 
 /// Registers outlive their writers. These cases check that no indeterminate write is applied later.
 fn registers() -> Vec<Case> {
-    async fn write_and_delete(node: &Coordinator) -> Result<bool, Error> {
-        node.register("r").write("node").await?;
-        node.register("r").delete().await
+    async fn write_and_delete(coordinator: &Coordinator) -> Result<bool, Error> {
+        coordinator.register("r").write("node").await?;
+        coordinator.register("r").delete().await
     }
 
     let is_settled: Action<bool> = action!(|other| {
@@ -238,20 +238,20 @@ fn registers() -> Vec<Case> {
         before == after && register.compare_and_set(version, "next").await.optional()?.is_some()
     });
     let registers = cases!(
-        |node| [
-            node.register("r").write("node"),
-            node.register("r").compare_and_set(0, "node"),
-            node.register("r").update(|_| Some("node".into())),
-            node.register("r").write_held(&*node.mutex("m0").lock().await?, "node"),
-            node.register("r").compare_and_delete(node.register("r").write("node").await?),
-            write_and_delete(node),
+        |coordinator| [
+            coordinator.register("r").write("node"),
+            coordinator.register("r").compare_and_set(0, "node"),
+            coordinator.register("r").update(|_| Some("node".into())),
+            coordinator.register("r").write_held(&*coordinator.mutex("m0").lock().await?, "node"),
+            coordinator.register("r").compare_and_delete(coordinator.register("r").write("node").await?),
+            write_and_delete(coordinator),
         ],
         None,
         is_settled,
     );
 
     let counters = cases!(
-        |node| [node.counter("c").add(5), node.counter("c").compare_and_set(0, 5)],
+        |coordinator| [coordinator.counter("c").add(5), coordinator.counter("c").compare_and_set(0, 5)],
         None,
         action!(|other| {
             // Added once, or not at all.
@@ -261,17 +261,21 @@ fn registers() -> Vec<Case> {
     );
 
     let latches = cases!(
-        |node| [
-            node.latch("l", 2).count_down(),
-            node.latch("l", 2).wait_for(WAIT),
-            node.latch("l", 2).reset()
+        |coordinator| [
+            coordinator.latch("l", 2).count_down(),
+            coordinator.latch("l", 2).wait_for(WAIT),
+            coordinator.latch("l", 2).reset()
         ],
         None,
         action!(|other| matches!(other.latch("l", 2).count_down().await?, 0 | 1)),
     );
 
     let barriers = cases!(
-        |node| [node.barrier("b").set(), node.barrier("b").lift(), node.barrier("b").wait_for(WAIT)],
+        |coordinator| [
+            coordinator.barrier("b").set(),
+            coordinator.barrier("b").lift(),
+            coordinator.barrier("b").wait_for(WAIT)
+        ],
         None,
         action!(|other| {
             let barrier = other.barrier("b");
@@ -282,18 +286,18 @@ fn registers() -> Vec<Case> {
     );
 
     let onces = cases!(
-        |node| [node.once("o").run(result), node.once("o").try_run(result)],
+        |coordinator| [coordinator.once("o").run(result), coordinator.once("o").try_run(result)],
         None,
         action!(|other| other.once("o").run(result).await??.result() == "result"),
     );
 
     let schedules = cases!(
-        |node| [
-            schedule(node).run(sleep(WAIT), async |_| Ok(())),
-            schedule(node).run(sleep(WAIT), async |run| failing_work(run.held().clone()).await),
-            deployed(node).await?.pause("s"),
-            deployed(node).await?.run_now("s"),
-            deployed(node).await?.delete_schedule("s"),
+        |coordinator| [
+            schedule(coordinator).run(sleep(WAIT), async |_| Ok(())),
+            schedule(coordinator).run(sleep(WAIT), async |run| failing_work(run.held().clone()).await),
+            deployed(coordinator).await?.pause("s"),
+            deployed(coordinator).await?.run_now("s"),
+            deployed(coordinator).await?.delete_schedule("s"),
         ],
         None,
         action!(|other| {

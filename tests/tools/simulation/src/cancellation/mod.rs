@@ -36,7 +36,8 @@ type Action<T> = fn(&Coordinator) -> Pin<Box<dyn Future<Output = Result<T, Error
 /// One operation of a recipe.
 struct Case {
     name: &'static str,
-    /// Runs the operation on `node`, with any setup, such as the acquisition before a release.
+    /// Runs the operation on `coordinator`, with any setup, such as the acquisition before a
+    /// release.
     operate: Action<()>,
     /// Makes `other` hold a conflicting lock, if the operation can wait.
     obstacle: Option<Action<Obstacle>>,
@@ -50,7 +51,7 @@ type Obstacle = Box<dyn Any + Send>;
 /// Two processes.
 struct Fixture {
     service: MemoryService,
-    node: Coordinator,
+    coordinator: Coordinator,
     other: Coordinator,
 }
 
@@ -166,7 +167,7 @@ async fn drop_at(
         if is_met { injected.fault } else { Fault::None }
     });
 
-    let ended = poll_times((case.operate)(&fixture.node), polls, POLL_INTERVAL).await.is_some();
+    let ended = poll_times((case.operate)(&fixture.coordinator), polls, POLL_INTERVAL).await.is_some();
     sleep(SETTLE_TIME).await;
     fixture.service.clear_on_call();
     (ended, fixture.problem(case).await)
@@ -175,9 +176,9 @@ async fn drop_at(
 impl Fixture {
     async fn new() -> Self {
         let service = MemoryService::with_tokio_time();
-        let node = connect(&service, 1).await;
+        let coordinator = connect(&service, 1).await;
         let other = connect(&service, 2).await;
-        Self { service, node, other }
+        Self { service, coordinator, other }
     }
 
     /// Checks for leftovers of the operation.
@@ -195,7 +196,7 @@ impl Fixture {
             Err(_) => return Some("the next contender is blocked".to_owned()),
         }
 
-        for coordinator in [&self.node, &self.other] {
+        for coordinator in [&self.coordinator, &self.other] {
             if let Err(error) = coordinator.shutdown(SETTLE_TIME).await {
                 return Some(error.to_string());
             }
@@ -231,7 +232,7 @@ impl fmt::Display for InjectedFault {
 pub fn enumerate_a_leak() -> CancellationReport {
     let leaky = Case {
         name: "mutex lock, and forget",
-        operate: |node| Box::pin(async { node.mutex("m0").lock().await.map(std::mem::forget) }),
+        operate: |coordinator| Box::pin(async { coordinator.mutex("m0").lock().await.map(std::mem::forget) }),
         obstacle: None,
         next: |_| Box::pin(async { Ok(true) }),
     };

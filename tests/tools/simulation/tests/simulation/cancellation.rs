@@ -11,7 +11,7 @@ fn cancellation_at_any_poll_leaks_and_blocks_nothing() {
 
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs the flags of ci/simulation.sh")]
-fn a_leak_is_found() {
+fn deliberately_leaked_guard_is_detected() {
     let all = leasehold_simulation::enumerate_a_leak();
     assert!(all.cancellations > 0);
     let [failure] = &all.failures[..] else {

@@ -15,7 +15,7 @@ fn applications_make_progress_after_the_last_fault() {
 }
 
 #[test]
-fn fleets_end_even_complete_and_quiet() {
+fn fleets_converge_to_a_balanced_and_stable_assignment() {
     for seed in 0..40 {
         assert_eq!(run_fleet(seed), Ok(()), "seed {seed}");
     }
@@ -30,7 +30,7 @@ fn schedules_with_skewed_clocks_keep_their_guarantees() {
 
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs the flags of ci/simulation.sh")]
-fn same_seed_repeats_and_other_seed_differs() {
+fn runs_are_determined_by_their_seed() {
     let mut hashes = Vec::new();
     for seed in 0..40 {
         let plan = Plan::from_seed(seed);

@@ -7,7 +7,8 @@ use proptest::sample::select;
 use super::*;
 
 const ITEMS: usize = 40;
-const NORMAL: Conditions = Conditions { distrusts_newcomers: false, accepts_offers: true, room: usize::MAX };
+const NORMAL: Conditions =
+    Conditions { distrusts_newcomers: false, accepts_offers: true, capacity: usize::MAX };
 
 #[derive(Debug, Clone)]
 struct Member {
@@ -45,7 +46,7 @@ prop_compose! {
         mut member in any_healthy_member(),
         state in select(&[MemberState::Healthy, MemberState::Offering, MemberState::Probing][..]),
         unlisted in any_keys(),
-        room in prop_oneof![Just(usize::MAX), 0..ITEMS],
+        capacity in prop_oneof![Just(usize::MAX), 0..ITEMS],
         is_new in any::<bool>(),
         is_alive in prop::bool::weighted(0.8),
         distrusts_newcomers in any::<bool>(),
@@ -54,7 +55,7 @@ prop_compose! {
         member.listed.retain(|key| !unlisted.contains(key));
 
         let accepts_offers = accepts_offers && state == MemberState::Healthy;
-        let conditions = Conditions { distrusts_newcomers, accepts_offers, room };
+        let conditions = Conditions { distrusts_newcomers, accepts_offers, capacity };
         Member { state, claims: Claims { state, is_new, ..member.claims }, conditions, is_alive, ..member }
     }
 }
@@ -104,12 +105,12 @@ fn assert_even(fleet: &[Member], items: usize) {
 
 proptest! {
     #[test]
-    fn equal_members_reach_even_shares(
+    fn equivalent_members_converge_on_even_shares(
         mut fleet in vec(any_healthy_member(), 1..9),
         at_once in 1..9_usize,
-        are_all_sick: bool,
+        are_all_unhealthy: bool,
     ) {
-        if are_all_sick {
+        if are_all_unhealthy {
             for member in &mut fleet {
                 member.state = MemberState::Offering;
                 member.conditions.accepts_offers = false;
@@ -121,7 +122,7 @@ proptest! {
     }
 
     #[test]
-    fn a_join_and_a_leave_move_a_single_share(
+    fn joining_or_leaving_moves_only_one_share_of_the_items(
         items in 0..100_usize,
         members in 1..9_usize,
         at_once in 1..9_usize,
@@ -140,14 +141,14 @@ proptest! {
     }
 
     #[test]
-    fn any_fleet_comes_to_rest_and_leaves_no_item_open_to_a_member_with_room(
+    fn any_fleet_converges_and_claims_every_item_it_has_capacity_for(
         mut fleet in vec(any_member(), 1..7),
         at_once in 1..7_usize,
     ) {
         converge(&mut fleet, at_once, Duration::from_secs(4));
 
         for (index, member) in fleet.iter().enumerate() {
-            if member.is_alive && member.claims.keys.len() < member.conditions.room {
+            if member.is_alive && member.claims.keys.len() < member.conditions.capacity {
                 let is_claimed = |key| fleet.iter().any(|member| member.claims.keys.contains(key));
                 assert!(member.listed.iter().all(is_claimed));
                 assert_eq!(plan(&fleet, index, Duration::ZERO).offered, []);
@@ -165,7 +166,7 @@ proptest! {
             let keys = &plan.claims.keys;
             assert!(plan.kept.iter().all(|key| keys.contains(key)));
             assert!(keys.iter().all(|key| member.listed.contains(key)));
-            assert!(keys.len() <= member.conditions.room.max(plan.kept.len()));
+            assert!(keys.len() <= member.conditions.capacity.max(plan.kept.len()));
 
             if member.claims.is_new && fleet.iter().any(|member| !member.claims.is_new) {
                 assert!(keys.iter().all(|key| plan.kept.contains(key) || plan.unclaimed.contains(key)));
@@ -175,7 +176,7 @@ proptest! {
 }
 
 #[test]
-fn an_item_opens_to_twice_as_many_members_each_second() {
+fn members_eligible_for_an_unclaimed_item_double_every_second() {
     let fleet = vec![healthy(1); 20];
     let claims: Vec<_> = fleet.iter().map(|member| &member.claims).collect();
     let listed = &fleet[0].listed;

@@ -123,8 +123,8 @@ public final class CuratorPeer {
         return readWriteLocks.computeIfAbsent(path, made -> new InterProcessReadWriteLock(client, made));
     }
 
-    private static String acquire(InterProcessLock lock, long patience) throws Exception {
-        return lock.acquire(patience, TimeUnit.MILLISECONDS) ? "got" : "busy";
+    private static String acquire(InterProcessLock lock, long timeoutMs) throws Exception {
+        return lock.acquire(timeoutMs, TimeUnit.MILLISECONDS) ? "got" : "busy";
     }
 
     /** Increments the number in a file under the lock, with a separate read and write. */

@@ -1,0 +1,162 @@
+//! A shared cluster that someone else runs: a restricted user, a fixed prefix, metrics and a proxy.
+//!
+//! The versions of etcd differ here, so `ci/steps/versions.sh` runs these tests on each version.
+
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions, GetOptions};
+use futures::future::join_all;
+use leasehold::backend::Severity;
+use leasehold::interop::ClientLayout;
+use leasehold::{CoordinatorBuilder, ErrorKind};
+use leasehold_core::backend::{AttemptIds, KeyKind, LockBackend, OwnEntry};
+use leasehold_fixtures::servers::{EtcdCluster, EtcdServer, ServerOptions};
+use leasehold_fixtures::{spawn_lock, until, until_listed};
+use leasehold_testkit::proxy::Proxy;
+use leasehold_testkit::{TEST_TIMEOUT, soon};
+
+use crate::fixture::*;
+
+fn server_options() -> ServerOptions {
+    ServerOptions::default().arg("--bcrypt-cost=4")
+}
+
+/// Starts a server on which the `app` user can only access keys under `/prod/`.
+async fn restricted_server() -> EtcdServer {
+    let server = EtcdServer::start(server_options()).await;
+    server.require_users("/prod/", "pw").await;
+    server
+}
+
+fn builder(user: &str, hosts: &str, rest: &str) -> CoordinatorBuilder {
+    let builder = leasehold::builder(format!("etcd://{user}{hosts}{rest}")).unwrap();
+    builder.connect_timeout(TEST_TIMEOUT).request_timeout(TEST_TIMEOUT)
+}
+
+fn app(hosts: &str) -> CoordinatorBuilder {
+    builder("app:pw@", hosts, "/prod?root=/")
+}
+
+#[tokio::test]
+async fn the_root_is_prepended_verbatim_to_every_key() {
+    let server = restricted_server().await;
+    let at = |rest| builder("app:pw@", &server.endpoint(), rest);
+    for (rest, keys) in [("/prod", "with prod/;"), ("/a?root=/prod", "with /proda/;")] {
+        for is_read_only in [false, true] {
+            let error = at(rest).read_only(is_read_only).connect().await.unwrap_err();
+            assert!(
+                error.kind() == ErrorKind::PermissionDenied && error.to_string().contains(keys),
+                "{error}"
+            );
+        }
+    }
+
+    let first = at("/a?root=/prod/").connect().await.unwrap();
+    let second = at("/prod/a?root=/").connect().await.unwrap();
+    let foreign = |coordinator: &leasehold::Coordinator, path| {
+        coordinator.at(ClientLayout::EtcdV3, path).mutex().unwrap()
+    };
+    for (admin, held, awaited) in [
+        (first.admin(), first.mutex("x"), second.mutex("x")),
+        (first.admin().layout(ClientLayout::EtcdV3), foreign(&first, "x"), foreign(&second, "prod/x")),
+    ] {
+        let guard = held.lock().await.unwrap();
+        let waiting = spawn_lock(awaited);
+        until_listed(admin, "x", 2).await;
+        first.register("r").write_held(&guard, "v").await.unwrap();
+        guard.release().await.unwrap();
+        soon(waiting).await.unwrap().unwrap().release().await.unwrap();
+    }
+
+    let mut client = Client::connect([server.endpoint()], Some(ConnectOptions::new().with_user("app", "pw")))
+        .await
+        .unwrap();
+    assert_eq!(
+        client.get("/prod/a/registers/", Some(GetOptions::new().with_prefix())).await.unwrap().count(),
+        1
+    );
+}
+
+#[tokio::test]
+async fn listing_own_entries_works_with_a_root_prefix() {
+    let server = EtcdServer::start(server_options()).await;
+    let session = backend(&server.endpoint()).root("/größe-").open_session(options(TTL)).await.unwrap();
+    let attempt = enqueue(&*session.queue(&lock("a")), &AttemptIds::new().unwrap()).await;
+    // The second listing relies on the first.
+    for _ in 0..2 {
+        assert_eq!(session.own_entries().await.unwrap(), [OwnEntry { queue: lock("a"), attempt }]);
+    }
+    assert_eq!(session.queues(KeyKind::Mutex, "").await.unwrap(), [lock("a")]);
+}
+
+/// Returns the numbers of failed requests and of completed renewals in the whole cluster.
+async fn failures_and_renewals(cluster: &EtcdCluster) -> (u64, u64) {
+    const HANDLED: &str = "grpc_server_handled_total";
+    let all = join_all(cluster.nodes().iter().map(EtcdServer::metrics)).await;
+    let sum =
+        |labels: &[(&str, &str)]| all.iter().map(|metrics| metrics.with(HANDLED, labels) as u64).sum::<u64>();
+    (sum(&[]) - sum(&[("grpc_code", "OK")]), sum(&[("grpc_method", "LeaseKeepAlive")]))
+}
+
+#[tokio::test]
+async fn a_healthy_client_adds_no_failures_to_server_metrics() {
+    for user in ["", "app:pw@"] {
+        let cluster = EtcdCluster::start(server_options()).await;
+        if !user.is_empty() {
+            cluster.node(0).require_users("/prod/", "pw").await;
+        }
+
+        // Keep every watch stream open, because etcd counts closing one as a failure, whichever
+        // client does it.
+        let mut coordinators = Vec::new();
+        // A slow reply triggers probes, so a busy machine needs extra rounds.
+        until(async || {
+            let (failures, renewals) = failures_and_renewals(&cluster).await;
+            let coordinator =
+                builder(user, &cluster.endpoints().join(","), "/prod?root=/&ttl=6s").connect().await.unwrap();
+            let guard = coordinator.mutex("a").lock().await;
+            let waiting = spawn_lock(coordinator.mutex("a"));
+            until(async || failures_and_renewals(&cluster).await.1 >= renewals + 2).await;
+
+            drop(guard);
+            drop(waiting.await);
+            coordinators.push(coordinator);
+            failures_and_renewals(&cluster).await.0 == failures
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn mixed_clusters_are_detected_even_for_a_restricted_user() {
+    let (first, second) = tokio::join!(restricted_server(), restricted_server());
+    let both = format!("{},{}", first.endpoint(), second.endpoint());
+    for (hosts, expected) in [(&first.endpoint(), 0), (&both, 2)] {
+        let reports = app(hosts).server_reports().await.unwrap();
+        let problems = reports
+            .iter()
+            .flat_map(|report| &report.findings)
+            .filter(|found| found.severity == Severity::Problem);
+        assert_eq!(problems.count(), expected, "{reports:?}");
+    }
+    // A server that takes more than a second is skipped.
+    until(async || app(&both).connect().await.is_err_and(|error| error.kind() == ErrorKind::InvalidConfig))
+        .await;
+}
+
+/// Newer versions deny the proxy's renewals, and the proxy then replies with the remaining time.
+#[tokio::test]
+async fn a_guard_behind_the_grpc_proxy_never_outlives_its_lease() {
+    const TTL: Duration = Duration::from_secs(12);
+    let server = restricted_server().await;
+    let proxy = GrpcProxy::start(&server).await;
+    let link = Proxy::start(&proxy.endpoint).await;
+    let holder = app(&link.endpoint()).ttl(TTL).connect().await.unwrap();
+    let rival = app(&server.endpoint()).connect().await.unwrap();
+    let guard = holder.mutex("a").lock().await.unwrap();
+    tokio::time::sleep(TTL * 5 / 6).await;
+    // From here on, only the local deadline can tell the holder that it has lost the lock.
+    link.cut();
+    let _next = soon(rival.mutex("a").lock()).await.unwrap();
+    assert!(!guard.is_held(), "two holders");
+}
