@@ -1,15 +1,13 @@
 //! Passwords from files and variables, certificates, and their error messages.
 
 use std::process::{Output, Stdio};
-use std::time::Duration;
 
 use leasehold_fixtures::certificates::{Authority, LOCAL_HOSTS};
 use leasehold_fixtures::servers::{EtcdServer, RedisServer, ServerOptions, ServerTls};
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// Longer than any expected wait in this file.
-const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+use crate::fixture::TEST_TIMEOUT;
 
 async fn output(url: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_leasehold"));

@@ -3,7 +3,7 @@
 use std::fs;
 
 use futures_util::future::join_all;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::time::timeout;
@@ -12,16 +12,13 @@ use crate::fixture::{
     TEST_TIMEOUT, check, command, is_running, json_output, output, spawn_cli, spawn_holder, status, text,
     wait_for_exit_code, wait_until_exited, wait_until_queued,
 };
+use crate::job::send;
 
 /// The TTL is longer than any test, so only a proof of death can free a lock.
 fn new_file() -> (TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     let url = format!("sqlite://{}/locks.db?ttl=1h", directory.path().display());
     (directory, url)
-}
-
-fn signal(pid: u32, signal: Signal) {
-    kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap(), signal).unwrap();
 }
 
 fn parent_of(pid: u32) -> u32 {
@@ -71,12 +68,12 @@ async fn a_job_that_survives_leasehold_and_the_watchdog_keeps_the_lock() {
     let watchdog = parent_of(pids[0]);
     let survivor = pids[1];
     holder.pause();
-    signal(watchdog, Signal::KILL);
+    send(watchdog, Signal::KILL);
     holder.kill().await;
     wait_until_exited(pids[0]).await;
     assert!(is_running(survivor));
     assert_eq!(status(&url, &["run", "a", "--no-wait", "--", "true"]).await, Some(75));
-    signal(survivor, Signal::KILL);
+    send(survivor, Signal::KILL);
     assert_eq!(status(&url, &["run", "a", "--", "true"]).await, Some(0));
 }
 
@@ -85,7 +82,7 @@ async fn daemon_left_by_a_finished_job_does_not_keep_the_lock() {
     let (_directory, url) = new_file();
     let started = output(&url, &["run", "a", "--", "sh", "-c", "sleep 60 >/dev/null 2>&1 & echo $!"]).await;
     assert_eq!(status(&url, &["run", "a", "--no-wait", "--", "true"]).await, Some(0));
-    signal(text(&started.stdout).trim().parse().unwrap(), Signal::KILL);
+    send(text(&started.stdout).trim().parse().unwrap(), Signal::KILL);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,6 +11,7 @@ use leasehold_fixtures::services::{PooledServer, ServerPool};
 use leasehold_fixtures::{spawn_lock, until_queued};
 use leasehold_testkit::TEST_TIMEOUT;
 use leasehold_testkit::proxy::Proxy;
+pub(crate) use leasehold_testkit::soon;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
@@ -24,10 +25,6 @@ pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 static POOL: ServerPool<(KubernetesServer, EtcdServer)> = ServerPool::new();
 static STARTS: Semaphore = Semaphore::const_new(1);
-
-pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
-    timeout(TEST_TIMEOUT, future).await.expect("timed out")
-}
 
 pub(crate) struct Fixture {
     pub(crate) servers: PooledServer<(KubernetesServer, EtcdServer)>,

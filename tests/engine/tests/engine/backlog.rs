@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
-const PLACES: usize = 128;
 const TASKS: usize = 3 * PLACES;
 
 type Waiter = JoinHandle<Result<FencingToken, Error>>;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use leasehold::memory::{Fault, MemoryBackend, MemoryService, Operation};
 use leasehold::{Coordinator, CoordinatorBuilder};
-use leasehold_core::backend::{KeyKind, KeyPath, LockBackend, Session, SessionOptions};
-use leasehold_core::config::Namespace;
+use leasehold_core::backend::{LockBackend, Session, SessionOptions};
+pub(crate) use leasehold_fixtures::contract::lock as path;
 pub(crate) use leasehold_testkit::SeededRng;
 use leasehold_testkit::conformance::is_nightly;
 use tokio::runtime::Handle;
@@ -15,6 +15,8 @@ use tokio::time::sleep;
 
 pub(crate) const TTL: Duration = Duration::from_secs(10);
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of places that a coordinator has in each queue.
+pub(crate) const PLACES: usize = 128;
 /// The delay that timers and yields may add on paused time.
 pub(crate) const TICK: Duration = Duration::from_millis(2);
 
@@ -95,10 +97,6 @@ pub(crate) fn inject_at(
 
 pub(crate) fn session_of(coordinator: &Coordinator) -> Option<String> {
     coordinator.status().borrow().session.clone()
-}
-
-pub(crate) fn path(name: &str) -> KeyPath {
-    KeyPath::new(&Namespace::default(), KeyKind::Mutex, name).unwrap()
 }
 
 /// Returns the number of entries of the mutex `one`.

@@ -12,8 +12,6 @@ use tokio::time::sleep;
 
 use crate::fixture::*;
 
-const PLACES: usize = 128;
-
 /// More readers than the budget has room for.
 const BACKLOG: usize = 1_300;
 

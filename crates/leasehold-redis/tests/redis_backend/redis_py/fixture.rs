@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use leasehold_fixtures::interop::{self, InteropRecorder};
 use leasehold_fixtures::process::Worker;
-use leasehold_fixtures::servers::{RedisServer, ServerOptions};
+use leasehold_fixtures::servers::RedisServer;
 pub(crate) use leasehold_fixtures::{build_peer, request, until};
 use leasehold_redis::{RedisConfig, SingleKeyClient, SingleKeyLock};
 pub(crate) use leasehold_testkit::soon;
 
-pub(crate) const TTL: Duration = Duration::from_secs(2);
+pub(crate) use crate::fixture::server;
 
-pub(crate) async fn server() -> RedisServer {
-    RedisServer::start(ServerOptions::default()).await
-}
+pub(crate) const TTL: Duration = Duration::from_secs(2);
 
 pub(crate) async fn single_key_client(endpoint: &str) -> SingleKeyClient {
     let builder =

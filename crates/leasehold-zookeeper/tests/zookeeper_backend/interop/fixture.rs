@@ -14,8 +14,9 @@ use leasehold_zookeeper::ZooKeeperBackend;
 use tokio::sync::OnceCell;
 use zookeeper_client::{Acls, Client, CreateMode, Error};
 
+pub(crate) use crate::fixture::TICK;
+
 pub(crate) const TTL: Duration = Duration::from_secs(4);
-pub(crate) const TICK: Duration = Duration::from_millis(500);
 
 /// Returns the shared server. Tests must not disrupt it.
 pub(crate) async fn server() -> &'static ZooKeeperServer {
