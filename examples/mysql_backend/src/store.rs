@@ -130,11 +130,14 @@ impl Store for MySqlStore {
         let ttl = self.session.ttl.as_micros();
 
         // An expired session must stay expired, even if nobody has swept it yet. Renewals can
-        // overtake each other, so we make sure that the expiry time only ever increases.
+        // overtake each other, so we lock the row before reading the clock. Otherwise a delayed
+        // renewal could move the expiry time backwards.
         let sql = format!(
-            "UPDATE lh_sessions SET expires_at = GREATEST(expires_at + 1, {NOW} + {ttl})
-                 WHERE id = '{session}' AND expires_at > {NOW};
-             SELECT ROW_COUNT() AS is_renewed"
+            "START TRANSACTION;
+             SELECT COUNT(*) INTO @locked FROM lh_sessions WHERE id = '{session}' FOR UPDATE;
+             UPDATE lh_sessions SET expires_at = {NOW} + {ttl} WHERE id = '{session}' AND expires_at > {NOW};
+             SELECT ROW_COUNT() AS is_renewed;
+             COMMIT"
         );
 
         let rows = self.renewals.query("renew session", sql).await?;

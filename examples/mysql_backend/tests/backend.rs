@@ -114,6 +114,24 @@ async fn a_session_survives_a_connection_that_stops_responding() {
     assert_session_survives(Proxy::drop_replies).await;
 }
 
+#[tokio::test]
+async fn a_renewal_corrects_the_expiry_time_after_the_clock_steps_back() {
+    let server = Server::start().await;
+    let _session = open_session_at(&server.address(), SHORT_TTL).await.unwrap();
+    let mut admin = server.connect().await.unwrap();
+
+    let far_future = i64::MAX / 2;
+    admin.query_drop(format!("UPDATE lh_sessions SET expires_at = {far_future}")).await.unwrap();
+
+    let corrected = async {
+        let sql = format!("SELECT id FROM lh_sessions WHERE expires_at < {far_future}");
+        while admin.query::<mysql_async::Row, _>(&sql).await.unwrap().is_empty() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(MINUTE, corrected).await.expect("the session's locks would outlive a crash");
+}
+
 async fn assert_session_survives(fault: impl FnOnce(&Proxy)) {
     let server = Server::start().await;
     let proxy = Proxy::start(&server.address()).await;
