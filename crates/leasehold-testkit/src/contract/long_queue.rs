@@ -1,6 +1,7 @@
 //! A queue that is longer than a typical page of results.
 //!
 //! If a backend reads only the first page, a waiter can overlook the holder and take its lock.
+//! To fill the queue within the time limit, a backend has to manage about five writes per second.
 
 use futures::{StreamExt, stream};
 use leasehold_core::backend::{AttemptId, Contenders, EnqueueOutcome, Mode, QueueScope};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use leasehold_core::backend::{
     AttemptId, BackendError, BackendErrorKind, Contenders, EnqueueOutcome, EnqueueStatus, Entry, KeyKind,
-    KeyPath, Mode, NewEntry, Queue, QueueScope, RegisterWrite, Session, SessionOptions, UpdateEntry,
-    UpdateEntryOutcome, WatchTarget, WithdrawOutcome,
+    KeyPath, Mode, NewEntry, Queue, QueueScope, RegisterWrite, Session, UpdateEntry, UpdateEntryOutcome,
+    WatchTarget, WithdrawOutcome,
 };
 use tokio::time::{Instant, sleep};
 
@@ -60,16 +60,6 @@ impl Fixture {
     /// Like `client`, but unaffected by network faults.
     pub(super) async fn direct_client(&self) -> QueueClient {
         QueueClient::new(self.direct_session().await, &self.path("q"))
-    }
-
-    /// Like `client`, for a session that is meant to expire. No request times out earlier.
-    pub(super) async fn expiring_client(&self) -> QueueClient {
-        // The fraction exposes a backend that rounds the TTL down without reporting it.
-        let whole_seconds = (self.service.ttl() * 2).as_secs();
-        let ttl = Duration::from_secs(whole_seconds) + Duration::from_millis(900);
-
-        let short_ttl = |options| SessionOptions { ttl, ..options };
-        QueueClient::new(self.session_with(self.service.backend(), short_ttl).await, &self.path("q"))
     }
 
     /// Returns this fixture's keys that contain the id of `attempt`.

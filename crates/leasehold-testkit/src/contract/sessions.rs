@@ -132,34 +132,62 @@ pub(super) async fn close_removes_entries_and_tombstones(fixture: Fixture) {
     soon("a second close finishes", client.session.close()).await;
 }
 
-pub(super) async fn a_dropped_session_expires_after_its_ttl(fixture: Fixture) {
-    let client = fixture.expiring_client().await;
-    let other = fixture.direct_client().await;
-    let attempt = client.enqueue_new().await;
-    other.wait_for_attempts("the entry exists", &[attempt]).await;
-    let ttl = client.session.ttl();
-    let QueueClient { session, queue } = client;
-    let liveness = session.liveness().clone();
+/// Fractions of a second to add to a TTL. They expose a backend that truncates the TTL or rounds it
+/// to the nearest second, without reporting the result.
+const TTL_FRACTIONS: [Duration; 2] = [Duration::from_millis(900), Duration::from_millis(490)];
 
-    // A queue handle does not keep the session alive.
-    drop(session);
-    assert_expires_on_time(&other, attempt, &liveness, ttl).await;
-    drop(queue);
+/// An entry whose session is meant to expire.
+struct ExpiringEntry {
+    owner: QueueClient,
+    /// A client that is unaffected by network faults.
+    observer: QueueClient,
+    attempt: AttemptId,
+}
+
+impl ExpiringEntry {
+    async fn create(fixture: &Fixture, ttl_fraction: Duration) -> Self {
+        let path = fixture.path(&ttl_fraction.as_millis().to_string());
+        let observer = QueueClient::new(fixture.direct_session().await, &path);
+
+        let whole_seconds = (fixture.service.ttl() * 2).as_secs();
+        let ttl = Duration::from_secs(whole_seconds) + ttl_fraction;
+        let short_ttl = |options| SessionOptions { ttl, ..options };
+        let owner = QueueClient::new(fixture.session_with(fixture.service.backend(), short_ttl).await, &path);
+
+        let attempt = owner.enqueue_new().await;
+        observer.wait_for_attempts("the entry exists", &[attempt]).await;
+        Self { owner, observer, attempt }
+    }
+}
+
+pub(super) async fn a_dropped_session_expires_after_its_ttl(fixture: Fixture) {
+    let check = async |ttl_fraction| {
+        let ExpiringEntry { owner, observer, attempt } = ExpiringEntry::create(&fixture, ttl_fraction).await;
+        let QueueClient { session, queue } = owner;
+        let ttl = session.ttl();
+        let liveness = session.liveness().clone();
+
+        // A queue handle does not keep the session alive.
+        drop(session);
+        assert_expires_on_time(&observer, attempt, &liveness, ttl).await;
+        drop(queue);
+    };
+
+    join_all(TTL_FRACTIONS.map(check)).await;
 }
 
 pub(super) async fn a_session_expires_one_ttl_after_its_last_renewal(fixture: Fixture) {
-    let observer = fixture.direct_client().await;
-    let client = fixture.expiring_client().await;
-    let attempt = client.enqueue_new().await;
-    let ttl = client.session.ttl();
-    observer.wait_for_attempts("the entry exists", &[attempt]).await;
+    let entries = join_all(TTL_FRACTIONS.map(|fraction| ExpiringEntry::create(&fixture, fraction))).await;
 
     // If each renewal added a TTL to the expiry time, the session would build up more extra time
     // here than we allow for a busy machine.
-    sleep(ttl + SLACK / 2).await;
+    sleep(entries[0].owner.session.ttl() + SLACK / 2).await;
     fixture.service.cut().await;
 
-    assert_expires_on_time(&observer, attempt, client.session.liveness(), ttl).await;
+    let checks = entries.iter().map(|ExpiringEntry { owner, observer, attempt }| {
+        assert_expires_on_time(observer, *attempt, owner.session.liveness(), owner.session.ttl())
+    });
+    join_all(checks).await;
 }
 
 /// Asserts that the entry of a session that has just stopped renewing is removed within about one
@@ -192,10 +220,8 @@ async fn assert_expires_on_time(
 }
 
 pub(super) async fn a_disconnected_session_is_marked_lost_before_it_expires(fixture: Fixture) {
-    let observer = fixture.direct_client().await;
-    let client = fixture.expiring_client().await;
-    let attempt = client.enqueue_new().await;
-    observer.wait_for_attempts("the entry exists", &[attempt]).await;
+    let ExpiringEntry { owner: client, observer, attempt } =
+        ExpiringEntry::create(&fixture, TTL_FRACTIONS[0]).await;
 
     // Disconnect between two renewals.
     sleep(fixture.service.ttl() * 4 / 7).await;

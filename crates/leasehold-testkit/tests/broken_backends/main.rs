@@ -149,6 +149,8 @@ table! {
         "sessions::a_dropped_session_expires_after_its_ttl", "still alive";
     RenewalTruncatesTheTtl: "Session 2",
         "sessions::a_session_expires_one_ttl_after_its_last_renewal", "still alive";
+    RenewalRoundsTheTtl: "Session 2",
+        "sessions::a_session_expires_one_ttl_after_its_last_renewal", "still alive";
     RenewalAddsToTheExpiryTime: "Session 2",
         "sessions::a_session_expires_one_ttl_after_its_last_renewal", "to expire";
 }

@@ -19,11 +19,14 @@ use leasehold_core::backend::{
     VersionedValue,
 };
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::{Result, StoreBug, round_trip};
 
 const PAGE_SIZE: usize = 1_000;
+
+/// Writes take longer than reads, as they would on a disk.
+const COMMIT_LATENCY: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Default)]
 pub(crate) struct Database {
@@ -92,6 +95,10 @@ impl BrokenStore {
         Duration::from_secs(self.session.ttl.as_secs())
     }
 
+    fn rounded_ttl(&self) -> Duration {
+        Duration::from_secs_f64(self.session.ttl.as_secs_f64().round())
+    }
+
     /// Runs `body` atomically, provided that this session is still alive.
     fn transaction<T>(&self, body: impl FnOnce(&mut Database) -> T) -> Result<T> {
         let mut database = self.database.lock();
@@ -134,6 +141,7 @@ impl Store for BrokenStore {
             let expiry = database.sessions.get_mut(&self.session.id).unwrap();
             *expiry = match self.bug {
                 StoreBug::RenewalTruncatesTheTtl => Instant::now() + self.truncated_ttl(),
+                StoreBug::RenewalRoundsTheTtl => Instant::now() + self.rounded_ttl(),
                 StoreBug::RenewalAddsToTheExpiryTime => *expiry + self.session.ttl,
                 _ => Instant::now() + self.session.ttl,
             };
@@ -159,6 +167,7 @@ impl Store for BrokenStore {
 
     async fn enqueue(&self, queue: &KeyPath, new: &NewEntry) -> Result<EnqueueReply> {
         let NewEntry { attempt, mode, value, only_if_free } = new.clone();
+        sleep(COMMIT_LATENCY).await;
 
         self.transaction(|database| {
             if database.tombstones.contains_key(&attempt) {
@@ -190,6 +199,8 @@ impl Store for BrokenStore {
         attempt: AttemptId,
         status: EnqueueStatus,
     ) -> Result<Option<EntryRevision>> {
+        sleep(COMMIT_LATENCY).await;
+
         self.transaction(|database| {
             let removed = database.entries.remove(&attempt);
 

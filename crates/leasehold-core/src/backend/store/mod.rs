@@ -87,6 +87,9 @@ pub trait Store: Send + Sync + 'static {
 
     /// Removes expired sessions and returns the time until another session could expire.
     ///
+    /// The core schedules the next sweep from this time. If you return `None` while other sessions
+    /// exist, their locks are freed late, and the contract suite can't check when they expire.
+    ///
     /// If `is_awaited` is `false`, this session isn't watching any queues and you may skip the
     /// sweep.
     fn sweep(&self, is_awaited: bool) -> impl Request<Option<Duration>>;

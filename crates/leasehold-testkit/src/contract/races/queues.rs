@@ -263,13 +263,13 @@ pub(crate) async fn a_reload_does_not_hide_a_concurrent_change(fixture: Fixture)
             client.enqueue(attempt, Mode::Shared).await;
             assert_eq!(client.attempts().await, [attempt], "round {round}: a reload hid an enqueue");
         };
-        join(stagger(round / 5, reload()), stagger(round, enqueueing)).await;
+        check_during(stagger(round, enqueueing), reload).await;
 
         let withdrawing = async {
             client.withdraw(attempt).await;
             assert_eq!(client.attempts().await, [], "round {round}: a reload hid a withdrawal");
         };
-        join(stagger(round / 5, reload()), stagger(round, withdrawing)).await;
+        check_during(stagger(round, withdrawing), reload).await;
     }
 }
 
