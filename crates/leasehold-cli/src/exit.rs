@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_has_the_cause_once_and_no_method_name() {
+    fn error_message_omits_the_method_name_and_source_error() {
         let client = io::Error::other("tcp connect error");
         let error = Error::new(ErrorKind::Unavailable, "try_lock_for", "no answer").with_source(client);
         assert_eq!(CliError::from(error.clone()).message, "no answer");

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn http_pages_are_treated_as_lost_replies_and_report_their_status() {
+    async fn non_grpc_responses_count_as_lost_replies_and_report_the_http_status() {
         for http_status in 200..600 {
             let text = format!("HTTP status {http_status}");
             for body in ["<html>Sorry</html>", r#"{"error":"no route"}"#, "etcdserver: no leader"] {

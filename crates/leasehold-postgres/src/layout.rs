@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_layout_has_the_supported_version() {
+    fn the_schema_creation_sql_uses_the_current_format_version() {
         assert!(schema::creation_sql().contains(&format!("NOT NULL DEFAULT {VERSION},")));
     }
 }

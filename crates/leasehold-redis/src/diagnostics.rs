@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn clock_skew_is_reported_only_beyond_the_round_trip() {
+    fn clock_skew_explained_by_round_trip_time_is_not_reported() {
         let at = |millis| SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
         let clock = |info: &str| server_report(&report(info), 0, at(1_000), at(1_500)).clock_skew;
         assert_eq!(clock(""), None);

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn counts_polls() {
+    async fn poll_times_stops_after_the_given_number_of_polls() {
         assert_eq!(poll_times(ready_at(1), 0, NEVER).await, None);
         assert_eq!(poll_times(ready_at(3), 2, NEVER).await, None);
         assert_eq!(poll_times(ready_at(3), 3, NEVER).await, Some(3));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_future_is_dropped_after_each_poll_count() {
+    async fn the_future_is_dropped_one_poll_later_on_each_attempt() {
         let mut dropped_at = Vec::new();
         let output = drop_at_every_poll(NEVER, || ready_at(4), async |polls| dropped_at.push(polls)).await;
         assert_eq!(output, 4);

@@ -98,7 +98,7 @@ async fn read_until_closed(client: &mut TcpStream) -> (usize, Option<ErrorKind>)
 }
 
 #[tokio::test]
-async fn forwards_data_and_half_closes() {
+async fn data_and_half_closes_are_forwarded() {
     let (echo, proxy, mut client) = after_echo("hello").await;
     assert_eq!(proxy.counts().accepted, 1);
     assert_eq!(proxy.connections(), 1);
@@ -396,7 +396,7 @@ async fn a_dropped_proxy_closes_its_connections_and_port() {
 }
 
 #[tokio::test]
-async fn counts_can_be_awaited_from_many_tasks() {
+async fn several_tasks_can_wait_for_a_connection_count() {
     let (_echo, proxy) = pair().await;
     let proxy = Arc::new(proxy);
     let waiters = [1, 2, 3].map(|connections| {

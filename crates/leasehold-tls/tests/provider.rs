@@ -11,7 +11,7 @@ async fn count_cipher_suites() -> usize {
 }
 
 #[tokio::test]
-async fn an_installed_provider_takes_precedence_over_a_feature() {
+async fn an_installed_crypto_provider_overrides_the_cargo_feature() {
     assert!(count_cipher_suites().await > 1 && CryptoProvider::get_default().is_none());
     let mut provider = aws_lc_rs::default_provider();
     provider.cipher_suites.truncate(1);

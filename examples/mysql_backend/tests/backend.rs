@@ -31,7 +31,7 @@ async fn the_demo_runs() {
 }
 
 #[tokio::test]
-async fn an_unsafe_server_is_rejected() {
+async fn a_non_durable_read_only_or_non_innodb_server_is_rejected() {
     let server = Server::start().await;
     open_session(&server).await.unwrap().close().await;
 
@@ -50,7 +50,7 @@ async fn an_unsafe_server_is_rejected() {
 }
 
 #[tokio::test]
-async fn the_servers_defaults_cannot_hide_an_entry() {
+async fn a_global_sql_select_limit_does_not_truncate_the_entry_list() {
     let server = Server::start().await;
     server.restart("SET GLOBAL sql_select_limit = 1, sql_safe_updates = 1;").await;
     let session = open_session(&server).await.unwrap();
@@ -91,7 +91,7 @@ async fn a_guarded_write_sees_an_eviction_that_commits_while_it_waits() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_fails_after_sending_its_row_is_an_error() {
+async fn a_transaction_error_after_the_result_row_is_not_ignored() {
     let server = Server::start().await;
     let session = open_session(&server).await.unwrap();
     let held = acquire(&*session).await;

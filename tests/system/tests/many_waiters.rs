@@ -183,7 +183,7 @@ async fn check_a_backlog_of_reads(url: &str, names: &[&str], other_locks: usize)
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn a_backlog_of_reads_does_not_fill_a_zookeeper_session() {
+async fn reader_backlog_stays_within_the_zookeeper_session_limit() {
     let server = ZooKeeperServer::start(ServerOptions::default().tick_time(Duration::from_secs(2))).await;
     let url = format!("zookeeper://{}?connect_timeout=60s&request_timeout=60s", server.endpoint());
 

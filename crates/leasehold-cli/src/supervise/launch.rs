@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_missing_file_gets_a_hint() {
+    fn busy_and_permission_denied_exec_errors_get_no_hint() {
         for kind in [io::ErrorKind::ExecutableFileBusy, io::ErrorKind::PermissionDenied] {
             for program in ["/bin/sh", "Cargo.toml", "a & b"] {
                 assert_eq!(explain_exec_error(program.as_ref(), &kind.into()), kind.to_string());

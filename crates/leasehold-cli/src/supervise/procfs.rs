@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_child_is_found_with_and_without_the_children_files() {
+    fn child_is_found_via_proc_children_or_a_full_scan() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
 
         for tree in [ProcessTree::open(), ProcessTree { scanned: Some(scan()), ..ProcessTree::open() }] {

@@ -157,14 +157,14 @@ fn assert_accounted_for(runs: &[Line], notes: &str, faults: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]
-async fn each_occurrence_is_accounted_for_on_etcd() {
+async fn scheduled_runs_finish_or_are_logged_as_skipped_despite_faults_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     check_cluster(&format!("etcd://{}/cron", server.endpoint()), async || server.restart().await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]
-async fn each_occurrence_is_accounted_for_on_zookeeper() {
+async fn scheduled_runs_finish_or_are_logged_as_skipped_despite_faults_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}/cron?tick=500ms", server.endpoint());
     check_cluster(&url, async || server.restart().await).await;

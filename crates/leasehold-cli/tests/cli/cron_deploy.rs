@@ -95,7 +95,7 @@ async fn draining_replica_records_its_result_and_starts_no_new_run() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn second_signal_release_request_or_timeout_aborts_draining() {
+async fn draining_aborts_on_a_second_signal_a_release_request_or_a_timeout() {
     enum Cause {
         Signal,
         Request,
@@ -119,7 +119,7 @@ async fn second_signal_release_request_or_timeout_aborts_draining() {
 
 /// Simulates systemd's default, `KillMode=control-group`.
 #[tokio::test(flavor = "multi_thread")]
-async fn run_that_also_receives_sigterm_is_not_recorded_as_a_success() {
+async fn run_is_not_recorded_as_a_success_if_all_processes_get_sigterm() {
     let (_directory, url) = &database();
     let shielded = "trap '' TERM; echo pid $$; read line";
     let mut replica = start_replica(url, 1, "--finish 1h", shielded).await;
@@ -200,7 +200,7 @@ async fn the_template_unit_runs_a_whole_crontab_line() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_job_can_override_the_finish_time_of_the_template_unit() {
+async fn a_job_can_override_the_drain_timeout_of_the_systemd_template() {
     let (_directory, url) = &database();
     let mut replica = start_template_unit(url, "--finish 1h", EVAL_STDIN_SCRIPT).await;
     start_run(url, &mut replica).await;

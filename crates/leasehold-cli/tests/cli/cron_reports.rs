@@ -24,7 +24,7 @@ async fn startup_logs_the_next_due_time_and_warns_of_a_missing_program() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn six_field_expressions_print_a_notice_or_are_rejected() {
+async fn six_field_expressions_get_a_notice_or_are_rejected_if_ambiguous() {
     for (expression, status, message) in [
         ("0/5 * * * *", 0, ""),
         ("30 2 * * * *", 0, "first is interpreted as seconds"),

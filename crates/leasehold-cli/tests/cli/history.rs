@@ -147,7 +147,7 @@ async fn a_damaged_record_affects_only_its_occurrence_and_can_be_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn text_from_another_process_is_escaped() {
+async fn control_characters_in_stored_records_are_escaped() {
     let (server, url) = &start_redis().await;
     check(url, "once job --occurrence a\u{202e}b -- true", 0).await;
     let script = "redis.call('HSET', KEYS[1], 'value',
@@ -209,7 +209,7 @@ async fn ls_lists_every_kind_of_stored_data() {
 }
 
 #[tokio::test]
-async fn watch_ask_and_force_release_find_a_running_job_by_its_name() {
+async fn running_job_is_found_by_name_in_watch_ask_and_force_release() {
     let (_server, url) = start_redis().await;
     let start = async |options: &[&str]| {
         let job = [&["once", "a/b"], options, &["--", "sh", "-c", "echo in; read line"]].concat();

@@ -265,7 +265,7 @@ async fn tls_negotiation_and_verification_match_psql() {
 /// PostgreSQL's manual makes a self-signed authority `a`, and a certificate `b` without extensions.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "too slow for the regular CI checks"]
-async fn certificates_from_the_manual_work_as_with_psql() {
+async fn self_signed_v1_and_expired_certificate_handling_matches_psql() {
     let mut fixture = Fixture::new();
     let authority = Authority::new("ca");
     fixture.write("ca.crt", &authority.pem);

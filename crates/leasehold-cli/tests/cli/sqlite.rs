@@ -27,7 +27,7 @@ fn parent_of(pid: u32) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn once_history_and_doctor_need_no_server() {
+async fn doctor_history_and_once_subcommands_work_without_a_server() {
     let (_directory, url) = new_file();
     let doctor = output(&url, &["doctor"]).await;
     let report = text(&doctor.stdout);

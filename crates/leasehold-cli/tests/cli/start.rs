@@ -7,7 +7,7 @@ use crate::fixture::{BINARY, copy_program, wait_for_exit_code};
 use crate::job::{Job, start_redis};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_can_start_a_new_session() {
+async fn the_command_can_call_setsid() {
     let (_server, url) = &start_redis().await;
     let job = Job::new("");
     for command in ["setsid sh -c 'exit 3'", "perl -MPOSIX -e 'exit(setsid() > 0 ? 3 : 1)'"] {

@@ -47,7 +47,7 @@ fn is_stopped(pid: u32) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keyboard_signal_or_hangup_terminates_the_job_without_a_record() {
+async fn keyboard_signal_or_hangup_ends_the_job_without_marking_it_done() {
     let (_server, url) = &start_redis().await;
     for wrapper in ["", "timeout 1h", "setsid", "env --ignore-signal=TTOU"] {
         for key in [CTRL_C, "\x1c", "hangup"] {
@@ -74,7 +74,7 @@ async fn keyboard_signal_or_hangup_terminates_the_job_without_a_record() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
-async fn ctrl_c_is_noticed_without_a_shell() {
+async fn ctrl_c_is_detected_even_if_bin_sh_is_unavailable() {
     let (_server, url) = &start_redis().await;
     let job = Job::new(&GRACEFUL_SCRIPT.replace("sh -c", "bash -c"));
     let line = "mount --bind /dev/null /bin/sh && exec leasehold once a --grace 100ms -- bash job";

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn contenders_granted_by_the_rule_are_holding() {
+    fn contenders_are_classified_as_holding_or_waiting_per_recipe() {
         let permits = |count, limit| Mode::Permits { count, limit, marked: false };
         let x = Mode::Exclusive;
         let s = Mode::Shared;

@@ -260,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn truncated_message_keeps_the_operation_cause_and_remedy() {
+    fn truncation_keeps_the_start_and_end_of_the_message_and_the_remedy() {
         let kind = BackendErrorKind::Unavailable;
         for middle in [["größe.example:2379"; 50].join(","), "ä".repeat(1000), "a\nb\r".repeat(100)] {
             let error = BackendError::new(kind, format!("write: at {middle}: no space"))

@@ -200,7 +200,7 @@ mod tests {
 
     /// Only the first renewal reaches the service. Its reply arrives before or after a resend.
     #[tokio::test(start_paused = true)]
-    async fn a_slow_reply_does_not_move_the_deadline_past_the_expiry() {
+    async fn slow_reply_does_not_push_the_local_deadline_past_server_expiry() {
         for delay in [1, 4].map(Duration::from_secs) {
             let expiry = OnceLock::new();
 
@@ -254,7 +254,7 @@ mod tests {
 
     /// Simulates a frozen former primary on which the session has expired.
     #[tokio::test(start_paused = true)]
-    async fn stale_session_ended_response_triggers_another_renewal() {
+    async fn session_survives_a_stale_reply_saying_it_has_ended() {
         let (lived, _) = session_lifetime(async |number| {
             if number > 0 {
                 return Ok(Renewal::Granted(TTL));

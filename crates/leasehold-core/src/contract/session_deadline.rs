@@ -573,7 +573,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn passive_waiter_wakes_when_another_caller_notices_the_loss() {
+    async fn wait_loss_noticed_wakes_when_a_liveness_check_detects_expiry() {
         let (clock, manual) = Clock::manual();
         let cell = LivenessCell::new(clock.clone(), clock.now(), TTL);
         let wakes = Arc::new(WakeCounter::default());

@@ -65,7 +65,7 @@ async fn held() -> HeldGuard {
 }
 
 #[tokio::test]
-async fn only_the_driver_enqueues() {
+async fn enqueue_runs_on_the_driver_task_not_in_the_calling_future() {
     let backend = FakeBackend::new();
     let mut joining = Box::pin(join(backend.coordinator().await));
     assert!((&mut joining).now_or_never().is_none());
@@ -75,7 +75,7 @@ async fn only_the_driver_enqueues() {
 
 /// After a failover, the confirmed entry may not be the one that the enqueue reported.
 #[tokio::test(start_paused = true)]
-async fn an_entry_is_enqueued_again_if_it_is_confirmed_with_another_order_or_mode() {
+async fn enqueue_is_retried_if_the_confirmed_order_or_mode_differs() {
     let changes: [fn(&mut Entry); 2] = [|entry| entry.order += 1, |entry| entry.mode = Mode::Exclusive];
     for change in changes {
         let backend = FakeBackend::new();

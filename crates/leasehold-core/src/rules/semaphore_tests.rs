@@ -48,7 +48,7 @@ fn all_small_histories_respect_the_limit_and_make_progress() {
 }
 
 #[test]
-fn mixed_limit_histories_respect_the_smallest_and_make_progress() {
+fn smallest_limit_is_enforced_without_deadlock_when_limits_differ() {
     for modes in queues_of(&MIXED, 4) {
         model(1).explore(&modes);
         model(2).explore(&modes);

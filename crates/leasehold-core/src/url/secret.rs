@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_login_reads_the_file_and_falls_back_to_the_accepted_password() {
+    async fn login_rereads_the_file_and_falls_back_to_the_last_working_password() {
         let path = file("h", b"old");
         let secret = Secret::from_file(&path).unwrap();
 

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn discovery_picks_the_majority_or_undisputed_cluster() {
+    fn cluster_is_chosen_by_majority_or_when_no_response_disagrees() {
         let a = Cluster::Known(1);
         let b = Cluster::Known(2);
         let unknown = Cluster::Unknown;

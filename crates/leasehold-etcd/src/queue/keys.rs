@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_layout_stores_only_entries_below_the_path() {
+    fn foreign_layout_writes_no_metadata_under_the_lock_path() {
         let attempt = AttemptIds::new().unwrap().next();
         let tombstone = foreign_layout("/app/lock").tombstone_key(attempt);
         assert_eq!(tombstone, format!("leasehold/!withdrawn/{attempt}"));

@@ -374,7 +374,7 @@ async fn unrelated_keys_do_not_count_as_contenders() {
 /// A session stops watching the whole queue once the queue is long.
 #[tokio::test]
 #[ignore = "needs an idle machine"]
-async fn waiter_in_a_long_queue_drops_its_replica() {
+async fn a_waiter_stops_watching_the_whole_queue_once_it_is_long() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL).await;
     let others = open(&server.endpoint(), TTL).await;
@@ -553,7 +553,7 @@ async fn a_waiter_sees_a_change_to_its_entry_and_keeps_waiting() {
 const STEP: Duration = Duration::from_millis(100);
 
 #[tokio::test]
-async fn a_notification_can_overtake_the_enqueue_reply() {
+async fn a_notification_that_arrives_before_the_enqueue_reply_is_not_lost() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let [holder] = waiters(&server).await;
     holder.wait_until_first().await;
@@ -634,7 +634,7 @@ async fn waiting_fails_if_the_watch_is_denied() {
 /// Mixes sessions with and without replicas, `try_lock`, timeouts and cancellations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs an idle machine"]
-async fn mixed_contenders_exclude_each_other_and_none_starves() {
+async fn exclusion_and_progress_hold_with_mixed_wait_modes_and_cancellations() {
     const CLIENTS: u64 = 24;
     const ROUNDS: u64 = 40;
     let server = EtcdServer::start(ServerOptions::default()).await;

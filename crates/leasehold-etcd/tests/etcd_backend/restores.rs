@@ -146,7 +146,7 @@ async fn restored_entries_are_removed_within_a_ttl_over_a_slow_link() {
 /// The keys of the lease exceed the client's limit of 4 MiB for a reply.
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn own_entries_is_complete_beyond_the_reply_size_limit() {
+async fn listing_own_entries_returns_all_despite_the_reply_size_limit() {
     const ENTRIES: usize = 6_000;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let session = open(&server.endpoint(), TTL * 10).await;

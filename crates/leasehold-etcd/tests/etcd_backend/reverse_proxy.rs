@@ -115,13 +115,13 @@ async fn check_loops_with_each_answer(outage: Outage) {
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn loops_waiters_and_watches_survive_a_short_outage() {
+async fn long_running_calls_survive_a_short_outage() {
     check_loops_with_each_answer(Outage::Short).await;
 }
 
 #[tokio::test]
 #[ignore = "needs nginx"]
-async fn loops_waiters_and_watches_survive_an_outage_longer_than_the_ttl() {
+async fn long_running_calls_survive_an_outage_longer_than_the_ttl() {
     check_loops_with_each_answer(Outage::BeyondTtl).await;
 }
 

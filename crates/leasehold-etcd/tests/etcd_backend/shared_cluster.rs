@@ -128,7 +128,7 @@ async fn a_healthy_client_adds_no_failures_to_server_metrics() {
 }
 
 #[tokio::test]
-async fn mixed_clusters_are_detected_even_for_a_restricted_user() {
+async fn endpoints_from_two_clusters_are_detected_even_for_a_restricted_user() {
     let (first, second) = tokio::join!(restricted_server(), restricted_server());
     let both = format!("{},{}", first.endpoint(), second.endpoint());
     for (hosts, expected) in [(&first.endpoint(), 0), (&both, 2)] {

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn some_error_pages_are_fatal_before_the_first_session() {
+    async fn a_302_400_or_401_page_is_fatal_before_the_first_session() {
         for (code, kind) in [
             (302, InvalidConfig),
             (400, InvalidConfig),

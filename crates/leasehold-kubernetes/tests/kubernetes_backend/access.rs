@@ -22,7 +22,7 @@ fn assert_refused<T>(result: Result<T, Error>, kind: ErrorKind, text: &str) {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn locks_last_until_namespace_deletion_and_tokens_keep_increasing() {
+async fn locks_are_lost_with_their_namespace_but_tokens_keep_increasing() {
     let fixture = Fixture::new().await;
     let coordinator = fixture.connect(fixture.direct(), TTL).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();

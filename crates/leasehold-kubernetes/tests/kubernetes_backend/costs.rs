@@ -24,7 +24,7 @@ async fn an_uncontended_lock_costs_one_create_one_patch_and_one_delete() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_waiter_neither_polls_nor_allows_stale_reads() {
+async fn a_waiter_neither_polls_nor_reads_from_the_api_server_cache() {
     let fixture = Fixture::new().await;
     let holder = fixture.connect(fixture.direct(), TTL).await;
     let waiter = fixture.connect(fixture.via_gateway(), HOUR).await;

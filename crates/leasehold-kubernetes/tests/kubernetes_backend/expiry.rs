@@ -124,7 +124,7 @@ async fn sessions_that_were_never_closed_do_not_pile_up() {
 /// The remover has a wrong clock, and is paused before its mark or before its deletion.
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn exclusion_holds_if_an_idle_session_locks_while_being_removed() {
+async fn a_lock_acquired_during_idle_session_cleanup_stays_exclusive() {
     for method in ["PATCH", "DELETE"] {
         let fixture = Fixture::new().await;
         let idle = fixture.connect(fixture.via_proxy(), HOUR).await;

@@ -36,7 +36,7 @@ async fn foreign_labels_and_finalizers_do_not_affect_order_or_release() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn an_edit_can_reorder_an_entry_only_until_it_is_stamped() {
+async fn an_edit_cannot_reorder_an_entry_once_its_position_is_recorded() {
     let fixture = Fixture::new().await;
     let first = fixture.connect(fixture.via_gateway(), HOUR).await;
     let second = fixture.connect(fixture.via_gateway(), HOUR).await;
@@ -156,7 +156,7 @@ async fn a_damaged_or_foreign_register_lease_is_reported_as_corrupt() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_holder_detects_its_loss_even_if_the_edit_is_reverted() {
+async fn a_holder_detects_lock_loss_even_if_a_removed_label_is_restored() {
     let fixture = Fixture::new().await;
     let holder = fixture.connect(fixture.via_proxy(), HOUR).await;
     let waiter = fixture.coordinator().await;

@@ -41,7 +41,7 @@ async fn a_stale_write_cannot_land_after_the_next_holder_reads() {
 
 #[tokio::test]
 #[ignore = "needs kube-apiserver"]
-async fn a_write_committed_by_a_reader_succeeds_even_if_overwritten() {
+async fn a_staged_write_succeeds_if_a_reader_commits_then_overwrites_it() {
     let fixture = Fixture::new().await;
     let writer = fixture.connect(fixture.via_gateway(), HOUR).await;
     let reader = fixture.coordinator().await;

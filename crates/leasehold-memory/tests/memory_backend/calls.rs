@@ -93,7 +93,7 @@ async fn a_late_enqueue_from_a_closed_session_has_no_effect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tombstone_belongs_to_the_enqueuing_session() {
+async fn a_tombstone_outlives_the_session_that_force_removed_the_entry() {
     let service = MemoryService::with_tokio_time();
     let owner = open(&service).await;
     let breaker = open(&service).await;
@@ -296,7 +296,7 @@ async fn a_release_wakes_one_of_ten_thousand_waiters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn orders_and_revisions_keep_increasing_after_a_queue_is_emptied() {
+async fn order_numbers_and_revisions_keep_increasing_after_a_queue_is_emptied() {
     let (service, session, queue) = service_with_queue().await;
     let mut order = 0;
     let mut revision = snapshot(&queue).await.revision();

@@ -14,7 +14,7 @@ fn write(value: &'static str) -> RegisterWrite {
 }
 
 #[tokio::test(start_paused = true)]
-async fn restore_rolls_back_entries_tombstones_registers_and_orders() {
+async fn restore_rolls_back_entries_tombstones_registers_and_the_order_counter() {
     let (service, session, queue) = service_with_queue().await;
     let [old, new] = attempts();
     let old_order = enqueue(&queue, old).await.unwrap();

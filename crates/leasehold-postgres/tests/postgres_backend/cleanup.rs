@@ -143,7 +143,7 @@ async fn a_damaged_entry_does_not_block_other_sessions() {
 /// Together, the first attempt, the removal and the second attempt take longer than the timeout.
 #[tokio::test]
 #[ignore = "needs a machine that is not overloaded"]
-async fn try_lock_behind_a_dead_holder_applies_the_timeout_per_request() {
+async fn each_request_gets_its_own_timeout_when_try_lock_evicts_a_dead_holder() {
     let server = server_with(&[]).await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let dead = DeadSession::with_locks(&server, "a", 1).await;

@@ -21,7 +21,7 @@ async fn new_coordinator(servers: [&PostgresServer; 2]) -> Coordinator {
 }
 
 #[tokio::test]
-async fn a_session_reconciles_unreplicated_releases_and_locks() {
+async fn an_unreplicated_release_is_retried_and_an_unreplicated_lock_is_lost() {
     let start = || PostgresServer::start(ServerOptions::default());
     let (primary, standby) = tokio::join!(start(), start());
     let replication = Proxy::start(&primary.endpoint()).await;

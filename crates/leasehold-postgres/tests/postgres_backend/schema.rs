@@ -41,7 +41,7 @@ async fn concurrent_schema_creation_succeeds_at_every_isolation_level() {
 }
 
 #[tokio::test]
-async fn a_migration_keeps_its_search_path_and_can_roll_back() {
+async fn schema_creation_preserves_the_search_path_and_can_be_rolled_back() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let admin = client(&server.endpoint()).await.unwrap();
     admin.batch_execute("BEGIN; SET LOCAL search_path = shop").await.unwrap();

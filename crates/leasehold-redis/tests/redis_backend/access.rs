@@ -79,7 +79,7 @@ async fn only_the_correct_password_authenticates() {
 }
 
 #[tokio::test]
-async fn unexpected_password_is_rejected() {
+async fn a_password_is_rejected_if_the_server_has_none_configured() {
     let server = server().await;
     // A default user without a password accepts any password, but only if the user name is sent
     // too.

@@ -122,7 +122,7 @@ async fn full_server_refuses_new_data_and_allows_withdrawals() {
 
 /// Tokens and versions follow the server's clock, so a lost counter does not restart at zero.
 #[tokio::test]
-async fn flushall_loses_sessions_but_tokens_keep_increasing() {
+async fn flushall_ends_sessions_but_tokens_keep_increasing() {
     let server = server().await;
     let coordinator = new_coordinator(&server.endpoint(), Duration::from_secs(2)).await;
     let guard = coordinator.mutex("a").lock().await.unwrap();

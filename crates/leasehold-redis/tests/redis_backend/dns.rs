@@ -49,7 +49,7 @@ async fn all_connections_skip_a_frozen_server_and_a_replica() {
 }
 
 #[tokio::test]
-async fn server_reports_work_when_only_a_replica_is_configured() {
+async fn a_server_report_is_available_when_the_only_endpoint_is_a_replica() {
     let replica = replica_of(&server().await).await;
     let backend = RedisBackend::new(RedisConfig::new(replica.endpoint())).unwrap();
     let reports = backend.server_reports(Duration::from_secs(60)).await.unwrap();

@@ -56,7 +56,7 @@ async fn shares(endpoint: &str, sessions: usize, contenders: usize) -> Vec<usize
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn two_to_128_contenders_get_equal_shares() {
+async fn every_contender_gets_the_lock_equally_often() {
     let server = server().await;
     for (sessions, contenders) in [(2, 2), (8, 8), (64, 64), (16, 128)] {
         let shares = shares(&server.endpoint(), sessions, contenders).await;

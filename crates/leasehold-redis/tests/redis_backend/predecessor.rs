@@ -77,7 +77,7 @@ async fn predecessor_is_correct_after_any_withdrawal() {
 
 /// The cached predecessor of a withdrawn entry does not block the session's next entry.
 #[tokio::test]
-async fn stale_entry_is_never_a_predecessor() {
+async fn a_stale_cached_predecessor_does_not_block_a_new_entry() {
     let server = server().await;
     let ids = AttemptIds::new().unwrap();
     let others = open(&server.endpoint(), LONG_TTL).await;

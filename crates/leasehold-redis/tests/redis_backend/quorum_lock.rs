@@ -303,7 +303,7 @@ async fn a_holder_survives_a_rolling_restart() {
 
 /// A member of a bare majority is flushed. Until the holder notices, there can be a second holder.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_loss_in_a_bare_majority_allows_a_second_holder() {
+async fn data_loss_on_one_member_of_a_bare_majority_allows_a_second_holder() {
     let servers = servers(3).await;
     let proxy = Proxy::start(&servers[2].endpoint()).await;
     let near = [servers[0].endpoint(), servers[1].endpoint()];

@@ -6,7 +6,7 @@ use crate::access::PERMISSIONS;
 use crate::fixture::*;
 
 #[tokio::test]
-async fn a_full_server_lists_and_deletes_registers() {
+async fn registers_can_be_listed_and_deleted_on_a_full_server() {
     let server = server().await;
     let session = open(&server.endpoint(), LONG_TTL).await;
     let version = written(session.write(&register("r"), write("v")).await);

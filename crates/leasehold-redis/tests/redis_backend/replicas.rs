@@ -91,7 +91,7 @@ async fn acknowledged_grants_and_writes_survive_a_failover() {
 
 #[tokio::test]
 #[ignore = "needs a machine that is not overloaded"]
-async fn a_write_and_its_confirmation_each_have_a_request_timeout() {
+async fn a_write_and_its_replication_wait_have_separate_timeouts() {
     let pair = Pair::start().await;
     let proxy = Proxy::start(&pair.primary.endpoint()).await;
     let register = connect(&proxy.endpoint(), "replicas=1&ttl=10m&request_timeout=8s").await.register("r");

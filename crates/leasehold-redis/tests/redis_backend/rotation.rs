@@ -73,7 +73,7 @@ async fn the_sentinel_password_is_reloaded_on_reconnect() {
 }
 
 #[tokio::test]
-async fn a_denied_channel_does_not_affect_other_waiters() {
+async fn an_acl_denial_on_one_pubsub_channel_does_not_affect_other_waiters() {
     let server = server().await;
     server.command(&["ACL", "SETUSER", "few", "on", ">pw", "~*", "+@all", "resetchannels", "&*ok*"]).await;
     let admin = new_coordinator(&server.endpoint(), LONG_TTL).await;

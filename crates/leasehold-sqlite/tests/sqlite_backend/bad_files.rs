@@ -11,7 +11,7 @@ use rusqlite::config::DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
 use crate::fixture::{LONG_TTL, TestDir, assert_refused};
 
 #[tokio::test]
-async fn a_foreign_file_is_rejected_and_left_untouched() {
+async fn a_non_leasehold_file_is_rejected_and_left_untouched() {
     let database = |dir: &TestDir, mode: &str| {
         let admin = dir.admin();
         admin.execute_batch(&format!("PRAGMA journal_mode = {mode}; CREATE TABLE sessions (id)")).unwrap();
@@ -83,7 +83,7 @@ async fn unusable_paths_are_refused() {
 }
 
 #[tokio::test]
-async fn an_empty_file_and_unusual_paths_work() {
+async fn connect_accepts_empty_files_symlinks_and_percent_encoded_paths() {
     let dir = TestDir::new();
     fs::write(dir.path("a?b #%é.db"), "").unwrap();
     symlink(dir.path("a?b #%é.db"), dir.file()).unwrap();

@@ -76,7 +76,7 @@ async fn group_members_share_locks_in_a_setgid_directory() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn root_does_not_lock_the_owner_out() {
+async fn files_created_by_root_belong_to_the_directory_owner() {
     let dir = TestDir::new();
     set_owner_and_mode(dir.0.path(), 60_001, 0o700);
     let _coordinator = dir.connect().await;
@@ -149,7 +149,7 @@ async fn a_group_writable_file_can_be_shared() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_second_user_waits_until_the_creator_has_set_the_mode() {
+async fn a_second_user_waits_for_the_creator_to_set_file_permissions() {
     let dir = TestDir::new();
     set_owner_and_mode(dir.0.path(), 0, 0o2770);
     fs::write(dir.file(), "").unwrap();
@@ -162,7 +162,7 @@ async fn a_second_user_waits_until_the_creator_has_set_the_mode() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn a_reader_creates_no_file_and_never_locks_the_owner_out() {
+async fn a_read_only_client_creates_no_files_and_never_blocks_the_file_owner() {
     for (user, directory_mode) in [(60_002, 0o750), (60_002, 0o770), (0, 0o700)] {
         let dir = TestDir::new();
         set_owner_and_mode(dir.0.path(), 60_001, directory_mode);

@@ -33,7 +33,7 @@ async fn dir_with_backup() -> TestDir {
 }
 
 #[tokio::test]
-async fn replacing_the_file_revokes_locks_and_the_next_session_works() {
+async fn replacing_the_file_revokes_locks_but_they_can_be_reacquired() {
     for script in REPLACEMENTS {
         let dir = dir_with_backup().await;
         let mutex = dir.connect().await.mutex("a");

@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_plan_runs_the_mutex_and_samples_the_other_adapters() {
+    fn the_default_plan_samples_cases_only_for_non_mutex_adapters() {
         let mut all = unskipped_cases("redis", true);
         let is_sampled =
             |case: &PlannedCase| !NETWORK_SUITES.iter().any(|(suite, _)| case.run.case.starts_with(suite));
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operators_case_is_skipped_only_with_a_declared_reason() {
+    fn cases_in_the_operators_suite_are_skipped_only_with_a_declared_reason() {
         let skipped = |service| {
             let mut planned = plan(service, Capabilities::full(Duration::ZERO, 1), false);
             planned.retain(|case| case.run.case.starts_with("operators::"));
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limitation_skips_its_cases_with_its_reason() {
+    fn a_backend_limitation_is_reported_as_the_skip_reason() {
         for limitation in [Limitation::NoReadOnly, Limitation::Polling] {
             let mut planned = unskipped_cases("new", true);
             skip_limited_cases(&mut planned, &[limitation]);

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn every_clause_has_a_case() {
+    fn every_contract_clause_is_cited_by_a_test_case() {
         let cited: Vec<&str> =
             crate::contract::CASES.iter().flat_map(|case| case.clauses.split(", ")).collect();
         // LockBackend 1 is an obligation on the engine, and LockBackend 4 covers secrets, which
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn cells_count_passed_runs_and_empty_cells_need_a_reason() {
+    fn the_table_shows_pass_counts_and_flags_unexplained_coverage_gaps() {
         let runs = [
             run("a", &[1, 2], "new", "mutex", CaseOutcome::Passed),
             run("b", &[1], "new", "election", CaseOutcome::Passed),

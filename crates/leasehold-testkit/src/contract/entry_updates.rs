@@ -5,7 +5,7 @@ use leasehold_core::backend::{BackendErrorKind, Mode, UpdateEntry, UpdateEntryOu
 
 use super::queue_client::*;
 
-pub(super) async fn update_entry_keeps_position_and_order(fixture: Fixture) {
+pub(super) async fn update_entry_preserves_the_queue_position_and_order_number(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let a = client.enqueue_new().await;

@@ -113,7 +113,7 @@ pub(super) async fn maximum_length_paths_do_not_collide(mut fixture: Fixture) {
 }
 
 /// Many cases rely on these rules, but can't tell which of them is broken.
-pub(super) async fn the_test_service_lists_keys_as_documented(fixture: Fixture) {
+pub(super) async fn list_keys_shows_entries_and_tombstones_in_the_documented_format(fixture: Fixture) {
     let client = fixture.client().await;
     let attempt = client.enqueue_new().await;
     let withdrawn = new_attempt();

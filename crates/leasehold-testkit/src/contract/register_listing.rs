@@ -134,7 +134,7 @@ pub(super) async fn unusual_names_are_listed_and_deleted_independently(fixture: 
     }
 }
 
-pub(super) async fn foreign_keys_and_nested_namespaces_are_skipped(fixture: Fixture) {
+pub(super) async fn listings_skip_foreign_data_and_nested_namespaces(fixture: Fixture) {
     let session = fixture.session().await;
     for kind in [KeyKind::Register, KeyKind::Once] {
         let paths = create(&fixture, &session, kind, ["a", "m", "z"]).await;

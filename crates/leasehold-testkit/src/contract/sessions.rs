@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::queue_client::*;
 
-pub(super) async fn session_expiry_deletes_its_entries(fixture: Fixture) {
+pub(super) async fn entries_are_deleted_when_their_session_expires(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let elsewhere = QueueClient::new(Arc::clone(&client.session), &fixture.path("elsewhere"));

@@ -146,7 +146,7 @@ pub(super) async fn a_change_wakes_only_interested_waiters(fixture: Fixture) {
     waiters.shutdown().await;
 }
 
-pub(super) async fn queue_waiter_is_woken_by_member_and_mode_changes(fixture: Fixture) {
+pub(super) async fn a_queue_watcher_is_woken_by_enqueues_withdrawals_and_mode_changes(fixture: Fixture) {
     let client = fixture.client().await;
     let other = fixture.client().await;
     let mine = new_attempt();

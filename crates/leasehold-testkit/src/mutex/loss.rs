@@ -236,7 +236,7 @@ pub(super) async fn renewals_keep_the_lock_held_past_the_ttl(fixture: MutexFixtu
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_blocked_application_keeps_its_locks(fixture: MutexFixture) {
+pub(super) async fn locks_stay_held_while_the_application_runtime_is_blocked(fixture: MutexFixture) {
     let fixture = fixture.with_session_kills();
     let builder = fixture.builder();
     let blocked = fixture.longer_than_the_ttl();

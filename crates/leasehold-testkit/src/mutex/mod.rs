@@ -9,8 +9,9 @@
 //! The table in [`conformance`](crate::conformance#behaviours) lists the behaviours that the cases
 //! verify. The suite also includes `renewals_keep_the_lock_held_past_the_ttl`,
 //! `excess_waiters_are_queued_locally`, `a_release_wakes_one_waiter`,
-//! `a_removed_waiter_must_requeue_to_acquire_the_lock`, `a_blocked_application_keeps_its_locks` and
-//! the `lifecycle` group, which tests the coordinator.
+//! `a_removed_waiter_must_requeue_to_acquire_the_lock`,
+//! `locks_stay_held_while_the_application_runtime_is_blocked` and the `lifecycle` group, which
+//! tests the coordinator.
 
 pub(crate) mod adapters;
 mod cancel;
@@ -103,7 +104,7 @@ table! {
     loss::the_lock_is_freed_after_its_holder_crashes [22]
     loss::a_crashed_waiter_does_not_stall_the_queue [33]
     loss::renewals_keep_the_lock_held_past_the_ttl
-    loss::a_blocked_application_keeps_its_locks
+    loss::locks_stay_held_while_the_application_runtime_is_blocked
     cancel::a_cancelled_waiter_leaves_the_queue [10]
     cancel::a_timed_out_waiter_leaves_the_queue [11]
     cancel::a_timeout_racing_with_the_grant_does_not_leak_the_lock [12]

@@ -166,7 +166,7 @@ fn callback(file: PathBuf, refresh_after: Duration) -> Secret {
     Secret::from_callback(read).expect("a thread")
 }
 
-pub(super) async fn a_rejected_password_is_refreshed_from_the_callback(fixture: Fixture) {
+pub(super) async fn the_password_callback_is_called_again_after_an_auth_failure(fixture: Fixture) {
     let deployment = Deployment::start_with(fixture, |file| callback(file, Duration::MAX)).await;
     let busy = deployment.busy_lock().await;
     deployment.write_file(NEW_PASSWORD);

@@ -58,7 +58,7 @@ pub(super) async fn a_read_only_client_connects_despite_slow_dns(fixture: Fixtur
     assert_eq!(reader.register("absent").read().await.expect("read"), None);
 }
 
-pub(super) async fn an_explicit_connect_timeout_reports_a_hung_dns_lookup(fixture: Fixture) {
+pub(super) async fn the_connect_timeout_error_mentions_the_hung_dns_lookup(fixture: Fixture) {
     let access = access_with_dns_delay(&fixture.service.address(), || Duration::from_secs(3600));
     let connect = builder(&fixture, access).connect_timeout(Duration::from_secs(2)).connect();
 

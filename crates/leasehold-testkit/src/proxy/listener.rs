@@ -56,7 +56,7 @@ mod tests {
     use crate::Port;
 
     #[tokio::test]
-    async fn a_closed_listener_refuses_clients_despite_a_copied_handle() {
+    async fn a_dropped_listener_refuses_connections_even_if_its_socket_was_cloned() {
         let port = Port::reserve().unwrap();
         let listener = Listener::bind(&port.endpoint()).unwrap();
         let copy = listener.std_listener.try_clone().unwrap();

@@ -24,7 +24,7 @@ use crate::is_busy;
 use crate::recipes::helpers::spawn_lock;
 
 table! {
-    huge_ttls_and_timeouts_work_or_are_rejected
+    huge_timeouts_are_accepted_but_huge_ttls_are_rejected
     tiny_ttls_and_timeouts_do_not_crash_the_driver
     recipes_accept_huge_durations
     recipes_accept_zero_and_tiny_durations
@@ -73,7 +73,7 @@ async fn hand_over(fixture: &Fixture, coordinator: &Coordinator, other: &Coordin
     soon("the release", guard.release()).await.expect("released");
 }
 
-async fn huge_ttls_and_timeouts_work_or_are_rejected(fixture: Fixture) {
+async fn huge_timeouts_are_accepted_but_huge_ttls_are_rejected(fixture: Fixture) {
     let other = fixture.coordinator().await;
     for time in HUGE_DURATIONS {
         let coordinator =

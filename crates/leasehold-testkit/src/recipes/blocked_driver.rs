@@ -34,7 +34,7 @@ use crate::is_busy;
 
 table! {
     every_guard_reports_lock_loss_at_the_deadline [108]
-    work_in_loops_and_jobs_is_cancelled_at_the_deadline [108]
+    running_work_is_cancelled_at_the_session_deadline [108]
     shutdown_respects_its_timeout [108]
 }
 
@@ -205,7 +205,7 @@ async fn next_runs(runs: &mut mpsc::UnboundedReceiver<Run>, count: usize) -> Vec
     begun
 }
 
-async fn work_in_loops_and_jobs_is_cancelled_at_the_deadline(fixture: Fixture) {
+async fn running_work_is_cancelled_at_the_session_deadline(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let driver = BlockableDriver::start();
     let coordinator = coordinator_on(&fixture, &driver).await;

@@ -27,7 +27,7 @@ table! {
     stored_objects_can_be_listed_and_fully_deleted
     delete_wakes_watchers_and_invalidates_old_versions
     concurrent_deletes_do_not_lose_increments
-    a_deletion_is_not_fenced
+    delete_needs_no_lock_but_stale_guarded_writes_still_fail
     a_rejected_first_write_does_not_create_a_key
     barriers_and_latches_in_use_are_not_deleted
     a_double_barrier_can_only_be_deleted_when_empty
@@ -160,7 +160,7 @@ async fn concurrent_deletes_do_not_lose_increments(fixture: Fixture) {
     assert_nothing_stored(&fixture, &coordinators[0]).await;
 }
 
-async fn a_deletion_is_not_fenced(fixture: Fixture) {
+async fn delete_needs_no_lock_but_stale_guarded_writes_still_fail(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let other = fixture.direct_coordinator().await;
     let register = coordinator.register("one");

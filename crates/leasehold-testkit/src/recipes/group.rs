@@ -27,7 +27,7 @@ use crate::fixture::{
 use crate::polls::poll_times;
 
 table! {
-    all_watchers_see_joins_changes_and_leaves
+    all_watchers_see_members_join_change_value_and_leave
     a_member_crash_emits_a_left_event [63]
     replaying_events_reconstructs_the_member_list
     foreign_entries_are_not_members [13]
@@ -49,7 +49,7 @@ async fn wait_for_members(stream: &mut MemberStream, expected: &[&str]) -> Vec<M
     next_matching(stream, &what, |members| values(members) == expected).await
 }
 
-async fn all_watchers_see_joins_changes_and_leaves(fixture: Fixture) {
+async fn all_watchers_see_members_join_change_value_and_leave(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let other = fixture.coordinator().await;
     let outsider = fixture.coordinator().await;

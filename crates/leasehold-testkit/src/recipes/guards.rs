@@ -25,7 +25,7 @@ use crate::fixture::{Fixture, TEST_TIMEOUT, acquire_and_release, assert_lost_wit
 use crate::is_busy;
 
 table! {
-    every_guard_runs_work_and_releases
+    every_guard_type_can_run_work_and_be_released
     every_guard_reports_a_lost_lock
     every_guard_reports_an_unconfirmed_release
     try_lock_succeeds_right_after_the_guard_is_dropped
@@ -170,7 +170,7 @@ async fn harness_with_every_guard(coordinator: &Coordinator, fault: GuardFault) 
     harness
 }
 
-async fn every_guard_runs_work_and_releases(fixture: Fixture) {
+async fn every_guard_type_can_run_work_and_be_released(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     harness_with_every_guard(&coordinator, GuardFault::None).await.finish().await;
     assert_eq!(fixture.list_keys().await, [""; 0], "each release was confirmed");

@@ -38,9 +38,9 @@ table! {
     work_restarts_after_returning_failing_or_panicking
     work_restarts_after_a_rejected_guarded_write
     a_failing_leader_yields_to_another_candidate
-    a_failing_item_does_not_affect_other_items
+    a_failure_on_one_partition_item_does_not_restart_the_others
     a_release_request_stops_the_work
-    work_that_ignores_cancellation_blocks_the_lock_for_one_ttl
+    work_that_ignores_cancellation_delays_handoff_by_at_least_one_ttl
     a_busy_task_does_not_starve_other_items_or_block_shutdown
     active_and_standby_loops_return_ok_on_shutdown
 }
@@ -222,7 +222,7 @@ async fn a_failing_leader_yields_to_another_candidate(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn a_failing_item_does_not_affect_other_items(fixture: Fixture) {
+async fn a_failure_on_one_partition_item_does_not_restart_the_others(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let partition = coordinator.group("one").partition(["fails", "panics", "a", "b"]).expect("valid names");
     let (started, mut starts) = watch::channel(Vec::new());
@@ -263,7 +263,7 @@ async fn a_release_request_stops_the_work(fixture: Fixture) {
     }
 }
 
-async fn work_that_ignores_cancellation_blocks_the_lock_for_one_ttl(fixture: Fixture) {
+async fn work_that_ignores_cancellation_delays_handoff_by_at_least_one_ttl(fixture: Fixture) {
     const GRACE: Duration = Duration::from_millis(100);
     let fixture = fixture.with_expiry();
     let check = async |kind: Kind| {

@@ -40,7 +40,7 @@ table! {
     losing_one_member_loses_the_multi_lock
     losing_one_member_cancels_the_work
     a_member_lost_while_waiting_is_reacquired
-    shutdown_of_one_member_cancels_the_token
+    shutting_down_one_coordinator_asks_the_holder_to_stop
     invalid_member_sets_are_rejected
 }
 
@@ -413,7 +413,7 @@ async fn a_member_lost_while_waiting_is_reacquired(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn shutdown_of_one_member_cancels_the_token(fixture: Fixture) {
+async fn shutting_down_one_coordinator_asks_the_holder_to_stop(fixture: Fixture) {
     let one = fixture.coordinator().await;
     let two = fixture.coordinator().await;
     let guard = multi_lock_across(&one, &two).lock().await.expect("locked");

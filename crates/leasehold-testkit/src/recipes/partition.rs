@@ -35,7 +35,7 @@ table! {
     rebalancing_moves_items_only_to_the_new_member
     every_item_is_assigned_even_if_members_list_different_items
     an_unhealthy_member_hands_off_its_items
-    unreadable_claims_are_treated_as_empty
+    a_member_with_corrupt_metadata_does_not_block_item_assignment
     an_item_is_handed_off_only_after_its_work_stops
     items_can_be_added_and_removed_during_a_run
     lost_items_are_acquired_again
@@ -302,7 +302,7 @@ async fn an_unhealthy_member_hands_off_its_items(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-async fn unreadable_claims_are_treated_as_empty(fixture: Fixture) {
+async fn a_member_with_corrupt_metadata_does_not_block_item_assignment(fixture: Fixture) {
     const ITEMS: usize = 4;
     let coordinator = fixture.coordinator().await;
     let damaged = coordinator.group("one").join("damaged").await.expect("joined");

@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn member_names_are_suggested_only_if_all_members_have_one() {
+    fn host_names_are_suggested_only_if_every_server_has_one() {
         let config = |first| {
             format!("server.1={first}:2888:3888:participant;0.0.0.0:2181\nserver.2=b.zk:2888:3888\nversion=0")
         };

@@ -75,7 +75,7 @@ pub(crate) enum WatchKind {
     /// Watches a node's data. No watch is set if the node doesn't exist.
     Data,
     /// Like `Data`, for a held entry with a known version.
-    HeldEntry,
+    VersionedEntry,
     /// Watches a node's children, which are parsed using the layout. No watch is set if the node
     /// doesn't exist.
     Children(Layout),
@@ -86,7 +86,7 @@ pub(crate) enum WatchKind {
 impl WatchKind {
     fn budget(self) -> usize {
         match self {
-            Self::HeldEntry => MAX_HOLDER_PATH_BYTES,
+            Self::VersionedEntry => MAX_HOLDER_PATH_BYTES,
             Self::Data | Self::Children(_) | Self::Creation => MAX_PATH_BYTES,
         }
     }
@@ -351,7 +351,7 @@ async fn read_and_watch(
     path: &str,
 ) -> Result<(InitialState, Option<OneshotWatcher>), Error> {
     match kind {
-        WatchKind::Data | WatchKind::HeldEntry => match client.get_and_watch_data(path).await {
+        WatchKind::Data | WatchKind::VersionedEntry => match client.get_and_watch_data(path).await {
             Ok((_, stat, watcher)) => Ok((InitialState::of_node(&stat), Some(watcher))),
             Err(Error::NoNode) => Ok((InitialState::Absent, None)),
             Err(error) => Err(error),
@@ -377,7 +377,7 @@ async fn read_without_watch(client: &Client, kind: WatchKind, path: &str) -> Res
             Err(Error::NoNode) => Ok(InitialState::Absent),
             Err(error) => Err(error),
         },
-        WatchKind::Data | WatchKind::HeldEntry | WatchKind::Creation => {
+        WatchKind::Data | WatchKind::VersionedEntry | WatchKind::Creation => {
             match client.check_stat(path).await? {
                 Some(stat) => Ok(InitialState::of_node(&stat)),
                 None => Ok(InitialState::Absent),

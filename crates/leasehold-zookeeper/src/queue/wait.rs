@@ -33,7 +33,7 @@ pub(crate) async fn entry_changed(
         return Ok(WakeReason::Unknown);
     };
 
-    let kind = if version.is_some() { WatchKind::HeldEntry } else { WatchKind::Data };
+    let kind = if version.is_some() { WatchKind::VersionedEntry } else { WatchKind::Data };
     let path = reader.path_of(&name);
     loop {
         let watch = watch_retry::register_watch(connection, kind, &path).await?;

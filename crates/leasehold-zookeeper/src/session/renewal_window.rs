@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_is_proven_by_a_request_sent_a_tick_later() {
+    fn a_renewal_counts_once_a_request_sent_a_tick_later_is_acknowledged() {
         let mut window = RenewalWindow::new(TICK);
         assert_eq!(acknowledged(&mut window, 0), None, "one acknowledgement proves nothing");
         assert_eq!(acknowledged(&mut window, 200), None);

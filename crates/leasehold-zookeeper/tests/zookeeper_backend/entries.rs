@@ -273,7 +273,7 @@ async fn values_are_accepted_up_to_exactly_the_size_limit() {
 /// Other clients would mistake a replaced node for a release, and Curator's `LeaderLatch` stops
 /// watching a node once its data changes.
 #[tokio::test]
-async fn updates_that_would_mislead_other_clients_are_rejected() {
+async fn entry_updates_that_curator_or_kazoo_would_misread_are_rejected() {
     let ns = namespace();
     let ids = AttemptIds::new().unwrap();
     let session = open(&server().await.endpoint(), &ns).await;

@@ -302,7 +302,7 @@ async fn a_wait_survives_a_disconnection_while_it_looks_up_the_entry() {
 }
 
 #[tokio::test]
-async fn the_hold_condition_follows_a_downgrade_whose_reply_was_lost() {
+async fn the_hold_condition_reflects_a_downgrade_even_if_the_reply_is_lost() {
     let endpoint = server().await.endpoint();
     let ns = namespace();
     let path = lock(&ns, "a");

@@ -73,7 +73,7 @@ async fn run_partition(coordinator: &Coordinator, items: usize, owned: &watch::S
 }
 
 #[tokio::test]
-async fn a_partition_too_big_for_one_session_recovers_when_a_member_joins() {
+async fn items_that_do_not_fit_in_one_session_are_claimed_when_a_member_joins() {
     const ITEMS: usize = 450;
     let builder = long_timeout_builder(backend(&server().await.endpoint())).namespace(namespace()).ttl(TTL);
     let builder = builder.request_timeout(Duration::from_secs(30));

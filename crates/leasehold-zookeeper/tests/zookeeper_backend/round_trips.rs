@@ -107,7 +107,7 @@ async fn assert_eventually<T: PartialEq + std::fmt::Debug>(expected: T, operatio
 }
 
 #[tokio::test]
-async fn consecutive_new_locks_drop_from_two_round_trips_to_one() {
+async fn a_new_lock_takes_one_round_trip_after_two_new_locks_in_a_row() {
     let scenario = Scenario::start().await;
     let transactions = [2, 1, 2, 2, 1, 1, 2, 1].map(|count| vec![Transaction; count]);
     assert_eventually(transactions.to_vec(), async || {
@@ -125,7 +125,7 @@ async fn consecutive_new_locks_drop_from_two_round_trips_to_one() {
 }
 
 #[tokio::test]
-async fn consecutive_cache_misses_drop_from_two_round_trips_to_one() {
+async fn the_third_cache_miss_in_a_row_skips_the_list_request() {
     let scenario = Scenario::start().await;
     let alone = vec![GetChildren, Transaction];
     assert_eventually([alone.clone(), alone, vec![Transaction]], async || {

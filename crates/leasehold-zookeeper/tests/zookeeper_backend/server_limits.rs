@@ -85,7 +85,7 @@ async fn locks_per_session_are_capped_so_the_server_can_still_restart() {
 }
 
 #[tokio::test]
-async fn namespace_under_an_owned_node_needs_no_write_access_to_root() {
+async fn namespace_under_a_writable_node_needs_no_write_access_to_the_root() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let connector = Client::connector().with_auth("digest", b"app:pw");
     let client = connector.connect(&server.endpoint()).await.unwrap();

@@ -48,7 +48,7 @@ fn fails(connector: &Connector, url: &str) -> Error {
 }
 
 #[tokio::test]
-async fn custom_scheme_connects_by_each_name_and_gets_its_options() {
+async fn custom_scheme_works_under_every_alias_and_receives_url_options() {
     let scheme = CustomScheme::named(&["mine", "my+own"]);
     let connector = connector_with(&scheme);
     let a = connector.connect("mine://me:secret@host/team?pace=2s&ttl=7s").await.unwrap();

@@ -36,7 +36,7 @@ fn send_signal() {
 }
 
 #[test]
-fn a_signal_before_the_first_poll_resolves_earlier_and_later_futures() {
+fn a_signal_resolves_unpolled_futures_and_those_created_later() {
     in_a_child_per_signal(|| {
         let unpolled = shutdown_signal();
 

@@ -39,7 +39,7 @@ macro_rules! pass_everywhere {
 }
 
 #[tokio::test]
-async fn text_may_be_borrowed_or_owned() {
+async fn string_arguments_can_be_borrowed_or_owned() {
     let task = tokio::spawn(async {
         let url = String::from("memory://slice");
         pass_everywhere!(url, url.as_str());

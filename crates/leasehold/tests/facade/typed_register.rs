@@ -32,7 +32,7 @@ fn typed_values_are_stored_as_json_with_tokens_as_text() {
 }
 
 #[test]
-fn undecodable_value_is_corrupt_until_overwritten() {
+fn reading_an_undecodable_value_fails_until_it_is_overwritten() {
     let bytes = register("token");
     let typed = bytes.clone().json::<FencingToken>();
     for bad in ["", "7", r#""7""#] {

@@ -123,7 +123,7 @@ fn guards_and_streams_are_send_sync_and_static() {
 
 #[cfg(feature = "blocking")]
 #[test]
-fn blocking_types_have_the_same_bounds() {
+fn blocking_types_have_the_same_trait_bounds_as_async_types() {
     use leasehold::blocking;
 
     assert_clone_send_sync::<blocking::Coordinator>();

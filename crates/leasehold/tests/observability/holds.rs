@@ -233,7 +233,7 @@ async fn failed_record_cleanup_logs_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_loop_logs_a_single_warning() {
+async fn stalled_leader_loop_logs_a_single_warning() {
     let test_service = TestService::new();
     let election = test_service.coordinator().await.election("boss");
     test_service

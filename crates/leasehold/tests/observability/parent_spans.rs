@@ -28,7 +28,7 @@ async fn load(_: Held) -> Result<(), ()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_single_flight_acquires_in_the_span_of_its_caller() {
+async fn single_flight_span_is_a_child_of_the_callers_span() {
     let test_service = TestService::new();
     let flight = test_service.coordinator().await.single_flight("a");
     flight.get_or_load(lookup, load).instrument(caller()).await.unwrap().unwrap();
@@ -58,7 +58,7 @@ async fn single_flight_does_not_keep_a_finished_callers_span_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_quorum_lock_acquires_in_the_span_of_its_caller() {
+async fn quorum_lock_spans_are_children_of_the_callers_span() {
     let test_service = TestService::new();
     let mut members = Vec::new();
     for label in ["a", "b", "c"] {

@@ -15,7 +15,7 @@ use crate::fixture::{TTL, TestService, run_until_idle};
 const MINUTE: Duration = Duration::from_secs(60);
 
 #[tokio::test(start_paused = true)]
-async fn offered_items_are_reported_once_and_cleared_on_exit() {
+async fn offering_failing_items_alerts_once_and_the_gauge_resets_on_exit() {
     let test_service = TestService::new();
     let (alerts, recorded) = recording_alerts();
     let coordinator = test_service.coordinator_with(test_service.service.backend(), alerts).await;

@@ -81,7 +81,7 @@ async fn mutex_records_wait_time_hold_time_and_outcomes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cohort_counts_entries_not_turns() {
+async fn cohort_metrics_count_queue_entries_not_local_handoffs() {
     let (counts, coordinator) = Counts::start("locks").await;
     let mutex =
         coordinator.mutex("one").cohort(CohortConfig::new().max_turns(3).linger(Duration::from_millis(5)));
@@ -93,7 +93,7 @@ async fn a_cohort_counts_entries_not_turns() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_semaphore_counts_acquisitions_not_permits() {
+async fn semaphore_metrics_count_acquisitions_not_permits() {
     let (counts, coordinator) = Counts::start("semaphores").await;
     let semaphore = coordinator.semaphore("one", 3);
     let two = semaphore.acquire_many(2).await.unwrap();
@@ -111,7 +111,7 @@ async fn a_semaphore_counts_acquisitions_not_permits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn curators_semaphore_counts_acquisitions_not_steps() {
+async fn curator_semaphore_metrics_do_not_count_the_gate_lock() {
     let (counts, _) = Counts::start("semaphores").await;
     let backend = counts.test_service.service.backend();
     let mut promised = backend.capabilities();
@@ -128,7 +128,7 @@ async fn curators_semaphore_counts_acquisitions_not_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_election_counts_candidacies() {
+async fn election_metrics_count_campaign_outcomes_and_losses() {
     let (counts, coordinator) = Counts::start("elections").await;
     let election = counts.test_service.coordinator().await.election("one").value("a");
     let rival = coordinator.election("one").value("b");
@@ -146,7 +146,7 @@ async fn an_election_counts_candidacies() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_counts_memberships() {
+async fn group_metrics_count_joins_departures_and_losses() {
     let (counts, coordinator) = Counts::start("groups").await;
     let group = coordinator.group("one");
     let membership = group.join("a").await.unwrap();
@@ -164,7 +164,7 @@ async fn a_group_counts_memberships() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn once_counts_queue_entries() {
+async fn once_metrics_count_only_calls_that_contend_for_the_lock() {
     let (counts, coordinator) = Counts::start("once-runs").await;
     let one = coordinator.once("one");
     let other = counts.test_service.coordinator().await.once("one");

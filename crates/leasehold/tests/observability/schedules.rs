@@ -102,7 +102,7 @@ async fn start_replica(test_service: &TestService, timetable: Timetable) -> Poll
 
 #[cfg(feature = "cron")]
 #[tokio::test(start_paused = true)]
-async fn startup_logs_the_next_due_time_and_flags_a_seconds_field() {
+async fn startup_logs_the_next_due_time_and_that_the_cron_spec_has_seconds() {
     let test_service = TestService::new();
     start_replica(&test_service, Timetable::cron("30 2 * * * *", "UTC").unwrap()).await;
 
@@ -111,7 +111,7 @@ async fn startup_logs_the_next_due_time_and_flags_a_seconds_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_warns_once_whenever_its_timetable_is_not_in_force() {
+async fn a_replica_warns_once_if_the_leader_uses_a_different_timetable() {
     let test_service = TestService::new();
     let warnings = || {
         let events = test_service.trace.events("timetable not in force");

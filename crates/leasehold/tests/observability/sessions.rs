@@ -64,7 +64,7 @@ async fn recovery_after_a_late_renewal_is_traced_and_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_session_is_reopened() {
+async fn session_loss_and_reopening_are_traced_and_counted() {
     let test_service = TestService::new();
     let _coordinator = test_service.coordinator().await;
     run_until_idle().await;

@@ -60,7 +60,7 @@ fn holders_are_notified_while_the_driver_thread_is_blocked() {
 }
 
 #[test]
-fn a_leader_and_a_partition_stop_while_the_driver_thread_is_blocked() {
+fn leader_and_partition_loops_can_shut_down_while_the_driver_is_blocked() {
     run(async || {
         let coordinator = connect_with_short_ttl().await;
         let shutdown = CancellationToken::new();

@@ -197,7 +197,7 @@ fn coordinator_on_another_runtime_does_not_block_the_driver() {
 }
 
 #[test]
-fn dropped_reports_are_counted_and_keep_metrics_and_spans_consistent() {
+fn telemetry_overflow_is_counted_without_skewing_metrics_or_leaking_spans() {
     run(async || {
         const LABELS: &str = r#"backend="memory",kind="rw-locks""#;
         let counted = |queue| METRICS.value(&format!("leasehold_dropped_reports_total{{queue=\"{queue}\"}}"));

@@ -72,7 +72,7 @@ async fn waiter_keeps_its_place_after_session_expiry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelled_waiter_frees_its_place_only_after_withdrawing() {
+async fn cancelled_waiter_counts_towards_the_waiter_limit_until_withdrawn() {
     let (service, [coordinator]) = setup().await;
     let guard = coordinator.mutex("one").lock().await.unwrap();
     let cancelled = spawn_waiters(&coordinator, PLACES, Duration::MAX).await;
@@ -116,7 +116,7 @@ async fn shutdown_fails_local_waiters_with_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn local_timeout_distinguishes_contention_from_an_outage() {
+async fn timeout_in_the_local_queue_distinguishes_contention_from_an_outage() {
     let (service, [holder]) = setup().await;
     let backend = service.backend();
     let coordinator = builder_for(backend.clone()).connect().await.unwrap();
@@ -137,7 +137,7 @@ async fn local_timeout_distinguishes_contention_from_an_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn local_timeout_returns_unavailable_if_enqueues_hang() {
+async fn timeout_in_the_local_queue_returns_unavailable_if_enqueues_hang() {
     let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::LoseRequest);
 

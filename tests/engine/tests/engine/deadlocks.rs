@@ -62,7 +62,7 @@ async fn transient_cycles_are_not_reported_as_deadlocks() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn mutual_standby_leaders_are_not_reported_as_deadlocked() {
+async fn leaders_waiting_in_each_others_elections_are_not_a_deadlock() {
     let [one, two] = processes().await;
     let _leading = (one.election("a").campaign().await.unwrap(), two.election("b").campaign().await.unwrap());
     for election in [one.election("b"), two.election("a")] {

@@ -59,7 +59,7 @@ async fn recreated_entry_does_not_revive_a_lost_lock() {
 
 /// A waiter's entry is removed and recreated. The fencing token must reflect the new position.
 #[tokio::test(start_paused = true)]
-async fn token_belongs_to_the_granted_entry() {
+async fn fencing_token_reflects_the_new_position_of_a_recreated_entry() {
     let (service, [holder, waiter, other]) = setup().await;
     let held = holder.mutex("one").lock().await.unwrap();
     send_the_first_enqueue_late(&service, &waiter);
@@ -134,7 +134,7 @@ async fn try_acquire_timeout_includes_the_holder_lookup() {
 
 /// A caller that arrives during shutdown is rejected and does not count as unfinished.
 #[tokio::test(start_paused = true)]
-async fn shutdown_does_not_count_rejected_callers() {
+async fn a_call_rejected_during_shutdown_does_not_make_the_shutdown_fail() {
     let (service, [coordinator]) = setup().await;
     let guard = coordinator.mutex("one").lock().await.unwrap();
     let releasing = tokio::spawn({

@@ -136,7 +136,7 @@ async fn cancellation_at_any_poll_leaves_no_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_timeout_covers_both_steps() {
+async fn one_timeout_covers_waiting_for_the_gate_lock_and_the_permit() {
     let service = MemoryService::with_tokio_time();
     let holder = connect(&service).await;
     let first = connect(&service).await;
@@ -172,7 +172,7 @@ async fn one_timeout_covers_both_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_loss_in_either_step_requeues_at_the_end() {
+async fn a_waiter_that_loses_its_session_moves_to_the_back_of_the_queue() {
     let service = MemoryService::with_tokio_time();
     let holder = connect(&service).await;
     let first = connect(&service).await;
@@ -246,7 +246,7 @@ async fn acquire_survives_a_single_fault_in_any_request() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refusal_and_shutdown_are_reported_in_either_step() {
+async fn gate_and_permit_waiters_fail_on_shutdown_or_permission_denied() {
     let service = MemoryService::with_tokio_time();
     let holder = connect(&service).await;
     let first = connect(&service).await;

@@ -89,7 +89,7 @@ async fn readers_do_not_starve_a_writer_on_the_same_coordinator() {
 
 /// Checks the table in the guide's section "Many readers".
 #[tokio::test(start_paused = true)]
-async fn long_names_and_other_locks_leave_less_room_for_readers() {
+async fn long_names_and_other_held_locks_lower_the_reader_limit() {
     let long_name = "n".repeat(255);
     for (name, other_locks, expected) in [
         ("one", 0, 1_050..=1_150),

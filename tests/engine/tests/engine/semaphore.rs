@@ -122,7 +122,7 @@ async fn only_one_waiter_per_session_polls_an_idle_queue() {
 
 /// Clause 3.
 #[tokio::test(start_paused = true)]
-async fn the_next_waiter_takes_over_after_a_timeout() {
+async fn next_waiter_watches_the_queue_after_the_first_times_out() {
     let (_service, [holder, coordinator]) = setup().await;
     let held = holder.semaphore("one", 1).acquire().await.unwrap();
     let semaphore = coordinator.semaphore("one", 1);
@@ -137,7 +137,7 @@ async fn the_next_waiter_takes_over_after_a_timeout() {
 
 /// Clause 3.
 #[tokio::test(start_paused = true)]
-async fn the_next_waiter_takes_over_after_an_error() {
+async fn error_reading_the_queue_does_not_strand_the_other_waiters() {
     for fault in [Fault::Deny, Fault::Refuse] {
         let (service, [holder, coordinator]) = setup().await;
         let held = holder.semaphore("one", 1).acquire().await.unwrap();

@@ -110,7 +110,7 @@ async fn waiters_check_the_cache_concurrently_without_polling() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loader_waits_at_most_250_ms_for_its_release() {
+async fn slow_lock_release_delays_the_loader_by_at_most_250_ms() {
     for (fault, waited, entries_left) in [
         (Fault::Delay(millis(200)), millis(200), 0),
         (Fault::Delay(secs(1)), millis(250), 1),
@@ -262,7 +262,7 @@ async fn nested_load_succeeds_only_for_a_different_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_with_a_timeout_takes_over_under_steady_traffic() {
+async fn waiter_with_a_timeout_takes_over_a_failed_load_under_steady_traffic() {
     // The failed load is local or remote, and the callers wait or only try.
     for (at, max_wait) in [(0, 500), (1, 500), (0, 0), (1, 0)] {
         let (_service, coordinators) = setup::<2>().await;
@@ -287,7 +287,7 @@ async fn lookup_slower_than_the_timeout_does_not_fail_the_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn staggered_cache_misses_share_their_requests() {
+async fn lock_requests_are_coalesced_across_staggered_cache_misses() {
     for max_wait in [0, 500, 60_000] {
         let (service, [first, second]) = setup().await;
         let calls = inject_for(&service, &second, |_| Fault::None);
@@ -594,7 +594,7 @@ async fn rarely_polled_waiter_eventually_gets_the_lock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_waiting_caller_is_queued_until_the_load_finishes() {
+async fn waiter_joins_the_queue_after_a_delay_and_leaves_when_the_load_ends() {
     let (service, [loader, waiter]) = setup().await;
     let cache = Cache::new(millis(1), secs(60));
     let check = async {

@@ -152,7 +152,7 @@ impl Run {
 }
 
 #[tokio::test(start_paused = true)]
-async fn random_traffic_makes_progress_with_a_single_load_and_few_enqueues() {
+async fn random_calls_finish_without_duplicate_loads_or_excess_enqueues() {
     for seed in 0..SEEDS {
         let rng = SeededRng::new(seed);
         let (service, coordinators) = setup::<3>().await;

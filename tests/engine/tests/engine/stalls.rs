@@ -32,7 +32,7 @@ async fn run_loop(coordinator: &Coordinator, kind: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loops_retry_rejected_requests_and_report_unhealthy() {
+async fn long_running_calls_retry_rejected_requests_and_report_unhealthy() {
     for (kind, operation, fault) in [
         ("lead", Operation::Enqueue, Fault::Deny),
         ("lead", Operation::Enqueue, Fault::Refuse),
@@ -79,7 +79,7 @@ impl BackendHooks for CorruptionAlarm {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loops_recover_after_a_corruption_alarm_clears() {
+async fn long_running_calls_recover_after_a_corruption_alarm_clears() {
     for kind in ["lead", "partition", "member", "leaders", "register"] {
         let (service, []) = setup().await;
         let alarm = CorruptionAlarm::default();
@@ -99,7 +99,7 @@ async fn loops_recover_after_a_corruption_alarm_clears() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stalled_loop_exits_on_shutdown() {
+async fn stalled_leader_loop_exits_on_shutdown() {
     let (service, [coordinator]) = setup().await;
     inject(&service, Operation::Enqueue, Fault::Deny);
     coordinator.election("one").lead(sleep(TTL), |_| pending()).await.unwrap();
@@ -109,7 +109,7 @@ async fn stalled_loop_exits_on_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loop_fails_if_the_first_session_is_denied() {
+async fn leader_loop_fails_if_the_first_session_is_denied() {
     let (service, []) = setup().await;
     inject(&service, Operation::OpenSession, Fault::Deny);
     let coordinator = builder_for(service.backend()).connect_lazy().unwrap();

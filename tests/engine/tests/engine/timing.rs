@@ -31,7 +31,7 @@ async fn one_timeout_covers_the_whole_acquisition() {
 
 /// Neither a new predecessor nor the grant of a multi-lock member restarts the timeout.
 #[tokio::test(start_paused = true)]
-async fn timeout_does_not_restart() {
+async fn new_predecessor_or_partial_grant_does_not_restart_the_timeout() {
     let max_wait = secs(4);
     let (_service, [holder, waiter]) = setup().await;
     for multi in [false, true] {

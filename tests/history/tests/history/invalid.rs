@@ -367,7 +367,7 @@ fn malformed_histories_are_rejected() {
 }
 
 #[test]
-fn fence_run_without_stale_rejections_fails() {
+fn check_fails_if_expected_stale_token_rejections_are_missing() {
     let mut script = Script::default();
     let a = script.lock("a", 1);
     script.write(a, 0, 1).release(a);

@@ -299,7 +299,7 @@ fn grant_of_expired_entry_may_return_after_the_next_grant() {
 
 /// The successor is granted at the removal, but the event log sees the removal later.
 #[test]
-fn a_forced_removal_may_be_seen_after_the_grants_around_it() {
+fn forced_removal_may_be_logged_late_within_the_allowed_lag() {
     let mut script = Script::default();
     let b = script.invoke_acquire("b", X);
     script.entry(1, X).entry(2, X);

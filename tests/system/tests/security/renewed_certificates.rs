@@ -72,7 +72,7 @@ async fn lock_survives_certificate_rotation_on_zookeeper() {
 }
 
 #[tokio::test]
-async fn etcd_verifies_the_name_instead_of_the_address() {
+async fn etcd_certificate_must_match_the_hostname_not_the_resolved_ip() {
     let files = CertificateFiles::new();
     for (name, expected) in [("locks.test", None), ("127.0.0.1", Some(ErrorKind::Untrusted))] {
         let tls = files.of(&files.authority.sign_for(&[name]));

@@ -146,7 +146,7 @@ async fn digest_acls_deny_access_to_other_users() {
 }
 
 #[tokio::test]
-async fn restricted_lock_at_foreign_path_leaves_parent_nodes_open() {
+async fn lock_acl_is_not_applied_to_parent_nodes_in_a_foreign_layout() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let ours = connect(&format!(
         "zookeeper://app:app-hunter2@{}?tick=500ms&share=digest:ops:hash",
@@ -283,7 +283,7 @@ async fn untrusted_server_receives_no_data() {
 }
 
 #[tokio::test]
-async fn server_reports_show_expired_certificate_of_one_server() {
+async fn server_with_an_expired_certificate_is_flagged_in_its_report() {
     let files = CertificateFiles::new();
     let valid = tls_server(files.server()).await;
     let other = tls_server(files.of(&files.authority.sign_flawed(Flaw::Expired))).await;

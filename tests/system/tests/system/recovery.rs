@@ -127,7 +127,7 @@ impl Scenario {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn etcd_serves_waiters_first_after_a_reconnection() {
+async fn handoffs_stay_fast_after_a_reconnection_on_etcd() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
@@ -138,7 +138,7 @@ async fn etcd_serves_waiters_first_after_a_reconnection() {
 /// The holder of a lock from a long queue has no replica, but two watches of its own.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn etcd_serves_waiters_first_after_a_reconnection_with_long_queues() {
+async fn handoffs_stay_fast_after_a_reconnection_with_long_queues_on_etcd() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = EtcdServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
@@ -164,7 +164,7 @@ async fn etcd_serves_waiters_first_after_a_reconnection_with_long_queues() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn etcd_serves_waiters_first_after_an_auth_token_refresh() {
+async fn handoffs_stay_fast_after_an_auth_token_refresh_on_etcd() {
     const TOKEN_TTL: Duration = Duration::from_secs(10);
     let _alone = ONE_AT_A_TIME.lock().await;
     let key = tempfile::NamedTempFile::new().unwrap();
@@ -192,7 +192,7 @@ async fn etcd_serves_waiters_first_after_an_auth_token_refresh() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn zookeeper_serves_waiters_first_after_a_reconnection() {
+async fn handoffs_stay_fast_after_a_reconnection_on_zookeeper() {
     // Close to the most locks that a session can hold.
     const LOCKS: usize = 2_000;
     let _alone = ONE_AT_A_TIME.lock().await;
@@ -205,7 +205,7 @@ async fn zookeeper_serves_waiters_first_after_a_reconnection() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn redis_serves_waiters_first_after_a_reconnection() {
+async fn handoffs_stay_fast_after_a_reconnection_on_redis() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = RedisServer::start(ServerOptions::default()).await;
     let endpoint = server.endpoint();
@@ -218,7 +218,7 @@ async fn redis_serves_waiters_first_after_a_reconnection() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn postgres_serves_waiters_first_after_a_reconnection() {
+async fn handoffs_stay_fast_after_a_reconnection_on_postgres() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let server = PostgresServer::start(ServerOptions::default()).await;
     let url = server.url("leasehold");

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn only_grants_of_the_measured_period_count() {
+    fn grants_outside_the_measurement_window_are_ignored() {
         let grants = [(1, 100), (2, 700), (0, 400), (0, 500), (1, 600), (1, 2_000)];
         assert_eq!(evaluate(Recipe::Mutex, &grants).unwrap(), [4.0, 50.0, 8.0, 2.0, 0.5, 10.0, 10.0, 5.0]);
     }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn work_varies_evenly_around_its_mean() {
+    fn hold_times_range_from_50_to_150_percent_of_the_mean() {
         let contest = Contest::semaphore(100, 200, 256, 8);
         let works = Spread::of((0..101).map(|hold| contest.work_of(7, hold) as f64));
         assert_eq!(works, Some(Spread { median: 200.0, min: 100.0, max: 300.0 }));

@@ -112,13 +112,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_addresses_of_an_ipv4_packet_change() {
+    fn reflecting_an_ipv4_packet_only_swaps_its_addresses() {
         let packet = |source: [u8; 4], target: [u8; 4]| [&[0x45; 12][..], &source, &target, b"data"].concat();
         assert_eq!(reflect(&packet([1, 2, 3, 4], [5, 6, 7, 8])), Some(packet([5, 6, 7, 8], [1, 2, 3, 4])));
     }
 
     #[test]
-    fn other_packets_are_dropped() {
+    fn non_ipv4_and_truncated_packets_are_dropped() {
         assert_eq!(reflect(&[0x60; 40]), None);
         assert_eq!(reflect(&[0x45; 19]), None);
     }

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_is_counted() {
+    fn reported_memory_grows_after_an_allocation() {
         let before = server_memory(&[id()]).unwrap();
         let much = std::hint::black_box(vec![1_u8; 64 << 20]);
         assert!(server_memory(&[id()]).unwrap() > before + 32_000, "{}", much.len());

@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spread_accepts_any_sample_count() {
+    fn spread_handles_zero_odd_and_even_sample_counts() {
         assert_eq!(Spread::of([]), None);
         assert_eq!(Spread::of([3.0, 1.0, 2.0]), Some(Spread { median: 2.0, min: 1.0, max: 3.0 }));
         assert_eq!(Spread::of([4.0, 1.0, 2.0, 9.0]).unwrap().median, 3.0);

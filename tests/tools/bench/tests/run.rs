@@ -87,7 +87,7 @@ impl Page {
 
 #[test]
 #[ignore = "needs foreign clients"]
-fn redis_run_measures_every_peer() {
+fn redis_benchmark_covers_every_library() {
     let page = Page::of("redis", "");
     let peers = ["leasehold", "leasehold's SingleKeyLock", "rslock", "redis-py"];
     page.assert_compares(&peers);
@@ -99,7 +99,7 @@ fn redis_run_measures_every_peer() {
 
 #[test]
 #[ignore = "needs foreign clients"]
-fn etcd_run_measures_every_peer_on_three_members() {
+fn etcd_benchmark_covers_every_library_on_a_three_node_cluster() {
     let page = Page::of("etcd", "--setting cluster --measure free,new-names,contention,takeover,at-once");
     page.assert_shows(&[NEW_NAMES], &["leasehold", "etcd's lock call", "Go client", "the floor"]);
     page.assert_compares(&["leasehold", "etcd's lock call", "Go client"]);
@@ -109,7 +109,7 @@ fn etcd_run_measures_every_peer_on_three_members() {
 
 #[test]
 #[ignore = "needs foreign clients"]
-fn zookeeper_run_measures_every_peer_and_recipe() {
+fn zookeeper_benchmark_covers_every_library_and_recipe() {
     let page =
         Page::of("zookeeper", "--measure free,new-names,contention,recipes,permits,group,takeover,at-once");
     page.assert_compares(&["leasehold", "zookeeper-client", "Curator", "kazoo"]);
@@ -135,7 +135,7 @@ fn packet_delay_lowers_the_throughput_limit() {
 
 /// Also checks that a partial run keeps the other results.
 #[test]
-fn postgres_run_measures_every_peer() {
+fn postgres_benchmark_covers_every_library() {
     Page::of("postgres", "");
     let page =
         Page::extended("postgres", "--setting loopback --measure permits,sessions,held --only leasehold");
@@ -150,7 +150,7 @@ fn postgres_run_measures_every_peer() {
 }
 
 #[test]
-fn sqlite_run_measures_every_peer() {
+fn sqlite_benchmark_covers_every_library() {
     let page = Page::of("sqlite", "--measure free,new-names,contention,permits,handoff,takeover");
     page.assert_shows(&["Uncontended lock"], &["the floor"]);
     page.assert_shows(&[NEW_NAMES], &["leasehold", "file lock"]);
@@ -161,7 +161,7 @@ fn sqlite_run_measures_every_peer() {
 
 #[test]
 #[ignore = "needs kube-apiserver and client-go"]
-fn kubernetes_run_measures_client_go() {
+fn kubernetes_benchmark_covers_client_go() {
     let page = Page::of("kubernetes", "--measure contention,handoff,takeover");
     page.assert_shows(&CONTENTIONS, &["leasehold"]);
     page.assert_shows(&[KILLS[0], "From a release"], &["leasehold", "client-go"]);

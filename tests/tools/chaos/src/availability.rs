@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn grant_delay_counts_while_lock_is_free_and_service_up() {
+    fn grant_delay_excludes_hold_time_and_outages() {
         let handoff = |second| {
             let first = [asked(1, 1), granted(1, 1), asked(2, 2)];
             first.into_iter().chain(released(10, 3, 1)).chain([granted(second, 2)])

@@ -266,7 +266,7 @@ mod tests {
     use crate::worker::CLOSED;
 
     #[test]
-    fn a_session_has_expired_unless_its_owner_closed_it_first() {
+    fn expiry_count_excludes_sessions_already_closed_by_their_owner() {
         let lost = |session: &str, at, reason: &str| Event {
             at,
             process: "w0".into(),

@@ -74,7 +74,7 @@ async fn changed(task: &Arc<ReplicaTask<ScriptedSource>>, seen: u64) -> Result<u
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_resync_reloads_and_later_changes_apply() {
+async fn resync_reloads_the_replica_and_only_later_events_are_applied() {
     let task = scripted([Ok(1), Ok(5)]);
     let handle = task.handle();
     run_until_idle().await;
@@ -116,7 +116,7 @@ async fn load_is_retried_only_after_transient_errors() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn denied_watch_and_session_end_fail_the_waiters() {
+async fn waiters_fail_if_the_watch_is_denied_or_the_session_ends() {
     let task = scripted([]);
     let waiting = tokio::spawn({
         let task = task.clone();
@@ -199,7 +199,7 @@ async fn stop_request_is_ignored_while_the_task_is_in_use() {
 
 /// Handles are created around the moment when the task stops.
 #[tokio::test(start_paused = true)]
-async fn user_arriving_while_the_task_stops_is_served() {
+async fn handle_created_while_the_task_is_stopping_still_gets_updates() {
     let task = scripted((0..1_000).map(|_| Ok(1)));
     for round in 0..400_u32 {
         let handle = task.handle();
@@ -236,7 +236,7 @@ async fn reload_does_not_hang_when_permission_is_denied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn urgent_watches_open_before_holder_watches() {
+async fn watches_open_immediately_for_waiters_but_are_paced_for_holders() {
     const HOLDERS: usize = 1_000;
     let pacer = WatchPacer::default();
     let new_task = |_| {
@@ -374,7 +374,7 @@ async fn read_len(task: &PolledTask) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn polling_waiter_sees_a_change_within_a_quarter_of_its_wait() {
+async fn polling_delay_is_at_most_a_quarter_of_the_time_already_waited() {
     for waited in [2, 40, 300, 1_000, 60_000].map(Duration::from_millis) {
         let task = Arc::<PolledSession>::default().queue();
         let delay = wake_delay(&task, waited, || _ = task.source().remove_entry()).await;
@@ -404,7 +404,7 @@ async fn polling_replica_sees_its_own_writes_within_milliseconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn long_waiters_poll_every_100_ms_and_holders_every_500_ms() {
+async fn poll_interval_settles_at_100_ms_for_waiters_and_500_ms_for_holders() {
     let session = Arc::<PolledSession>::default();
     let minute = Duration::from_secs(60);
     let task = session.queue();

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn write_id_with_the_same_base_version_decides_the_status() {
+    fn stored_write_ids_show_whether_a_write_was_applied() {
         let mine = make_write_id(3, 1);
         let theirs = make_write_id(3, 2);
         let before = stored(absent().encode_next(make_write_id(0, 9), b"a"), 3);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn deletion_leaves_the_status_unknown() {
+    fn write_status_is_unknown_after_the_register_is_deleted() {
         let mine = make_write_id(4, 1);
         let placeholder = |version| stored(PLACEHOLDER.into(), version);
         assert_eq!(

@@ -269,7 +269,7 @@ async fn write_is_retried_only_if_it_was_definitely_not_applied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failed_retry_does_not_hide_a_lost_reply() {
+async fn indeterminate_request_stays_indeterminate_if_the_retry_fails() {
     for later in [Failure::Unavailable, Failure::SessionLost] {
         let Fixture { script, key, .. } = setup([Fails(Failure::Indeterminate), Fails(later)]).await;
         let result = request_idempotent(key.coordinator().engine(), |_| script.call()).await;

@@ -59,7 +59,7 @@ async fn run_until_idle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn release_flag_written_before_a_change_is_kept() {
+async fn payload_update_preserves_a_concurrent_release_request() {
     let fake = FakeBackend::new();
     let guard = held(&fake).await;
     fake.script([UpdateFault::ForeignWriteFirst(request_release())]);
@@ -189,7 +189,7 @@ async fn release_succeeds_while_an_entry_change_is_pending() {
 
 /// The release must get a reply even if the task first sees the hold end for another reason.
 #[tokio::test(start_paused = true)]
-async fn release_succeeds_behind_a_stalled_change() {
+async fn release_succeeds_while_an_entry_change_is_stalled() {
     let fake = FakeBackend::new();
     let limits = HoldLimits { min: Duration::ZERO, max: Some(Duration::from_secs(7)) };
     let guard = hold(&fake, Mode::Exclusive, limits).await;
@@ -278,7 +278,7 @@ async fn concurrent_writes_to_an_entry_are_not_lost() {
 
 /// A guard ends its hold before it sends the release, and the task can detect a loss in between.
 #[tokio::test(start_paused = true)]
-async fn a_release_that_races_with_a_loss_gets_its_reply() {
+async fn release_succeeds_when_it_races_with_lock_loss() {
     let fake = FakeBackend::new();
     let limits = HoldLimits { max: Some(Duration::from_secs(1)), ..HoldLimits::default() };
     let guard = hold(&fake, Mode::Exclusive, limits).await;

@@ -86,7 +86,7 @@ async fn invalid_cohort_config_or_name_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn next_turn_does_not_revive_a_released_hold() {
+async fn released_hold_stays_released_when_its_entry_is_reused() {
     let (_fake, _, mutex) = setup(lingering()).await;
     let first = mutex.lock().await.unwrap();
     let held = first.held();

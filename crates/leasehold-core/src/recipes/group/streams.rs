@@ -169,7 +169,7 @@ mod tests {
     use crate::engine::entry_value::EntryValue;
 
     #[test]
-    fn difference_reports_members_that_left_changed_or_joined() {
+    fn membership_diff_reports_joins_departures_and_changes() {
         let ids = AttemptIds::new().unwrap();
         let attempts = [(); 4].map(|()| ids.next());
         let member = |index: usize, value: &'static str| {

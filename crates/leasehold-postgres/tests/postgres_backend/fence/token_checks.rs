@@ -71,7 +71,7 @@ async fn the_fence_works_behind_a_pooler_without_leaking_state() {
 }
 
 #[tokio::test]
-async fn a_hostile_search_path_changes_nothing() {
+async fn a_hostile_search_path_cannot_subvert_the_fence() {
     let database = Database::start().await;
     let traps = "CREATE SCHEMA trap; GRANT USAGE ON SCHEMA trap TO PUBLIC;
         CREATE FUNCTION trap.never(text, text) RETURNS boolean LANGUAGE sql AS 'SELECT false';
@@ -88,7 +88,7 @@ async fn a_hostile_search_path_changes_nothing() {
 }
 
 #[tokio::test]
-async fn bad_arguments_and_misplaced_calls_fail() {
+async fn calls_fail_with_bad_arguments_in_unsafe_transactions_or_on_a_standby() {
     let database = Database::start().await;
     let client = database.connect().await;
     let good = token(0xab).to_string();

@@ -44,7 +44,7 @@ async fn the_blocking_lock_and_redis_py_exclude_each_other() {
 }
 
 #[tokio::test]
-async fn work_is_notified_of_loss_and_panic_releases_the_key() {
+async fn the_closure_is_notified_of_lock_loss_and_a_panic_releases_the_key() {
     let server = server().await;
     assert!(on_a_thread(&server, |lock| lock.with(|held| held.is_held()).unwrap()).await);
 
@@ -74,7 +74,7 @@ async fn work_is_notified_of_loss_and_panic_releases_the_key() {
 }
 
 #[tokio::test]
-async fn threads_wait_for_each_other() {
+async fn a_thread_blocks_until_the_holder_releases_the_lock() {
     let server = server().await;
     let lock = on_a_thread(&server, |lock| lock).await;
     let held = on_a_thread(&server, |lock| lock.lock().unwrap()).await;

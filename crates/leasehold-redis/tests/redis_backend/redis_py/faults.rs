@@ -48,7 +48,7 @@ async fn acquire_with_lost_reply_succeeds_on_retry() {
 
 /// The last attempt may be in flight when the timeout expires.
 #[tokio::test]
-async fn timeout_after_a_busy_reply_reports_busy() {
+async fn try_lock_for_reports_busy_even_if_its_last_poll_is_unanswered() {
     let server = server().await;
     let proxy = Proxy::start(&server.endpoint()).await;
     let holder = lock(&server.endpoint()).await;
@@ -64,7 +64,7 @@ async fn timeout_after_a_busy_reply_reports_busy() {
 }
 
 #[tokio::test]
-async fn acquire_arriving_after_its_cleanup_is_still_undone() {
+async fn a_key_set_late_by_a_timed_out_acquisition_is_still_removed() {
     let server = server().await;
     let (proxy, lock) = lock_behind_proxy(&server).await;
     proxy.hold_requests();

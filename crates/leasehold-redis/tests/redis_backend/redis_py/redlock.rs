@@ -10,7 +10,7 @@ use super::fixture::{KEY, build_peer, lock, request, server};
 
 #[tokio::test]
 #[ignore = "needs node-redlock"]
-async fn lock_is_shared_with_node_redlock() {
+async fn the_single_key_lock_interoperates_with_node_redlock() {
     let (_, pinned) =
         include_str!("../../../../../tests/peers/node/package.json").split_once(r#""redlock": ""#).unwrap();
     share_with("node-redlock", pinned.split('"').next().unwrap(), &build_peer("node-peer.sh", &[]).await)
@@ -19,7 +19,7 @@ async fn lock_is_shared_with_node_redlock() {
 
 #[tokio::test]
 #[ignore = "needs redsync"]
-async fn lock_is_shared_with_redsync() {
+async fn the_single_key_lock_interoperates_with_redsync() {
     let (_, pinned) =
         include_str!("../../../../../tests/peers/go/go.mod").split_once("redsync/v4 v").unwrap();
     share_with("redsync (Go)", pinned.lines().next().unwrap(), &build_peer("go-peer.sh", &["redsync"]).await)

@@ -106,7 +106,7 @@ async fn no_increment_is_lost_across_many_clients() {
 
 #[tokio::test]
 #[ignore = "needs redis-py"]
-async fn waiter_respects_python_extend_and_reacquire() {
+async fn a_waiter_keeps_waiting_when_python_extends_or_resets_the_ttl() {
     let server = server().await;
     let lock = lock(&server.endpoint()).await;
     let mut python = python(&server, 0).await;

@@ -142,7 +142,7 @@ pub(crate) async fn no_guarded_write_lands_after_the_session_ends(fixture: Fixtu
     }
 }
 
-pub(crate) async fn a_stalled_guarded_write_does_not_land_late(fixture: Fixture) {
+pub(crate) async fn a_stalled_guarded_write_is_not_applied_after_the_hold_ends(fixture: Fixture) {
     let fixture = fixture.without_faults();
     let rival = fixture.direct_client().await;
     let first = fixture.register("r");

@@ -159,7 +159,7 @@ pub(super) async fn release_request_does_not_change_entry_ownership(fixture: Fix
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn admin_reports_free_locks_and_rejects_bad_arguments(fixture: Fixture) {
+pub(super) async fn releasing_a_free_lock_is_a_no_op_and_bad_arguments_are_rejected(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let admin = coordinator.admin();
 

@@ -105,7 +105,7 @@ pub(super) async fn admin_treats_all_granted_readers_as_holders(fixture: Fixture
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn watch_streams_queue_changes(fixture: Fixture) {
+pub(super) async fn watch_reports_changes_to_the_queue(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let other = fixture.coordinator().await;
     let watcher = fixture.coordinator().await;

@@ -34,7 +34,7 @@ use super::table;
 table! {
     listing::contenders_are_listed_with_their_details
     listing::admin_treats_all_granted_readers_as_holders
-    listing::watch_streams_queue_changes
+    listing::watch_reports_changes_to_the_queue
     listing::names_are_listed_by_recipe_and_prefix
     listing::foreign_entries_are_listed_as_foreign [13]
     ask_to_release::release_request_notifies_the_holder_without_revoking_the_lock
@@ -42,14 +42,14 @@ table! {
     ask_to_release::release_request_to_a_waiter_is_delivered_after_the_grant
     ask_to_release::release_request_merges_with_concurrent_entry_updates
     ask_to_release::release_request_does_not_change_entry_ownership
-    ask_to_release::admin_reports_free_locks_and_rejects_bad_arguments
+    ask_to_release::releasing_a_free_lock_is_a_no_op_and_bad_arguments_are_rejected
     force_release::force_release_lets_the_holder_finish_within_the_grace_period
     force_release::force_release_evicts_a_live_holder
     force_release::force_release_evicts_a_crashed_holder [5]
     force_release::force_release_evicts_a_disconnected_holder [5]
     force_release::force_release_racing_with_release_does_not_evict_the_next_holder
     force_release::an_evicted_waiter_rejoins_the_back_of_the_queue
-    why::why_reports_wait_chains_and_deadlocks [106]
+    why::blocking_chains_and_deadlocks_are_reported [106]
 }
 
 /// Returns the entry ids of a lock, in queue order.

@@ -18,7 +18,7 @@ fn summary(links: &[WaitLink]) -> Vec<String> {
     links.iter().map(|link| format!("{}:{}", link.name, pid(link))).collect()
 }
 
-pub(super) async fn why_reports_wait_chains_and_deadlocks(fixture: Fixture) {
+pub(super) async fn blocking_chains_and_deadlocks_are_reported(fixture: Fixture) {
     let observer = fixture.observer().await;
     let admin = fixture.coordinator().await.admin();
     let why = async |name| soon("the wait is explained", admin.why(Recipe::Mutex, name)).await.expect("read");

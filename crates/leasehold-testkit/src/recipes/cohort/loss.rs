@@ -75,7 +75,7 @@ pub(super) async fn waiting_tasks_survive_session_expiry(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_pending_write_is_not_applied_in_the_next_turn(fixture: Fixture) {
+pub(super) async fn a_pending_write_is_not_applied_after_the_lock_is_handed_off(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let mutex = coordinator.mutex("one").cohort(unlimited_cohort());
     let register = coordinator.register("one");

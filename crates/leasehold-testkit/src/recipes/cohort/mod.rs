@@ -35,7 +35,7 @@ table! {
     fairness::an_uncontended_cohort_lingers_beyond_max_time
     loss::lock_loss_is_reported_to_the_current_holder [16, 24]
     loss::waiting_tasks_survive_session_expiry [3]
-    loss::a_pending_write_is_not_applied_in_the_next_turn
+    loss::a_pending_write_is_not_applied_after_the_lock_is_handed_off
     cancel::a_handoff_can_be_dropped_at_every_poll [10]
     cancel::the_lock_future_can_be_dropped_at_every_poll [10]
     cancel::timeouts_and_cancellations_leave_no_entries

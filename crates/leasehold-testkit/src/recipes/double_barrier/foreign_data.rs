@@ -38,7 +38,7 @@ pub(super) async fn foreign_data_and_spurious_wake_ups_do_not_open_the_barrier(f
     wait_until("foreign data is unchanged", async || fixture.list_keys().await == foreign).await;
 }
 
-pub(super) async fn foreign_round_data_is_reported_as_corrupt(fixture: Fixture) {
+pub(super) async fn malformed_barrier_state_is_reported_as_corrupt(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let foreign_client = fixture.direct_session().await;
     let path = fixture.path_of(KeyKind::DoubleBarrierRound, "one");

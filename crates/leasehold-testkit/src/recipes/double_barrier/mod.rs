@@ -37,7 +37,7 @@ table! {
     loss::the_barrier_is_reusable_after_all_parties_crash [63]
     loss::a_lost_session_is_reported_to_the_party_and_its_peers
     foreign_data::foreign_data_and_spurious_wake_ups_do_not_open_the_barrier [64]
-    foreign_data::foreign_round_data_is_reported_as_corrupt
+    foreign_data::malformed_barrier_state_is_reported_as_corrupt
     foreign_data::invalid_or_mismatched_party_counts_are_rejected
     foreign_data::enter_and_leave_can_be_dropped_at_every_poll
 }

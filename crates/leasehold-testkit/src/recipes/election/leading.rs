@@ -24,7 +24,7 @@ fn spawn_lead<W: Future<Output = Result<(), BoxError>> + Send + 'static>(
     spawn(async move { election.grace(Duration::MAX).lead(stop.cancelled(), |held| work.lock()(held)).await })
 }
 
-pub(super) async fn lead_campaigns_again_after_losing_leadership(fixture: Fixture) {
+pub(super) async fn the_leader_loop_campaigns_again_after_losing_leadership(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let coordinator = fixture.coordinator().await;
     let (begun, mut terms) = mpsc::unbounded_channel();

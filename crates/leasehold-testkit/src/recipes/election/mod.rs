@@ -49,7 +49,7 @@ table! {
     watching::a_release_during_a_network_partition_is_not_missed [58]
     watching::reads_tolerate_candidates_leaving_concurrently [57]
     watching::the_leader_stream_ends_on_shutdown
-    leading::lead_campaigns_again_after_losing_leadership
+    leading::the_leader_loop_campaigns_again_after_losing_leadership
     leading::lead_waits_for_running_work_on_shutdown
     leading::lead_returns_on_shutdown_or_invalid_configuration
     local::all_handles_on_a_coordinator_share_its_leadership_state

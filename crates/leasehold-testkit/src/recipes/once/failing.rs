@@ -85,7 +85,7 @@ pub(super) async fn the_next_waiter_runs_after_a_dropped_run(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixture) {
+pub(super) async fn a_runner_that_lost_its_entry_cannot_record_its_result(fixture: Fixture) {
     let fixture = fixture.with_session_kills();
     let coordinator = fixture.coordinator().await;
     let other = fixture.direct_coordinator().await;
@@ -112,7 +112,7 @@ pub(super) async fn a_runner_that_lost_its_entry_cannot_complete(fixture: Fixtur
 }
 
 /// Pauses the runner's driver for longer than the TTL, then resumes it.
-pub(super) async fn a_paused_runner_cannot_complete(fixture: Fixture) {
+pub(super) async fn a_runner_paused_past_the_ttl_cannot_record_its_result(fixture: Fixture) {
     let fixture = fixture.with_expiry();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)

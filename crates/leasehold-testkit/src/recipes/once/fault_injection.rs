@@ -111,7 +111,7 @@ pub(super) async fn shutdown_waits_for_a_running_job(fixture: Fixture) {
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_lost_reply_does_not_misreport_the_completion(fixture: Fixture) {
+pub(super) async fn a_lost_reply_does_not_cause_a_false_success_or_failure(fixture: Fixture) {
     let fixture = fixture.with_disconnects();
     let coordinator = fixture.coordinator().await;
     let other = fixture.direct_coordinator().await;

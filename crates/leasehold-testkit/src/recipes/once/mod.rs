@@ -35,16 +35,16 @@ table! {
     records::the_history_shows_completed_and_running_occurrences
     records::a_deleted_occurrence_runs_again
     records::a_corrupt_record_affects_only_its_own_occurrence
-    running::a_job_can_return_unit_text_or_bytes
+    running::a_job_can_return_a_string_or_bytes_or_nothing
     running::try_run_returns_busy_while_the_job_is_running
     failing::the_next_waiter_runs_after_a_failure
     failing::the_next_waiter_runs_after_a_crash
     failing::the_next_waiter_runs_after_a_dropped_run
-    failing::a_runner_that_lost_its_entry_cannot_complete
-    failing::a_paused_runner_cannot_complete
+    failing::a_runner_that_lost_its_entry_cannot_record_its_result
+    failing::a_runner_paused_past_the_ttl_cannot_record_its_result
     fault_injection::waiters_get_the_result_after_a_server_restart
     failing::a_run_can_be_dropped_at_every_poll
     fault_injection::shutdown_waits_for_a_running_job
-    fault_injection::a_lost_reply_does_not_misreport_the_completion
+    fault_injection::a_lost_reply_does_not_cause_a_false_success_or_failure
     running::invalid_names_and_oversized_results_are_rejected
 }

@@ -137,7 +137,7 @@ pub(super) async fn invalid_names_and_oversized_results_are_rejected(fixture: Fi
     fixture.wait_until_empty().await;
 }
 
-pub(super) async fn a_job_can_return_unit_text_or_bytes(fixture: Fixture) {
+pub(super) async fn a_job_can_return_a_string_or_bytes_or_nothing(fixture: Fixture) {
     let coordinator = fixture.coordinator().await;
     let done = run(&coordinator.once("empty"), async {}).await.expect("done");
     assert!(done.ran_here() && done.result().is_empty());

@@ -39,7 +39,7 @@ pub(super) async fn the_listing_reflects_the_job_state(fixture: Fixture) {
     deployment.wait_for("a job is not overdue before its time", |job| !job.is_overdue()).await;
 }
 
-pub(super) async fn a_superseded_occurrence_marks_the_job_as_failing(fixture: Fixture) {
+pub(super) async fn a_job_is_marked_failing_if_an_unfinished_occurrence_is_superseded(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let first = deployment.start("a").await;
     let _second = deployment.start("b").await;
@@ -104,7 +104,7 @@ pub(super) async fn run_now_waits_for_the_current_run(fixture: Fixture) {
     deployment.run_at("b", hour(2)).await;
 }
 
-pub(super) async fn a_pause_lets_the_run_finish_and_resume_catches_up(fixture: Fixture) {
+pub(super) async fn pausing_lets_the_current_run_finish_and_resuming_catches_up(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let first = deployment.start("a").await;
     deployment.set_time(hour(1));

@@ -72,7 +72,7 @@ pub(super) async fn session_loss_during_a_run_counts_as_a_failed_attempt(fixture
     deployment.complete(retry).await;
 }
 
-pub(super) async fn a_stopped_run_does_not_count_as_an_attempt(fixture: Fixture) {
+pub(super) async fn a_shutdown_or_release_request_does_not_use_up_an_attempt(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     let first = deployment.start_with("a", |schedule| schedule.attempts(2)).await;
     let _second = deployment.start_with("b", |schedule| schedule.attempts(2)).await;

@@ -29,7 +29,7 @@ async fn cancel_run(deployment: &Deployment, started: StartedRun) {
     resume_skipping(deployment, due, due).await;
 }
 
-pub(super) async fn resume_skipping_discards_due_and_stopped_runs(fixture: Fixture) {
+pub(super) async fn overdue_and_interrupted_runs_are_discarded_by_resume_skipping(fixture: Fixture) {
     let mut deployment = Deployment::new(fixture).await;
     assert_fails_for(deployment.admin.resume_skipping(JOB).await, ErrorKind::NotFound, JOB);
     let _replica = deployment.start("a").await;

@@ -33,21 +33,21 @@ super::table! {
     occurrences::validation_errors_name_the_invalid_option
     attempts::replicas_take_turns_retrying_until_attempts_are_exhausted
     attempts::session_loss_during_a_run_counts_as_a_failed_attempt
-    attempts::a_stopped_run_does_not_count_as_an_attempt
+    attempts::a_shutdown_or_release_request_does_not_use_up_an_attempt
     attempts::a_run_is_never_retried_if_only_one_attempt_is_allowed
     attempts::a_release_request_lets_a_long_run_finish
     attempts::a_timeout_stops_the_run_and_counts_as_a_failed_attempt
     attempts::hung_work_is_dropped_after_its_timeout
     attempts::a_success_during_an_outage_is_recorded
     admin::the_listing_reflects_the_job_state
-    admin::a_superseded_occurrence_marks_the_job_as_failing
+    admin::a_job_is_marked_failing_if_an_unfinished_occurrence_is_superseded
     admin::the_listing_shows_standbys_with_a_different_timetable
     admin::run_now_waits_for_the_current_run
-    admin::a_pause_lets_the_run_finish_and_resume_catches_up
+    admin::pausing_lets_the_current_run_finish_and_resuming_catches_up
     admin::admin_commands_are_not_lost_when_racing_with_the_runner
     admin::only_a_job_without_replicas_can_be_deleted
     admin::unreadable_state_is_reported_and_not_overwritten
-    cancel::resume_skipping_discards_due_and_stopped_runs
+    cancel::overdue_and_interrupted_runs_are_discarded_by_resume_skipping
     cancel::resume_skipping_lets_the_current_run_finish
     cancel::resume_skipping_fails_if_the_timetable_is_unreadable
 }

@@ -47,7 +47,7 @@ mod tests {
     use leasehold_core::backend::AttemptIds;
 
     #[test]
-    fn own_ids_are_kept_and_foreign_ids_are_unique_per_node() {
+    fn our_uuids_round_trip_and_foreign_ones_get_an_attempt_id_per_node() {
         let ours = AttemptIds::new().unwrap().next();
         assert_eq!(from_attempt(ours, 7), ours.to_string());
         assert_eq!(to_attempt(&ours.to_string(), 7), Some(ours));

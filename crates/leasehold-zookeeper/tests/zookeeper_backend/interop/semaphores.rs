@@ -42,7 +42,7 @@ pub(crate) fn waiting(semaphore: &Semaphore) -> JoinHandle<SemaphorePermit> {
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn permit_holder_excludes_the_other_client() {
+async fn leasehold_and_curator_cannot_both_hold_the_only_permit() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, outside } = SharedSemaphore::new(1).await;
 
     let permit = semaphore.acquire().await.unwrap();
@@ -206,7 +206,7 @@ async fn first_come_first_served_across_clients() {
 
 #[tokio::test]
 #[ignore = "needs Curator"]
-async fn permits_can_only_be_acquired_one_at_a_time() {
+async fn permits_are_shared_with_curator_but_acquire_many_is_unsupported() {
     let SharedSemaphore { semaphore, path, mut peer, mut interop, .. } = SharedSemaphore::new(3).await;
     let acquire = format!("acquire semaphore-3 {path} 0");
     assert_eq!(peer.request(&acquire).await, "got");

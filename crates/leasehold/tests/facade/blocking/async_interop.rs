@@ -76,7 +76,7 @@ fn blocking_in_async_code_panics() {
 }
 
 #[test]
-fn guard_is_released_in_async_code_too() {
+fn blocking_guards_unlock_in_async_code_even_if_release_panics() {
     let service = MemoryService::new();
     let mutex = open(&service).mutex("one");
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

@@ -135,7 +135,7 @@ fn lead_keeps_the_leadership_until_the_work_returns() {
 }
 
 #[test]
-fn lead_returns_on_its_signal_or_on_coordinator_shutdown() {
+fn lead_returns_on_a_stop_signal_or_on_coordinator_shutdown() {
     let service = MemoryService::new();
     let leader = open(&service).election("one").value("leader");
     let standing = open(&service);

@@ -119,7 +119,7 @@ fn persistent_membership_rejoins_after_a_loss() {
 }
 
 #[test]
-fn persistent_membership_work_returns_closed_after_shutdown() {
+fn shutdown_during_a_persistent_membership_closure_returns_closed() {
     let coordinator = open(&MemoryService::new());
     let group = coordinator.group("one");
     assert!(group.join_persistent("a").unwrap().with(|membership| membership.id().is_some()).unwrap());

@@ -36,7 +36,7 @@ fn loss<T>(outcome: Result<T, Error>) -> Option<(ErrorKind, LossReason)> {
 }
 
 #[test]
-fn with_returns_the_output_and_releases() {
+fn with_method_returns_the_closure_result_and_releases_the_guard() {
     for_every_guard!(open, |service, guard| {
         assert!(guard.with(|held| held.is_held()).unwrap());
         assert!(service.keys("").is_empty());
@@ -44,7 +44,7 @@ fn with_returns_the_output_and_releases() {
 }
 
 #[test]
-fn with_and_release_report_a_loss() {
+fn lock_loss_is_reported_by_the_with_and_release_methods() {
     let lost = Some((ErrorKind::Lost, LossReason::SessionEnded));
     for_every_guard!(open, |service, guard| assert_eq!(
         loss(guard.with(|_| service.expire_sessions())),

@@ -48,7 +48,7 @@ fn threads_exclude_each_other() {
 }
 
 #[test]
-fn a_waiting_thread_is_granted_when_another_releases() {
+fn a_waiting_thread_gets_the_lock_when_the_holder_releases_it() {
     let coordinator = blocking::connect("memory://").unwrap();
     let mutex = coordinator.mutex("a waiting thread");
     let guard = mutex.lock().unwrap();
@@ -92,7 +92,7 @@ fn contended_try_lock_and_try_lock_for_return_busy() {
 }
 
 #[test]
-fn unresponsive_service_fails_within_the_timeout() {
+fn try_lock_and_connect_return_unavailable_if_the_service_hangs() {
     let service = MemoryService::new();
     let builder =
         leasehold::Coordinator::builder(service.backend()).request_timeout(Duration::from_millis(100));
@@ -112,7 +112,7 @@ fn unresponsive_service_fails_within_the_timeout() {
 }
 
 #[test]
-fn loss_during_the_work_is_returned_afterwards() {
+fn losing_the_lock_in_a_closure_returns_an_error_when_it_ends() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let (sender, receiver) = mpsc::channel();

@@ -15,7 +15,7 @@ const SHORT: Duration = Duration::from_millis(10);
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 #[test]
-fn blocking_work_is_retried_and_sees_its_shutdown() {
+fn blocking_work_is_retried_on_failure_and_notified_of_shutdown() {
     let coordinator = open(&MemoryService::new());
     let timetable = Timetable::every(SHORT).unwrap();
     let schedule = coordinator.schedule("job", timetable).backoff(Duration::ZERO).catch_up(u32::MAX);

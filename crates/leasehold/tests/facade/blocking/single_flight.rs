@@ -10,7 +10,7 @@ use leasehold_testkit::is_busy;
 use super::{SHORT_TIMEOUT, expire, open};
 
 #[test]
-fn threads_share_a_load() {
+fn concurrent_threads_load_the_value_only_once() {
     let service = MemoryService::new();
     let cache = OnceLock::new();
     let coordinators = [open(&service), open(&service)];
@@ -30,7 +30,7 @@ fn threads_share_a_load() {
 }
 
 #[test]
-fn a_loss_is_reported_after_the_load() {
+fn get_or_load_fails_if_the_lock_is_lost_while_loading() {
     let service = MemoryService::new();
     let coordinator = open(&service);
     let load = |held: leasehold::Held| {

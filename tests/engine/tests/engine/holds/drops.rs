@@ -33,7 +33,7 @@ async fn try_lock_and_try_run_succeed_right_after_a_drop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn try_lock_distinguishes_a_hung_withdrawal_from_min_hold() {
+async fn try_lock_returns_unavailable_if_a_release_hangs_but_busy_in_min_hold() {
     let coordinator = connect_with_slow_withdrawals(TTL * 10).await;
     drop((coordinator.mutex("one").lock().await, coordinator.mutex("two").min_hold(TTL).lock().await));
     assert_eq!(coordinator.mutex("one").try_lock().await.unwrap_err().kind(), ErrorKind::Unavailable);

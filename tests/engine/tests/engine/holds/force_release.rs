@@ -112,7 +112,7 @@ async fn holder_can_release_voluntarily_within_the_grace_period() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn admin_calls_handle_an_unresponsive_service() {
+async fn admin_calls_time_out_if_the_service_is_unresponsive() {
     let (service, [coordinator]) = setup().await;
     let guard = coordinator.mutex("one").lock().await.unwrap();
     service.on_call(|call| match call.operation {

@@ -31,7 +31,7 @@ async fn is_recorded(reader: &Coordinator) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn job_interrupted_by_shutdown_is_not_recorded() {
+async fn job_interrupted_by_shutdown_is_not_marked_complete() {
     let (_service, [coordinator, reader]) = setup().await;
     let batches = Cell::new(0);
     let job = coordinator.once("import");
@@ -48,7 +48,7 @@ async fn job_interrupted_by_shutdown_is_not_recorded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_that_finishes_during_a_shutdown_is_recorded() {
+async fn a_job_that_finishes_during_shutdown_is_marked_complete() {
     let (_service, [coordinator, reader]) = setup().await;
     let batches = Cell::new(0);
     let job = coordinator.once("import");
@@ -183,7 +183,7 @@ async fn mutex_and_composite_guards_signal_stop_on_loss_and_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cancelling_the_returned_token_does_not_affect_the_guard() {
+async fn triggering_the_cancellation_token_does_not_affect_the_guard() {
     let (_service, [coordinator]) = setup().await;
     let guard = coordinator.mutex("one").lock().await.unwrap();
     guard.cancellation_token().cancel();

@@ -121,7 +121,7 @@ async fn min_hold_delays_an_early_release() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn expiry_removal_and_force_release_override_min_hold() {
+async fn min_hold_ends_early_on_session_expiry_entry_removal_or_force_release() {
     let (service, [other]) = setup().await;
     for ending in ["expiry", "removal", "force"] {
         let holder = connect(&service).await;

@@ -119,7 +119,7 @@ async fn only_the_first_restart_after_a_loss_skips_the_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn loop_leaves_the_queue_while_backing_off() {
+async fn a_restart_loop_leaves_the_queue_while_backing_off() {
     for (recipe, name) in LOOPS {
         let (_service, [coordinator]) = setup().await;
         let check = async {
@@ -155,7 +155,7 @@ async fn work_ignoring_a_release_request_restarts_after_grace_plus_ttl() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grace_period_expires_even_if_the_loop_is_not_polled() {
+async fn grace_period_expires_even_if_the_leader_loop_is_not_polled() {
     let (_service, [coordinator, other]) = setup().await;
     let election = coordinator.election("one").grace(secs(2));
     let mut leading = Box::pin(election.lead(sleep(secs(1)), |_| pending()));
@@ -199,7 +199,7 @@ async fn shorter_grace_period_wins_without_releasing_the_lock_early() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn grace_expiry_releases_nested_guards_and_delays_shutdown() {
+async fn grace_expiry_releases_nested_guards_but_shutdown_times_out() {
     let (_service, [coordinator, other]) = setup().await;
     let work = async |_| {
         let _nested = coordinator.mutex("nested").lock().await?;
@@ -214,7 +214,7 @@ async fn grace_expiry_releases_nested_guards_and_delays_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unlimited_grace_period_keeps_the_leadership() {
+async fn unlimited_grace_period_keeps_leadership_until_the_work_ends() {
     let (_service, [coordinator]) = setup().await;
     let election = coordinator.election("one").grace(Duration::MAX);
     let work = async |held: Held| {
@@ -270,7 +270,7 @@ async fn panics_in_the_closure_or_error_display_count_as_failures() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn panic_outside_a_loop_propagates_and_releases_the_lock() {
+async fn panic_in_a_one_shot_closure_propagates_and_releases_the_lock() {
     async fn panics<H, T>(_held: H) -> T {
         wait_until_idle().await;
         resume_unwind(Box::new(7))
@@ -291,7 +291,7 @@ async fn panic_outside_a_loop_propagates_and_releases_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dropping_run_keeps_an_item_locked_while_its_task_is_running() {
+async fn item_stays_locked_until_its_task_ends_even_if_run_is_dropped() {
     // The work blocks a thread of this runtime, so the coordinator needs the library's own.
     let coordinator = leasehold::connect("memory://dropped-run").await.unwrap();
     let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
@@ -334,7 +334,7 @@ async fn always_ready_work_still_observes_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn items_move_even_if_the_run_is_not_polled() {
+async fn set_items_takes_effect_even_if_the_run_future_is_not_polled() {
     let (_service, [coordinator, other]) = setup().await;
     let partition = coordinator.group("one").partition(["a"]).unwrap();
     let work = async |item: OwnedItem| item.unless_stopped(pending()).await?;

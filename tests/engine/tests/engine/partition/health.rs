@@ -291,7 +291,7 @@ async fn failure_count_ignores_interruptions_and_resets_on_success() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_failures_count_only_if_they_resemble_timeouts() {
+async fn slow_failures_count_against_health_only_if_they_resemble_timeouts() {
     use Run::*;
 
     assert!(offers_after(&[FailsAfter(400), FailsAfter(60), FailsAfter(5)]).await);

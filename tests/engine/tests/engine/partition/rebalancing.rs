@@ -89,7 +89,7 @@ async fn a_surge_deploy_moves_each_item_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn crash_loop_causes_only_initial_downtime() {
+async fn crash_looping_member_causes_no_downtime_after_the_first_minute() {
     for (life, work) in [(2, Work::Healthy), (2, Work::Panics), (25, Work::Healthy)] {
         let mut fleet = Fleet::settled(&[100; 5]).await;
         let mut victim = 1;
@@ -134,13 +134,13 @@ async fn assert_leaving_moves_one_share(items: usize, members: usize) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaving_moves_one_share_and_costs_one_write_per_member() {
+async fn departure_moves_only_the_leavers_items_with_one_write_per_member() {
     assert_leaving_moves_one_share(200, 10).await;
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "takes minutes"]
-async fn leaving_moves_only_one_share_with_ten_thousand_items() {
+async fn departure_moves_only_the_leavers_share_of_ten_thousand_items() {
     assert_leaving_moves_one_share(10_000, 100).await;
 }
 

@@ -47,7 +47,7 @@ async fn invalid_member_sets_are_rejected() {
 
 /// Checks the lock's `safe_deadline` for different numbers of members without a safe deadline.
 #[tokio::test(start_paused = true)]
-async fn deadline_is_safe_if_majorities_share_a_safe_member() {
+async fn safe_deadline_requires_all_majorities_to_overlap_in_a_safe_member() {
     for (members, unsafe_members, is_safe) in
         [(3, 0, true), (3, 1, false), (4, 1, true), (4, 2, false), (5, 0, true), (5, 1, false)]
     {
@@ -174,7 +174,7 @@ async fn hung_majority_returns_unavailable_not_busy() {
 
 /// The acquisition does not wait for a slow member. The member joins when it replies.
 #[tokio::test(start_paused = true)]
-async fn a_slow_member_joins_later() {
+async fn slow_member_is_acquired_in_the_background() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let slow = millis(1500);

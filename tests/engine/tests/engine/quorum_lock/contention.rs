@@ -136,7 +136,7 @@ async fn waiter_is_overtaken_a_bounded_number_of_times() {
 
 /// All waiters queue on the first member. When it hangs, they move to the next member.
 #[tokio::test(start_paused = true)]
-async fn waiters_move_on_when_the_first_member_hangs() {
+async fn waiters_queue_on_the_next_member_when_the_first_hangs() {
     let members = Members::paused(3);
     let contenders = members.contenders(4).await;
     let guard = contenders[0].lock.lock().await.unwrap();
@@ -331,7 +331,7 @@ async fn excess_waiters_queue_locally() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn backlog_fails_with_unavailable_without_a_majority() {
+async fn all_waiters_fail_with_unavailable_if_a_majority_hangs() {
     let members = Members::paused(3);
     let one = members.contender().await;
     members.0[1].pause();

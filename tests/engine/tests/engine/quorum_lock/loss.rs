@@ -95,7 +95,7 @@ fn blocked_runtime_does_not_extend_the_hold() {
 
 /// Re-acquiring a member does not undo an unnoticed loss of the majority.
 #[test]
-fn unobserved_loss_is_permanent() {
+fn reacquiring_a_member_does_not_undo_an_unnoticed_majority_loss() {
     let (runtimes, members, contender) = on_separate_runtimes();
     let slow = |call: &Call| match call.operation {
         Operation::Enqueue => Fault::Delay(millis(100)),
@@ -157,7 +157,7 @@ fn unobserved_loss_is_permanent() {
 
 /// The holder is notified of the loss. The remaining entries stay until the guard is released.
 #[tokio::test(start_paused = true)]
-async fn loss_is_signalled_and_remaining_entries_stay() {
+async fn majority_loss_is_signalled_but_the_minority_is_held_until_release() {
     let members = Members::paused(3);
     let one = members.contender().await;
     let other = members.contender().await;
@@ -260,7 +260,7 @@ fn member_with_a_stopped_runtime_counts_as_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn guard_passes_the_shared_guard_checks() {
+async fn quorum_guard_passes_the_checks_common_to_all_guards() {
     for fault in [GuardFault::None, GuardFault::Loss, GuardFault::Outage] {
         let members = Members::paused(3);
         let coordinators = members.contender().await.coordinators;

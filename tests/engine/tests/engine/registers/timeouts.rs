@@ -92,7 +92,7 @@ async fn update_respects_its_timeout() {
 
 /// Reads and writes work while a coordinator drains, and fail once it is closed.
 #[tokio::test(start_paused = true)]
-async fn closed_coordinator_fails_immediately() {
+async fn calls_on_a_closed_coordinator_fail_immediately() {
     let (service, [coordinator]) = setup_with_ttl(TTL).await;
     coordinator.register("one").write("x").await.unwrap();
     coordinator.shutdown(Duration::from_secs(1)).await.unwrap();

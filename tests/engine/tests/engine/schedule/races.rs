@@ -22,7 +22,7 @@ fn inject_at_write(service: &MemoryService, number: usize, fault: Fault) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delayed_claim_does_not_overwrite_the_success() {
+async fn delayed_claim_write_does_not_make_a_finished_run_repeat() {
     let mut world = World::new(HOUR).await;
     let first = world.start(QUICK).await;
     let _second = world.start(QUICK).await;

@@ -74,7 +74,7 @@ async fn stuck_standby_steps_down_a_minute_after_being_elected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn takeover_timer_starts_at_resume_or_run_now() {
+async fn takeover_timer_starts_when_the_job_is_resumed_or_run_manually() {
     for is_request in [false, true] {
         let (world, leader, _standby) = leader_and_standby(QUICK).await;
         leader.polls.stop();

@@ -84,12 +84,12 @@ async fn condition_prevents_lost_updates<C: OwnClient>() {
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn condition_prevents_lost_updates_on_etcd() {
+async fn guarded_transactions_prevent_lost_updates_on_etcd() {
     condition_prevents_lost_updates::<etcd_client::Client>().await;
 }
 
 #[tokio::test]
 #[ignore = "too slow for the regular CI checks"]
-async fn condition_prevents_lost_updates_on_zookeeper() {
+async fn guarded_transactions_prevent_lost_updates_on_zookeeper() {
     condition_prevents_lost_updates::<zookeeper_client::Client>().await;
 }

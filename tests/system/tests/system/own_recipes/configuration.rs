@@ -99,7 +99,7 @@ async fn invalid_config_fails_startup_but_keeps_existing_tenants_running() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_keeps_the_unknown_fields_of_other_tenants() {
+async fn updating_a_tenant_preserves_unknown_fields_of_other_tenants() {
     let (_service, coordinator) = MemoryService::for_test().await;
     let register = coordinator.register("tenants");
     register.write(r#"{"a":{"batch_size":1,"paused":true},"b":"invalid"}"#).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_change_keeps_the_unknown_fields_of_other_tenants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_during_an_outage_arrives_afterwards() {
+async fn config_change_made_during_an_outage_is_applied_after_recovery() {
     let (service, operator) = MemoryService::for_test().await;
     let backend = service.backend();
     let owned = Owned::default();

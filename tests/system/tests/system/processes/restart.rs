@@ -232,7 +232,7 @@ async fn recovery_waits_for_child_processes_and_skips_foreign_entries() {
 }
 
 #[tokio::test]
-async fn recovery_costs_one_read_and_only_for_contended_locks() {
+async fn recovery_adds_one_read_per_contended_lock_and_none_otherwise() {
     let (_parent, directory) = new_directory();
     let mut old = start(&format!("memory://?ttl={TTL}s&recovery_dir={}", directory.display()), "plain");
     old.expect("holds ").await;

@@ -141,33 +141,33 @@ async fn on_server<S: Service>(server: &Server<S>, scheme: impl Scheme, url: imp
 }
 
 #[tokio::test]
-async fn stale_requests_change_nothing_on_etcd() {
+async fn requests_for_lost_entries_have_no_effect_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     on_server(&server, leasehold_etcd::EtcdScheme, |endpoint| format!("etcd://{endpoint}")).await;
 }
 
 #[tokio::test]
-async fn stale_requests_change_nothing_on_zookeeper() {
+async fn requests_for_lost_entries_have_no_effect_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     on_server(&server, leasehold_zookeeper::ZooKeeperScheme, |endpoint| format!("zookeeper://{endpoint}"))
         .await;
 }
 
 #[tokio::test]
-async fn stale_requests_change_nothing_on_redis() {
+async fn requests_for_lost_entries_have_no_effect_on_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     on_server(&server, leasehold_redis::RedisScheme, |endpoint| format!("redis://{endpoint}")).await;
 }
 
 #[tokio::test]
-async fn stale_requests_change_nothing_on_postgres() {
+async fn requests_for_lost_entries_have_no_effect_on_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     let url = |endpoint: String| server.url("leasehold").replace(&server.endpoint(), &endpoint);
     on_server(&server, leasehold_postgres::PostgresScheme, url).await;
 }
 
 #[tokio::test]
-async fn stale_requests_change_nothing_in_memory() {
+async fn requests_for_lost_entries_have_no_effect_on_the_memory_backend() {
     let service = MemoryService::new();
     let link = service.backend();
     let lose_data = async || {

@@ -176,14 +176,14 @@ fn run(encoding: Encoding, shared: bool) {
 }
 
 #[test]
-fn sql_with_one_column_matches_the_fence() {
+fn documented_one_column_sql_behaves_like_the_fence_type() {
     run(Encoding::Text, false);
     run(Encoding::Bytes, false);
 }
 
 #[test]
 #[ignore = "too slow for the regular CI checks"]
-fn sql_with_two_columns_matches_the_fence() {
+fn documented_two_column_sql_behaves_like_the_fence_type() {
     run(Encoding::Text, true);
     run(Encoding::Bytes, true);
 }

@@ -53,14 +53,14 @@ async fn only_the_granted_entry_guards_a_write(scheme: impl Scheme, url: String)
 }
 
 #[tokio::test]
-async fn etcd_guards_writes_in_foreign_layouts() {
+async fn third_party_lock_layouts_support_guarded_writes_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     let url = format!("etcd://{}", server.endpoint());
     only_the_granted_entry_guards_a_write(leasehold_etcd::EtcdScheme, url).await;
 }
 
 #[tokio::test]
-async fn zookeeper_guards_writes_in_foreign_layouts() {
+async fn third_party_lock_layouts_support_guarded_writes_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}", server.endpoint());
     only_the_granted_entry_guards_a_write(leasehold_zookeeper::ZooKeeperScheme, url).await;

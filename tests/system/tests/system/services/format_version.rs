@@ -73,27 +73,27 @@ async fn a_lost_reply_to_the_first_write_is_resolved_by_a_read() {
 }
 
 #[tokio::test]
-async fn etcd_accepts_only_one_format() {
+async fn mismatched_format_version_is_rejected_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     only_one_format_is_accepted(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint()), 4).await;
 }
 
 #[tokio::test]
-async fn zookeeper_accepts_only_one_format() {
+async fn mismatched_format_version_is_rejected_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     let url = format!("zookeeper://{}", server.endpoint());
     only_one_format_is_accepted(leasehold_zookeeper::ZooKeeperScheme, url, 2).await;
 }
 
 #[tokio::test]
-async fn redis_accepts_only_one_format() {
+async fn mismatched_format_version_is_rejected_on_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     only_one_format_is_accepted(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint()), 3)
         .await;
 }
 
 #[tokio::test]
-async fn postgres_accepts_only_one_format() {
+async fn mismatched_format_version_is_rejected_on_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     only_one_format_is_accepted(leasehold_postgres::PostgresScheme, server.url("leasehold"), 2).await;
 }

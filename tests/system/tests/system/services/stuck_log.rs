@@ -72,25 +72,25 @@ async fn locks_are_kept(scheme: impl Scheme, url: String) {
 }
 
 #[tokio::test]
-async fn etcd_keeps_locks_while_the_log_blocks() {
+async fn locks_survive_a_blocked_logger_on_etcd() {
     let server = EtcdServer::start(ServerOptions::default()).await;
     locks_are_kept(leasehold_etcd::EtcdScheme, format!("etcd://{}", server.endpoint())).await;
 }
 
 #[tokio::test]
-async fn zookeeper_keeps_locks_while_the_log_blocks() {
+async fn locks_survive_a_blocked_logger_on_zookeeper() {
     let server = ZooKeeperServer::start(ServerOptions::default()).await;
     locks_are_kept(leasehold_zookeeper::ZooKeeperScheme, format!("zookeeper://{}", server.endpoint())).await;
 }
 
 #[tokio::test]
-async fn redis_keeps_locks_while_the_log_blocks() {
+async fn locks_survive_a_blocked_logger_on_redis() {
     let server = RedisServer::start(ServerOptions::default()).await;
     locks_are_kept(leasehold_redis::RedisScheme, format!("redis://{}", server.endpoint())).await;
 }
 
 #[tokio::test]
-async fn postgres_keeps_locks_while_the_log_blocks() {
+async fn locks_survive_a_blocked_logger_on_postgres() {
     let server = PostgresServer::start(ServerOptions::default()).await;
     locks_are_kept(leasehold_postgres::PostgresScheme, server.url("leasehold")).await;
 }

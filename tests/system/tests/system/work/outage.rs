@@ -62,11 +62,11 @@ async fn assert_writes_resume<S: Service>((server, url): (Server<S>, String)) {
 }
 
 #[tokio::test]
-async fn leader_and_partition_resume_after_an_etcd_restart() {
+async fn leader_loop_and_partitioned_work_resume_after_an_etcd_restart() {
     assert_writes_resume(etcd(30).await).await;
 }
 
 #[tokio::test]
-async fn leader_and_partition_resume_after_a_zookeeper_restart() {
+async fn leader_loop_and_partitioned_work_resume_after_a_zookeeper_restart() {
     assert_writes_resume(zookeeper(30).await).await;
 }

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn section_needs_only_its_own_samples() {
+    fn section_can_be_written_without_results_for_other_sections() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let overview = directory.join("README.md");

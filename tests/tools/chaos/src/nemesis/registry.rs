@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_unique_and_every_service_with_servers_has_all_classes() {
+    fn fault_names_are_unique_and_each_server_type_has_every_fault_class() {
         let mut names: Vec<_> = all().map(|make| make().name()).collect();
         let count = names.len();
         names.sort_unstable();

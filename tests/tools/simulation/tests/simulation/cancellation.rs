@@ -2,7 +2,7 @@
 
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs the flags of ci/simulation.sh")]
-fn cancellation_at_any_poll_leaks_and_blocks_nothing() {
+fn cancellation_at_any_poll_causes_no_leaks_or_hangs() {
     let all = leasehold_simulation::enumerate_cancellations();
     println!("{} operations, {} cancellations", all.operations, all.cancellations);
     assert!(all.failures.is_empty(), "{:#?}", all.failures);

@@ -48,7 +48,7 @@ fn runs_are_determined_by_their_seed() {
 
 #[test]
 #[cfg_attr(not(tokio_unstable), ignore = "needs the flags of ci/simulation.sh")]
-fn keeping_the_log_does_not_change_the_run() {
+fn recording_a_log_does_not_change_the_simulation_outcome() {
     let plan = Plan::from_seed(7);
     assert_eq!(run(&plan, true).hash, run(&plan, false).hash);
 }

@@ -176,7 +176,7 @@ proptest! {
 }
 
 #[test]
-fn members_eligible_for_an_unclaimed_item_double_every_second() {
+fn number_of_members_eligible_for_an_unclaimed_item_doubles_each_second() {
     let fleet = vec![healthy(1); 20];
     let claims: Vec<_> = fleet.iter().map(|member| &member.claims).collect();
     let listed = &fleet[0].listed;
