@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the ignored tests and the checks that are too slow for ci/verify.sh. A workflow runs this
-# script every night.
+# Runs the ignored tests and the checks that are too slow for ci/verify.sh.
+# tests/runs.md records the latest result of each step.
 #
 #     ci/nightly.sh --list           the steps, with the crates that they test
 #     ci/nightly.sh --for CRATE...   the steps for a change in these crates: core, etcd, cli, ...

@@ -1,4 +1,4 @@
-//! Fuzzes every decoder of stored values and server replies. See the README.
+//! Fuzzes the decoders of the core, etcd, ZooKeeper and Redis crates. See the README.
 
 #![cfg_attr(fuzzing, no_main)]
 
