@@ -5,8 +5,9 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::{FutureExt, TryFutureExt};
 use leasehold_core::backend::{AttemptIds, KeyKind, KeyPath, QueueScope, WatchTarget};
+use leasehold_testkit::TEST_TIMEOUT;
 use leasehold_testkit::proxy::Proxy;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::fixture::*;
 
@@ -22,7 +23,6 @@ async fn polling_waiters_see_changes_made_during_a_disconnection() {
 
     let padding: Vec<_> = (0..600).map(|number| register(&format!("{number:0150}"))).collect();
     let mut using_the_budget = try_join_all(padding.iter().map(|path| session.register_changed(path, 0)));
-    assert!(stays_pending(&mut using_the_budget).await);
 
     // These paths are longer than the padding, so they don't fit into what is left of the budget.
     let occupied = lock(&ns, &"o".repeat(200));
@@ -33,14 +33,25 @@ async fn polling_waiters_see_changes_made_during_a_disconnection() {
     let missing_queue = session.queue(&missing);
     let revision = read_queue(&*queue).await.1;
 
-    let mut waits = try_join_all([
-        queue.wait(QueueScope::Whole, entry_target(holder)).map_ok(drop).boxed(),
-        queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).map_ok(drop).boxed(),
-        missing_queue.wait(QueueScope::Whole, WatchTarget::Queue { revision: 0 }).map_ok(drop).boxed(),
-        session.register_changed(&unwritten, 0),
-    ]);
-    assert!(stays_pending(&mut waits).await);
-    assert!(!server.four_letter("wchp").await.contains(occupied.as_str()), "the entry has a watch");
+    // On a busy machine, the padding can take a while to use up the budget.
+    let give_up_at = Instant::now() + TEST_TIMEOUT;
+    let waits = loop {
+        assert!(timeout(Duration::from_secs(3), &mut using_the_budget).await.is_err());
+
+        let mut waits = try_join_all([
+            queue.wait(QueueScope::Whole, entry_target(holder)).map_ok(drop).boxed(),
+            queue.wait(QueueScope::Whole, WatchTarget::Queue { revision }).map_ok(drop).boxed(),
+            missing_queue.wait(QueueScope::Whole, WatchTarget::Queue { revision: 0 }).map_ok(drop).boxed(),
+            session.register_changed(&unwritten, 0),
+        ]);
+        assert!(stays_pending(&mut waits).await);
+
+        let watched_paths = server.four_letter("wchp").await;
+        if !watched_paths.contains(occupied.as_str()) {
+            break waits;
+        }
+        assert!(Instant::now() < give_up_at, "the entry still gets a watch");
+    };
 
     // Make one round of polling fail.
     proxy.hold_requests();
