@@ -25,6 +25,7 @@ use leasehold_core::backend::{KeyPath, Queue, Session};
 use leasehold_core::{CancellationToken, Coordinator, Error, ErrorKind};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
 use super::table;
 use crate::call_counter::CallCounter;
@@ -351,6 +352,10 @@ async fn the_value_is_returned_even_if_the_release_stalls(fixture: Fixture) {
     let backend = HookedBackend::new(fixture.service.backend(), stalled.clone());
     let coordinator = fixture.connect(fixture.builder_with(backend)).await;
     let stampede = Stampede::start(&fixture, &coordinator, 0, 3).await;
+
+    // Let the waiters join first. One whose miss races with the end of the load has to wait for the
+    // release.
+    sleep(QUIET_PERIOD).await;
 
     stampede.finish.send(Ok(1)).expect("the load is running");
     assert_eq!(joined("the loader returns", stampede.loader).await.expect("answered"), Ok(1));
